@@ -15,7 +15,7 @@ export const isQuick = matcher([
  */
 export const isSlow = matcher([
   /^unit\/patterns\/latency\./,
-  /^local\/cli\/(?:cron-limits|simulate|torture|usage|watch)\./,
+  /^local\/cli\/(?:cron-limits|cron-oracle|simulate|torture|usage|watch)\./,
   /^local\/(?:cases\/leak|conformance\/writing-a-store)\./,
   /^package\/(?:frameworks|install|sqlite-driver)\./,
   /^matrix\/mysql-table-/,

@@ -103,6 +103,8 @@ async function crontabKeys(cli: Recorder): Promise<void> {
   ]) {
     const lines = commands.map((command, minute) => `${minute} 2 * * * ${user}${command}`)
     const named = ['CRON_TZ=Asia/Tokyo', '# name: weekly', `@weekly ${user}true`, `@daily ${user}true`]
+    lines.push('# holdfast: any text', '# holdfast: retries=many', `*/60 */24 */31 */12 * ${user}echo "5%"`)
+    if (!user) lines.push('*/2 * * * * * *  echo year', '0 3 * * * -n true', '0 0 * * */7 week')
     writeFileSync(join(cli.directory, 'crontab'), [...lines, ...named].join('\n'))
     const rows = (await cli.expect(0, `cron --dry-run --file crontab${flag}`)).trim().split('\n').slice(1)
     cli.facts.push(...rows.map((row) => row.split(/ {2,}/).slice(0, 3).join(' ') + flag))

@@ -11,6 +11,7 @@ import type { JobList } from '../cron/job.js'
 import { Reloader } from '../cron/reloader.js'
 import { IdleReport } from '../cron/scheduled-command.js'
 import { Scheduler } from '../cron/scheduler.js'
+import { runAtStartup } from '../cron/startup-jobs.js'
 import { asUsage, EXIT, usageError } from '../exit.js'
 import { print } from '../output/output.js'
 import type { Parsed } from '../parser/args.js'
@@ -31,20 +32,25 @@ export const cron = (parsed: Parsed): Promise<number> =>
       path,
       isSystem = false,
       isDryRun,
+      isWatching,
+      directory,
+      prefixesOutput = false,
       drainMs,
       maxRunningJobs,
       leftovers,
       ...scripts
     } = readFlags(parsed, CRON_PROCESS_FLAGS)
     const wall = () => systemEnvironment().clock.wall()
-    const source = path === undefined ? undefined : { path, isSystem, timeZone }
+    const source = path === undefined ? undefined : { path, isSystem, timeZone, directory }
     if (source) checkFileArguments(parsed, timeZone)
     const reloader = source && !isDryRun ? new Reloader(source) : undefined
+    if (isWatching) await reloader?.watch()
     const list = source ? await loadCrontab(source) : parseJob(parsed, timeZone)
+    const { startupJobs = [] } = list
     if (isDryRun) {
       readFlags(parsed, SUPERVISE_FLAGS)
       for (const warning of listWarnings(list, wall(), true)) printWarning(warning)
-      await print(formatDryRun(list.jobs, wall()))
+      await print(formatDryRun([...startupJobs, ...list.jobs], wall()))
       return EXIT.ok
     }
     const run = (session: CommandSession) => {
@@ -54,7 +60,15 @@ export const cron = (parsed: Parsed): Promise<number> =>
       for (const warning of listWarnings(list, wall())) session.warn(warning)
       StartQueue.of(session.leases[JOBS]).hasLastChance = false
       const hooks = new Hooks(session, scripts)
-      const scheduler = new Scheduler({ session, options: { ...options, retries }, idle: report, log, hooks })
+      const scheduler = new Scheduler({
+        session,
+        options: { ...options, retries },
+        idle: report,
+        log,
+        hooks,
+        prefixesOutput,
+      })
+      if (!scheduler.isEnding) for (const job of startupJobs) void runAtStartup(job, session.request.quiet)
       scheduler.setJobs(list.jobs)
       reloader?.attach(scheduler, session)
       return scheduler.run()

@@ -21,7 +21,27 @@ const PROGRAM = new RegExp(String.raw`^(?:cd\s+(?=\S)${WORD}\s*(?:&&|;)\s*|\w+=$
 const MAX_NAME_LENGTH = 40
 
 /** Every release must derive the same key, which is stored. It shows no argument, since one can be a password. */
-export function deriveKey(command: string): string {
+export function deriveKey(command: string, times = ''): string {
   const name = /\w[\w.+-]*$/.exec(PROGRAM.exec(splitInput(command).script)?.[1]?.slice(-255) ?? '')?.[0] ?? 'job'
-  return `${name.slice(0, MAX_NAME_LENGTH)}-${createHash('sha256').update(command).digest('hex').slice(0, 8)}`
+  const hash = createHash('sha256').update(times).update(command).digest('hex')
+  return `${name.slice(0, MAX_NAME_LENGTH)}-${hash.slice(0, 8)}`
 }
+
+/** Names what a command probably does not do as its author expects. */
+export function commandWarnings(command: string): string[] {
+  const { script, input } = splitInput(command)
+  const unquoted = script.replace(/\\.|'[^']*'|"(?:\\.|[^"\\])*"|`[^`]*`/gs, '_')
+  const isOpen = /["'`]|[({][^)}]*$/.test(unquoted)
+  const warnings: string[] = []
+  if (input !== '' && (isOpen || (/\s\S+$/.test(script) && /^\S/.test(input))))
+    warnings.push(
+      'the command ends at the first %, as in cron. For a percent sign, write \\%; for input, put a blank before it',
+    )
+  if (/^-[nqs]\s/.test(script)) warnings.push('options before the command, as in cronie, make it fail. Remove them')
+  if (input !== '' && /\/dev\/stdin|\/fd\/0/.test(script))
+    warnings.push('the input after % is a socket, which Linux cannot open by a path. Put "cat |" before the command')
+  if (/(?:^|[\s;&|(/])(?:setsid|start-stop-daemon|daemonize)\s/.test(unquoted)) warnings.push(DAEMON_WARNING)
+  return warnings
+}
+
+export const DAEMON_WARNING = 'a daemon is ended with the run that started it, unless the job has leftovers=leave'

@@ -2,23 +2,31 @@
 import { createReadStream, existsSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
 import { userInfo } from 'node:os'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { usageError } from '../exit.js'
-import { type CrontabEntry, parseCrontab, type Variables } from './crontab.js'
+import { AT_STARTUP, type CrontabEntry, parseCrontab, type Variables } from './crontab.js'
 import type { Job, JobList } from './job.js'
+import { isDirectory } from './run-job.js'
 
 export const MAX_FILE_BYTES = 1_048_576
+/** Fails the run, with the shell's message, if the directory is missing by then. */
+const IN_DIRECTORY = ['/bin/sh', '-c', 'cd "$1" && shift && exec "$@"', 'sh']
 
 export interface CrontabSource {
   readonly path: string
   readonly isSystem: boolean
   /** From `--time-zone`. */
   readonly timeZone: string | undefined
+  /** From `--chdir`. */
+  readonly directory?: string | undefined
 }
 
 /** @throws CliError (exit 64) if the file cannot be read, or has a wrong line. */
-export async function loadCrontab({ path, isSystem, timeZone }: CrontabSource, isReload = false): Promise<JobList> {
+export async function loadCrontab(source: CrontabSource, isReload = false): Promise<JobList> {
+  const { path, isSystem, timeZone } = source
+  if (source.directory && !isDirectory(source.directory))
+    throw usageError(`--chdir: ${source.directory} is not a directory that this user can enter`)
   const text = await readText(path, isReload)
   const account = currentAccount()
   const passwd = await readFile('/etc/passwd', 'utf8').catch(() => '')
@@ -31,12 +39,21 @@ export async function loadCrontab({ path, isSystem, timeZone }: CrontabSource, i
     wallMs: systemEnvironment().clock.wall(),
   })
   const defaults = { SHELL: '/bin/sh', HOME: process.env.HOME ?? account.homedir, LOGNAME: account.username }
-  const toJob = ({ script, input, ...entry }: CrontabEntry): Job => {
+  const notes = entries.length > 0 ? [] : [`${path} has no jobs.`]
+  const toJob = ({ script, line, settings = {}, ...entry }: CrontabEntry): Job => {
+    const { directory, maxHoldMs, leftovers, ...schedule } = settings
+    const cwd = (directory ?? source.directory) && resolve(source.directory ?? '', directory ?? '')
+    if (cwd && !isDirectory(cwd)) notes.push(`${path}, line ${line}: the job fails until its chdir directory exists.`)
     const variables = { ...defaults, ...entry.variables }
-    const command = [variables.SHELL || defaults.SHELL, '-c', script]
-    return { key: entry.key, cron: entry.cron, timeZone: entry.timeZone ?? timeZone, command, variables, input }
+    const command = [...(cwd ? [...IN_DIRECTORY, cwd] : []), variables.SHELL || defaults.SHELL, '-c', script]
+    return { ...entry, timeZone: entry.timeZone ?? timeZone, command, variables, maxHoldMs, leftovers, schedule }
   }
-  return { jobs: entries.map(toJob), warnings: entries.length > 0 ? warnings : [...warnings, `${path} has no jobs.`] }
+  const jobs = entries.map(toJob)
+  return {
+    jobs: jobs.filter(({ cron }) => cron !== AT_STARTUP),
+    startupJobs: jobs.filter(({ cron }) => cron === AT_STARTUP),
+    warnings: [...warnings, ...notes],
+  }
 }
 
 async function readText(path: string, isReload: boolean): Promise<string> {
@@ -61,7 +78,7 @@ async function readText(path: string, isReload: boolean): Promise<string> {
 const READ_ERRORS: Readonly<Record<string, string>> = {
   ENOENT: 'it does not exist',
   EACCES: 'permission denied',
-  EISDIR: 'it is a directory; join its files into one, or start a process for each',
+  EISDIR: 'it is a directory; start a process for each file, with its own --namespace',
 }
 
 /** A container can run as a user ID that has no account. */

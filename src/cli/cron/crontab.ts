@@ -5,10 +5,14 @@ import { otherMeaning } from '../../cron/expression.js'
 import { errorMessage } from '../../util/error-message.js'
 import * as check from '../../util/validate.js'
 import { usageError } from '../exit.js'
-import { deriveKey, splitInput } from './crontab-command.js'
+import { commandWarnings, DAEMON_WARNING, deriveKey, splitInput } from './crontab-command.js'
+import { type JobSettings, parseSettings } from './crontab-settings.js'
+import { followDebian } from './crontab-times.js'
 
 export const MAX_JOBS = 1_000
 export const MAX_LINE_LENGTH = 8_192
+export const AT_STARTUP = '@reboot'
+const MAX_ERRORS = 50
 
 export type Variables = Readonly<Record<string, string>>
 
@@ -24,6 +28,7 @@ export interface CrontabEntry {
   readonly input: string
   /** Those that earlier lines have set. */
   readonly variables: Variables
+  readonly settings?: JobSettings
 }
 
 export interface Crontab {
@@ -44,6 +49,7 @@ export interface CrontabOptions {
 }
 
 const NAME = /^#[ \t]*name:(.*)$/s
+const SETTINGS = /^#[ \t]*holdfast:(.*)$/s
 const NICKNAME = '@(?:reboot|yearly|annually|monthly|weekly|daily|midnight|hourly)'
 const DISABLED_JOB = new RegExp(String.raw`^#+[ \t]*(?:${NICKNAME}|(?:[\d*][\d*,/-]*[ \t]+){3}\S+[ \t]+\S+)[ \t]+\S`)
 const VARIABLE = /^(["']?)([A-Za-z_][^\s="']*)\1[ \t]*=[ \t]*(.*)$/s
@@ -57,21 +63,27 @@ const MAIL = 'holdfast sends no mail. Output goes to its own stdout and stderr; 
 const VARIABLE_WARNINGS = new Map([
   ['MAILTO', `${MAIL} --on-failure 'mail -s "$HOLDFAST_KEY $HOLDFAST_OUTCOME" "$MAILTO"'`],
   ['LOGNAME', 'LOGNAME cannot be changed, as in cron. Set it in the command'],
-  ['RANDOM_DELAY', 'RANDOM_DELAY delays nothing here. Begin the command with sleep'],
+  ['RANDOM_DELAY', 'RANDOM_DELAY delays nothing here. Pass --jitter'],
   ['HOLDFAST_STORE', "HOLDFAST_STORE here applies only to the commands. Choose the schedule's store with --store"],
 ])
 
-/** @throws CliError (exit 64) that names the first wrong line. */
+/** @throws CliError (exit 64) that names every wrong line. */
 export function parseCrontab(text: string, options: CrontabOptions): Crontab {
   const parser = new Parser(options)
+  const errors: string[] = []
   for (const [index, line] of text.split('\n').entries()) {
     try {
       // This also removes a byte-order mark, and the CR of CRLF.
       parser.read(line.trim(), index + 1)
     } catch (cause) {
-      throw usageError(`${options.path}, line ${index + 1}: ${errorMessage(cause)}`, { cause })
+      const hint = /[\u00a0\u2007\u202f]/.test(line) ? '. The line has a non-breaking space; replace it' : ''
+      errors.push(`${options.path}, line ${index + 1}: ${errorMessage(cause)}${hint}`)
+      if (errors.length < MAX_ERRORS) continue
+      errors.push('later lines were not checked')
+      break
     }
   }
+  if (errors.length > 0) throw usageError(errors.join('; '))
   return parser.finish()
 }
 
@@ -82,6 +94,7 @@ class Parser {
   readonly #warnings = new Map<string, string>()
   #variables: Variables = {}
   #name: { readonly key: string; readonly line: number } | undefined
+  #settings: { readonly values: JobSettings; readonly line: number } | undefined
   #variableCount = 0
 
   constructor(options: CrontabOptions) {
@@ -92,8 +105,13 @@ class Parser {
     if (text.length > MAX_LINE_LENGTH) throw new Error(`it is longer than ${MAX_LINE_LENGTH} characters; use a script`)
     if (/[\0\r]/.test(text)) throw new Error('it contains NUL or CR; save the file as UTF-8, with LF or CRLF')
     const name = NAME.exec(text)?.[1]?.trim()
-    // The name of a job that is commented out must not pass to the next one.
-    if (DISABLED_JOB.test(text)) this.#name = undefined
+    // The name and settings of a job that is commented out must not pass to the next one.
+    if (DISABLED_JOB.test(text)) this.#takeComments()
+    const settings = SETTINGS.exec(text)?.[1]
+    if (settings !== undefined) {
+      const values = parseSettings(settings, (message) => this.#warnOfLine(line, message))
+      this.#settings = { values: { ...this.#settings?.values, ...values }, line }
+    }
     if (name === undefined && (text === '' || text.startsWith('#'))) return
     if (text.includes('\ufffd')) throw new Error('it is not valid UTF-8; convert the file')
     if (name !== undefined) return this.#readName(name, line)
@@ -104,6 +122,7 @@ class Parser {
 
   finish(): Crontab {
     this.#dropName()
+    if (this.#settings) this.#warnOfLine(this.#settings.line, 'no job follows these settings')
     return { entries: [...this.#entries.values()], warnings: [...this.#warnings.values()] }
   }
 
@@ -111,6 +130,13 @@ class Parser {
     check.key(key)
     this.#dropName()
     this.#name = { key, line }
+  }
+
+  #takeComments(): { name: string | undefined; settings: JobSettings | undefined } {
+    const comments = { name: this.#name?.key, settings: this.#settings?.values }
+    this.#name = undefined
+    this.#settings = undefined
+    return comments
   }
 
   #dropName(): void {
@@ -123,26 +149,34 @@ class Parser {
       throw new Error('CRON_TZ must be an IANA name such as Europe/Berlin, on a line of its own')
     const warning = VARIABLE_WARNINGS.get(name)
     if (warning && value !== '') this.#warn(name, line, warning)
+    if (/[ \t]$/.test(value)) this.#warn('blank', line, "the value keeps its final blanks, which Debian's cron removes")
     if (name !== 'LOGNAME') this.#variables = { ...this.#variables, [name]: value }
   }
 
   #readJob(text: string, line: number): void {
     if (this.#entries.size === MAX_JOBS) throw new Error(`a file can have at most ${MAX_JOBS} jobs`)
     const variables = this.#variables
-    const [cron, rest] = this.#readTimes(text, line)
-    const command = this.#skipUser(rest)
+    const timeZone = variables.CRON_TZ || undefined
+    const { name, settings } = this.#takeComments()
+    const { cron, year, rest } = this.#readTimes(text, line)
+    const command = this.#skipUser(rest, line)
     const { script, input } = splitInput(command)
     if (script.trim() === '') throw new Error('the command is missing')
-    if (input !== '' && script.endsWith('+'))
-      this.#warn(`% ${line}`, line, 'the command ends at the first %, as in cron. For a percent sign, write \\%')
-    const key = this.#name?.key ?? deriveKey(command)
+    if (cron === undefined) return this.#warnOfLine(line, 'the job is left out, because its month has no such day')
+    const isStartup = cron === AT_STARTUP
+    this.#checkCommand(command, isStartup, settings, line)
+    // The year is part of the keys that 0.4.0 stored.
+    const plainKey = deriveKey(year + command)
+    const twin = this.#entries.get(plainKey)
+    const hasOwnTimes = isStartup || (twin && (twin.cron !== cron || twin.timeZone !== timeZone))
+    const key = name ?? (hasOwnTimes ? deriveKey(command, `${cron} ${timeZone ?? ''}\n`) : plainKey)
     const other = this.#entries.get(key)
     if (other)
       throw new Error(
-        `line ${other.line} has the same ${this.#name ? 'name' : 'command, and so the same key'}. ` +
+        `line ${other.line} has the same ${name ? 'name' : 'command and times, and so the same key'}. ` +
           'Give each job its own name, in a comment such as "# name: backup" before it',
       )
-    if (!this.#name)
+    if (!name && !isStartup)
       this.#warn(
         'unnamed',
         line,
@@ -151,43 +185,75 @@ class Parser {
       )
     if (variables.TZ && !variables.CRON_TZ)
       this.#warn('TZ', line, 'TZ applies only to the command, as in cron. For the times, set CRON_TZ')
-    this.#name = undefined
-    this.#entries.set(key, { line, key, cron, timeZone: variables.CRON_TZ || undefined, script, input, variables })
+    this.#entries.set(key, { line, key, cron, timeZone, script, input, variables, ...(settings && { settings }) })
   }
 
-  /** Returns the expression and the rest of the line. */
-  #readTimes(text: string, line: number): [cron: string, rest: string] {
+  #checkCommand(command: string, isStartup: boolean, settings: JobSettings | undefined, line: number): void {
+    const keepsDaemons = isStartup || settings?.leftovers === 'leave'
+    for (const message of commandWarnings(command))
+      if (message !== DAEMON_WARNING || !keepsDaemons) this.#warnOfLine(line, message)
+    if (isStartup) this.#warn('boot', line, '@reboot runs on each host whenever holdfast starts, not only after a boot')
+    if (isStartup && Object.keys(settings ?? {}).some((setting) => setting !== 'directory'))
+      this.#warnOfLine(line, 'of the settings, only chdir applies to @reboot')
+  }
+
+  /** Returns no expression for a date that does not exist. */
+  #readTimes(text: string, line: number): { cron: string | undefined; year: string; rest: string } {
     const words = text.split(/[ \t]+/, 7)
     const [first = '', , , , , sixth = ''] = words
-    const isNickname = first.startsWith('@')
+    const isNickname = /^@\S*\s*$/.test(first)
     const fields = words.slice(0, isNickname ? 1 : SIXTH_FIELD.test(sixth) ? 6 : 5)
     if (!isNickname && (fields.length < 5 || !fields.every((field) => TIME_FIELD.test(field))))
       throw new Error('expected five time fields and a command, as in "30 2 * * * backup", or NAME=value')
     if (fields.length === 5 && words.length === 7 && WEEKDAY.test(sixth) && !this.#options.isSystem)
       throw new Error(`"${sixth}" could be a sixth time field or a program. Write the day's number, or the path`)
-    const { cron } = new Calendar(fields.join(' '), undefined, this.#options.wallMs)
-    // cron takes a list that begins with a star for a star, as it does a step.
-    const meaning = otherMeaning(cron.replace(/(?<= )\*,\S+/g, '*/1'))
-    if (meaning) throw new Error(`"${cron}" is ambiguous. ${meaning}`)
-    if (fields.length === 6) this.#warn('seconds', line, 'six time fields begin with the seconds, which cron lacks')
-    return [cron, fields.reduce((rest, field) => rest.slice(field.length).trimStart(), text)]
+    const rest = fields.reduce((rest, field) => rest.slice(field.length).trimStart(), text)
+    const year = (fields.length === 6 && /^\*[ \t]+(?=[^%\s])/.exec(rest)?.[0]) || ''
+    if (fields.length === 6 && year === '')
+      this.#warn('seconds', line, 'six time fields begin with the seconds here, but end with the year in supercronic')
+    if (fields.length === 6 && /^\d{4}[\d,/-]*\s/.test(rest))
+      this.#warnOfLine(line, 'a seventh field can only be *, so this year is taken for the program')
+    return { cron: first === AT_STARTUP ? first : this.#toCron(fields, line), year, rest: rest.slice(year.length) }
   }
 
-  #skipUser(text: string): string {
+  #toCron(fields: readonly string[], line: number): string | undefined {
+    const warn = (message: string) => this.#warnOfLine(line, message)
+    const text = fields.length === 5 ? followDebian(fields, warn) : fields.join(' ')
+    try {
+      const { cron } = new Calendar(text, undefined, this.#options.wallMs)
+      // cron takes a list that begins with a star for a star, as it does a step.
+      const meaning = otherMeaning(cron.replace(/(?<= )\*,\S+/g, '*/1'))
+      if (meaning) throw new Error(`"${cron}" is ambiguous. ${meaning}`)
+      return cron
+    } catch (error) {
+      if (errorMessage(error).includes('never matches')) return undefined
+      throw error
+    }
+  }
+
+  #skipUser(text: string, line: number): string {
     const { isSystem, user, isUserName } = this.#options
     const [word = ''] = text.split(/[ \t]/, 1)
     const rest = text.slice(word.length).trimStart()
     if (!isSystem) {
       if (rest === '' || !isUserName(word, this.#variables)) return text
-      throw new Error(`"${word}" is a user, and not a program. Pass --system for a file with a user column`)
+      const message = `"${word}" is a user, and not a program. Pass --system for a file with a user column`
+      if ([user, 'root', 'www-data'].includes(word)) throw new Error(message)
+      // Others, such as backup and mail, may be programs that only this host lacks.
+      this.#warnOfLine(line, message)
+      return text
     }
     if (word === user || word === '') return rest
     if (rest === '' || !/^[\w.-]+\$?$/.test(word))
       throw new Error('expected a user and a command after the times. Omit --system for a file without a user column')
     throw new Error(
       `the job is for the user "${word}", but holdfast runs as "${user}" and does not change user. ` +
-        "Move the line to a file of that user's own holdfast cron",
+        "Move the line to a file of that user's own holdfast cron, with its own --namespace",
     )
+  }
+
+  #warnOfLine(line: number, message: string): void {
+    this.#warn(`${line} ${message}`, line, message)
   }
 
   #warn(topic: string, line: number, message: string): void {

@@ -1,5 +1,6 @@
 import { Calendar } from '../../cron/calendar.js'
 import { table } from '../output/layout.js'
+import { AT_STARTUP } from './crontab.js'
 import type { Job } from './job.js'
 
 const COLUMNS = ['KEY', 'SCHEDULE', 'ZONE', 'NEXT', 'THEN', 'THEN'].map((head) => ({ head }))
@@ -7,6 +8,7 @@ const COLUMNS = ['KEY', 'SCHEDULE', 'ZONE', 'NEXT', 'THEN', 'THEN'].map((head) =
 /** Lists each job with its next three times, in its own zone. */
 export function formatDryRun(jobs: readonly Job[], wallMs: number): string {
   const rows = jobs.map(({ key, cron, timeZone }) => {
+    if (cron === AT_STARTUP) return [key, cron, '-', 'at startup', '-', '-']
     const calendar = new Calendar(cron, timeZone, wallMs)
     const first = calendar.next(wallMs)
     const second = calendar.next(first)

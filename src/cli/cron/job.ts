@@ -1,4 +1,4 @@
-import type { ScheduledRun } from '../../cron/options.js'
+import type { ScheduledRun, ScheduleOptions } from '../../cron/options.js'
 import { fullTime } from '../output/wall-time.js'
 import type { Leftovers } from '../run/leftovers.js'
 import type { Variables } from './crontab.js'
@@ -15,11 +15,17 @@ export interface Job {
   /** From a crontab: the command's stdin. Otherwise it shares that of holdfast, and its terminal. */
   readonly input?: string
   /** Overrides `--leftovers`. */
-  readonly leftovers?: Leftovers
+  readonly leftovers?: Leftovers | undefined
+  /** Overrides `--max-hold`. */
+  readonly maxHoldMs?: number | undefined
+  /** Overrides the flags of the schedule. */
+  readonly schedule?: Pick<ScheduleOptions, 'retries' | 'catchUpMs' | 'jitterMs'>
 }
 
 export interface JobList {
   readonly jobs: readonly Job[]
+  /** The `@reboot` lines. */
+  readonly startupJobs?: readonly Job[]
   readonly warnings: readonly string[]
 }
 

@@ -9,6 +9,7 @@ import { within } from '../../core/jobs/history/within.js'
 import { ENGINE } from '../../runtime/engine.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { flushMessages, relay, say } from '../output/output.js'
+import { LinePrefixer } from './line-prefixer.js'
 
 export const TAIL_BYTES = 16_384
 /** With more unwritten output than this, the command has to wait. After its end, the pipes are emptied. */
@@ -40,14 +41,17 @@ function isOutputJoined(): boolean {
 export class OutputCapture {
   stdio: readonly [number | 'pipe', number | 'pipe'] = ['pipe', 'pipe']
   readonly #streams = new Map<Readable, Promise<unknown>>()
+  readonly #flushes: (() => void)[] = []
+  #prefix: string | undefined
   #tail = Buffer.alloc(0)
   #maxBacklog = BACKLOG_BYTES.running
   #backlog = 0
   #isFinished = false
 
   /** The pipes of Node.js are sockets, on which `> /dev/stderr` fails, so this prefers named pipes. */
-  static async open(): Promise<OutputCapture> {
+  static async open(prefix?: string): Promise<OutputCapture> {
     const capture = new OutputCapture()
+    capture.#prefix = prefix
     // Other runtimes do not read from a socket that was created from a descriptor.
     if (ENGINE === 'node') await capture.#openNamedPipes().catch(() => {})
     return capture
@@ -80,8 +84,8 @@ export class OutputCapture {
       if (this.#isFinished) leftBytes += bytes
     }
     this.#streams.set(stream, new Promise((resolve) => stream.on('error', resolve).on('close', resolve)))
-    stream.on('data', (chunk: Buffer) => {
-      this.#tail = Buffer.concat([this.#tail, chunk]).subarray(-TAIL_BYTES)
+    const write = (chunk: Buffer) => {
+      if (chunk.length === 0) return
       const wasDropping = isDropping
       isDropping = leftBytes > MAX_LEFT_BYTES
       if (isDropping && !wasDropping) say('nothing reads the output of the commands; dropping it until that changes')
@@ -92,6 +96,13 @@ export class OutputCapture {
         count(-chunk.length)
         if (backlog <= this.#maxBacklog) stream.resume()
       })
+    }
+    const lines = this.#prefix === undefined ? undefined : new LinePrefixer(this.#prefix)
+    const flush = () => lines && write(lines.flush())
+    this.#flushes.push(flush)
+    stream.on('end', flush).on('data', (chunk: Buffer) => {
+      this.#tail = Buffer.concat([this.#tail, chunk]).subarray(-TAIL_BYTES)
+      write(lines?.push(chunk) ?? chunk)
     })
   }
 
@@ -101,6 +112,7 @@ export class OutputCapture {
     this.#maxBacklog = BACKLOG_BYTES.ended
     for (const stream of this.#streams.keys()) stream.resume()
     await within(systemEnvironment().clock, CLOSE_TIMEOUT_MS, Promise.all(this.#streams.values()))
+    for (const flush of this.#flushes) flush()
     this.#isFinished = true
     leftBytes += this.#backlog
     // The cut may have divided a character of UTF-8, which a strict reader would refuse.

@@ -1,6 +1,7 @@
+import { stat } from 'node:fs/promises'
 import { tryParse } from '../../core/jobs/history/format.js'
 import { JOBS } from '../../core/jobs/history/jobs.js'
-import { systemEnvironment } from '../../runtime/environment.js'
+import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
 import { say } from '../output/output.js'
 import type { CommandSession } from '../run/session.js'
@@ -10,12 +11,14 @@ import { type CrontabSource, loadCrontab } from './crontab-file.js'
 import type { Scheduler } from './scheduler.js'
 
 const MAX_LISTED_JOBS = 10
+const WATCH_INTERVAL_MS = 1_000
 
-/** Reloads a crontab on HUP, and reports the jobs that have left it. */
+/** Reloads a crontab on HUP or a change, and reports the jobs that have left it. */
 export class Reloader {
   readonly #source: CrontabSource
   #queue: Promise<void>
   #attach: (target: [Scheduler, CommandSession]) => void = () => {}
+  readonly #request: () => void
   #isQueued = false
 
   /** Create this before the file is read, so that no change is missed. */
@@ -25,11 +28,36 @@ export class Reloader {
       this.#attach = resolve
     })
     this.#queue = attached.then((target) => void this.#listStoredJobs(...target))
-    process.on('SIGHUP', () => {
+    this.#request = () => {
       if (this.#isQueued) return
       this.#isQueued = true
       this.#queue = this.#queue.then(async () => this.#reload(...(await attached)))
-    })
+    }
+    process.on('SIGHUP', this.#request)
+  }
+
+  /** Await this before the file is read. Unlike `fs.watch`, polling follows a symbolic link that is replaced. */
+  async watch(): Promise<void> {
+    void this.#poll(await this.#version())
+  }
+
+  async #poll(initial: string): Promise<never> {
+    let [loaded, previous] = [initial, initial]
+    for (;;) {
+      await sleep(systemEnvironment().clock, WATCH_INTERVAL_MS, { keepAlive: false })
+      const current = await this.#version()
+      // A file that is still changing may be half written.
+      if (current === previous && current !== loaded) {
+        loaded = current
+        this.#request()
+      }
+      previous = current
+    }
+  }
+
+  async #version(): Promise<string> {
+    const stats = await stat(this.#source.path).catch(() => undefined)
+    return stats?.isFile() ? [stats.ino, stats.size, stats.mtimeMs, stats.ctimeMs].join() : ''
   }
 
   attach(scheduler: Scheduler, session: CommandSession): void {

@@ -53,12 +53,14 @@ function launchOptions({ input, variables }: Job, capture: OutputCapture | undef
   return {
     stdio: [stdin, ...(capture?.stdio ?? (['inherit', 'inherit'] as const))],
     onOutput: (stream, fd) => capture?.read(stream, fd),
-    // A system account's home often does not exist, which does not stop cron either.
-    ...(input !== undefined && { input, isDetached: true, cwd: isDirectory(variables?.HOME) ? variables?.HOME : '/' }),
+    ...(input !== undefined && { input, isDetached: true, cwd: homeOf(variables) }),
   }
 }
 
-function isDirectory(path = ''): boolean {
+/** A system account's home often does not exist, which does not stop cron either. */
+export const homeOf = ({ HOME = '' }: Job['variables'] = {}): string => (isDirectory(HOME) ? HOME : '/')
+
+export function isDirectory(path = ''): boolean {
   try {
     return statSync(`${path}/.`).isDirectory() && path !== ''
   } catch {

@@ -1,4 +1,5 @@
 /** Connects the library's schedule of one key to the supervision of `run`. */
+import { isDeepStrictEqual } from 'node:util'
 import type { LeaseEvent } from '../../core/events.js'
 import type { JobEvent } from '../../core/jobs/history/events.js'
 import { JOBS } from '../../core/jobs/history/jobs.js'
@@ -21,6 +22,7 @@ import type { CommandSession } from '../run/session.js'
 import { suggestCommand } from '../stores/target.js'
 import { type Hooks, RunFailedError } from './hooks.js'
 import { describeRun, type Job } from './job.js'
+import { OutputCapture } from './output-capture.js'
 import { runJob } from './run-job.js'
 import { waitToSpawn } from './spawn-queue.js'
 
@@ -31,6 +33,7 @@ export interface CronContext {
   readonly idle: IdleReport
   readonly log: JsonLog | null
   readonly hooks: Hooks
+  readonly prefixesOutput: boolean
   /** Stops every schedule. */
   readonly ending: AbortSignal
   /** Ends the process with an error after which no run can succeed. */
@@ -71,9 +74,10 @@ export class ScheduledCommand {
   /** Applies to later runs. New times apply once a run in progress has ended. */
   update(job: Job): void {
     const hasNewTimes = job.cron !== this.#job.cron || (job.timeZone ?? 'UTC') !== (this.#job.timeZone ?? 'UTC')
+    const hasNewOptions = !isDeepStrictEqual(job.schedule, this.#job.schedule)
     this.#job = job
     this.#isWanted = true
-    if (hasNewTimes) void this.#stop()
+    if (hasNewTimes || hasNewOptions) void this.#stop()
   }
 
   /** Resolves when a run in progress has ended. */
@@ -109,7 +113,7 @@ export class ScheduledCommand {
       onError() {},
       ...(hooks.hasAlerts && { onAlert: (alert) => hooks.failed(this.#job, alert) }),
     }
-    const all = { ...options, ...listeners, cron, timeZone, signal: ending }
+    const all = { ...options, ...this.#job.schedule, ...listeners, cron, timeZone, signal: ending }
     this.#schedule = new ScheduledJob(session.leases[JOBS], key, all, (due) => this.#try(due))
     const next = this.#announceNext()
     const { quiet, target } = session.request
@@ -167,11 +171,11 @@ export class ScheduledCommand {
     acquired: LeaseEvent | undefined,
     onSpawn: () => void,
   ): Promise<RunFailedError | undefined> {
-    const { log, hooks, options } = this.#context
+    const { log, hooks, options, prefixesOutput } = this.#context
     const { signals, request } = session
     const { plannedAt, attempt, triggered } = started
     this.isRunning = true
-    const capture = await hooks.captureOutput()
+    const capture = await (prefixesOutput ? OutputCapture.open(`[${job.key}] `) : hooks.captureOutput())
     await waitToSpawn()
     onSpawn()
     // The planned time is used up, so a drain lets it run.
@@ -184,7 +188,7 @@ export class ScheduledCommand {
     session.restart(report)
     report.schedule('due', job.key, plannedAt, { attempt, triggered })
     if (acquired) report.observe(acquired)
-    const retries = triggered ? 0 : options.retries
+    const retries = triggered ? 0 : (job.schedule?.retries ?? options.retries)
     const subject = `${describeRun(job.key, started)}${retries > 0 ? ` (attempt ${attempt} of ${retries + 1})` : ''}`
     if (!request.quiet) say(`starting ${subject}`)
     const startedAt = this.#clock.now()

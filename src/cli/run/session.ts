@@ -33,7 +33,7 @@ export interface CommandSession {
   restart(report: Report): void
   /** Calls `work` with a session that shares the store, but has its own reporters for the events of `key`. */
   branch<T>(
-    job: Pick<Request, 'key' | 'command'>,
+    job: Pick<Request, 'key' | 'command'> & { readonly maxHoldMs?: number | undefined },
     report: Report,
     work: (session: CommandSession) => Promise<T>,
   ): Promise<T>
@@ -80,7 +80,9 @@ export async function openSession(
     return Object.assign(reporters, { request: own, namespace, store, leases, signals, warn, restart, branch })
   }
   const branch: CommandSession['branch'] = (job, report, work) => {
-    const session = toSession(startReporting(job.key, report), { ...request, key: job.key, command: job.command })
+    const { key, command, maxHoldMs } = job
+    const own = { ...request, key, command, ...(maxHoldMs !== undefined && { maxHoldMs }) }
+    const session = toSession(startReporting(key, report), own)
     branches.set(job.key, session)
     return work(session).finally(() => branches.delete(job.key))
   }

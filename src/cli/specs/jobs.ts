@@ -63,6 +63,11 @@ function parseHook(flag: string, text: string): string {
   return text
 }
 
+function parseDirectory(flag: string, text: string): string {
+  if (text === '') throw usageError(`${flag} is empty; give a directory, or omit the option`)
+  return text
+}
+
 const LEFTOVERS = ['wait', 'kill', 'leave'] as const
 
 export const CRON_PROCESS_FLAGS = {
@@ -77,6 +82,16 @@ export const CRON_PROCESS_FLAGS = {
     needs: ['file'],
     help: 'with --file: the lines have a user column, as in /etc/crontab',
   },
+  isWatching: { name: 'watch', needs: ['file'], help: 'with --file: reload the file when it changes' },
+  directory: {
+    name: 'chdir',
+    value: 'DIR',
+    choice: 'file',
+    needs: ['file'],
+    parse: parseDirectory,
+    help: 'with --file: start the commands in this directory (default: HOME)',
+  },
+  prefixesOutput: { name: 'prefix-output', help: "write the commands' output as whole lines that begin with [KEY]" },
   isDryRun: { name: 'dry-run', help: "print each job's key, zone and next three times, without a store" },
   maxRunningJobs: {
     name: 'max-running',
@@ -135,7 +150,8 @@ export const CRON: CommandSpec = {
     'TERM, INT, HUP and QUIT are forwarded to a running command and end the schedule. The exit code is then 0, ' +
       'unless that command failed or lost its lease.',
     'With --file, give no key, expression or command. A comment such as "# name: backup" before a line gives its ' +
-      'key, and CRON_TZ its zone. The other options apply to every line.',
+      'key, and CRON_TZ its zone. The other options apply to every line, but a comment such as ' +
+      '"# holdfast: retries=2 max-hold=1h" overrides them for one.',
     'A hook gets HOLDFAST_KEY, HOLDFAST_OUTCOME, HOLDFAST_PLANNED_AT and, if known, HOLDFAST_EXIT_CODE. Its ' +
       "stdin has the end of the run's output, if that ran here. It is killed after 30s.",
   ],

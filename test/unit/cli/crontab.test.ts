@@ -69,6 +69,47 @@ test('a name goes to the next job, unless that is commented out', () => {
   )
 })
 
+test('settings go to the next job, and a wrong one is only a warning', () => {
+  const { entries, warnings } = parse(
+    '# holdfast: retries=2 chdir="/a b" # why\n#holdfast: max-hold=1h jitter=x ttl=1s\n@daily a\n@daily b\n' +
+      '# holdfast: retries=1\n#@daily c\n# holdfast: never set retries=3\n@daily d',
+  )
+  assert.deepEqual(
+    entries.map(({ settings }) => settings),
+    [{ retries: 2, directory: '/a b', maxHoldMs: 3_600_000 }, undefined, {}],
+  )
+  assert.match(warnings.join(), /2: "jitter" is ignored.*2: "ttl" is ignored.*7: this comment is ignored/)
+})
+
+test('what cron accepts is read as cron reads it, with a warning', () => {
+  for (const [line, cron, pattern] of [
+    ['0 0 */1 * 1-5 x', '0 0 */1 * +1-5', /both day fields/],
+    ['0 3 1 * */2 x', '0 3 1 * +*/2', /both day fields/],
+    ['*/90 * * * * x', '*/60 * * * *', /only 0/],
+    ['0 0 */40 * 1 x', '0 0 1 * +1', /only 1/],
+    ['0 0 31 2 * x', undefined, /left out/],
+    ['@reboot x', '@reboot', /each host/],
+    ['@daily echo $(date +"%F")', '@daily', /first %/],
+    ['@daily curl host/a%20b', '@daily', /first %/],
+    ['@daily -n x', '@daily', /cronie/],
+    ['@daily setsid -f x', '@daily', /leftovers=leave/],
+  ] as const) {
+    const { entries, warnings } = parse(line)
+    assert.equal(entries[0]?.cron, cron)
+    assert.match(warnings.join(), pattern)
+  }
+})
+
+test('a repeated command gets another key, and a year is not part of the command', () => {
+  const [boot, first, second, year] = jobsOf('@reboot x\n0 8 * * * x\n0 9 * * * x\n*/2 * * * * * * x')
+  assert.equal(new Set([boot.key, first.key, second.key]).size, 3)
+  assert.deepEqual([first.key, year.key, year.script], [deriveKey('x'), deriveKey('* x'), 'x'])
+})
+
+test('all errors are listed', () => {
+  assert.throws(() => parse('x\n@daily y\n61 * * * * z'), /line 1: .*line 3: /s)
+})
+
 test('every nickname and form of field is accepted', () => {
   const nicknames = 'yearly annually monthly weekly daily midnight hourly'.split(' ').map((name) => `@${name}`)
   const forms = [
@@ -103,21 +144,18 @@ test('what holdfast does differently gets one warning', () => {
 
 test('an error names the line and the remedy, and quotes no command', () => {
   for (const [line, pattern, isSystem] of [
-    ['@reboot x secret', /use elect/],
+    ['@weekly\u00a0secret', /non-breaking space/],
     ['@sometimes x secret', /@sometimes/],
-    ['0 3 */2 * 1 x secret', /both in Debian's cron.* put \+/],
-    ['0 3 1 * */2 x secret', /both in Debian's cron/],
-    ['0 3 *,5 * 1 x secret', /day of month|both in Debian's cron/],
+    ['0 0 3 */2 * 1 x secret', /both in Debian's cron.* put \+/],
     ['60 3 * * * x secret', /minute/],
-    ['0 3 31 2 * x secret', /never matches/],
     ['0 3 * x secret y', /five time fields/],
     ['0 3 * * *', /command is missing/],
     ['0 3 * * * %secret', /command is missing/],
     ['0 3 * * * mon secret', /sixth time field or a program/],
     ['0 3 * * * root x secret', /--system/],
-    ['0 3 * * * root x secret', /"root".* runs as "app"/, true],
+    ['0 3 * * * root x secret', /"root".* runs as "app".*--namespace/, true],
     ['0 3 * * * /bin/x secret', /Omit --system/, true],
-    ['@hourly app first', /line 1 has the same command/],
+    ['@daily app first', /line 1 has the same command/],
     ['A="secret', /matching quote/],
     ['CRON_TZ=Europe/Berlin 0 3 * * * x secret', /line of its own/],
     ['@daily secret\ufffd', /UTF-8/],

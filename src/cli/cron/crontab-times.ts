@@ -1,0 +1,25 @@
+/** Rewrites five time fields that Debian's cron reads differently from `schedule()`. */
+const RANGES = [
+  { first: 0, size: 60 },
+  { first: 0, size: 24 },
+  { first: 1, size: 31 },
+  { first: 1, size: 12 },
+  { first: 0, size: 7 },
+]
+
+export function followDebian(given: readonly string[], warn: (message: string) => void): string {
+  const fields = RANGES.map(({ first, size }, index) =>
+    (given[index] ?? '').replace(/(?<=^|,)(?:\*|(\d+)-\d+)\/(\d+)/g, (step, start = first, length) => {
+      if (Number(length) <= size) return step
+      warn(`the step in "${step}" is longer than its field, so it matches only ${start}, as in cron`)
+      // A star in the minute or hour decides what happens when the clocks change.
+      return index < 2 && step.startsWith('*') ? `*/${size}` : String(start)
+    }),
+  )
+  const days = [given[2] ?? '', given[4] ?? '']
+  if (days.some((field) => field.startsWith('*')) && !days.some((field) => /^(?:[*?]$|\+)/.test(field))) {
+    warn("a day must match both day fields, as in Debian's cron, because one begins with a star")
+    fields[4] = `+${fields[4]}`
+  }
+  return fields.join(' ')
+}
