@@ -9,6 +9,7 @@ import type { Store } from '../store.js'
 import { LazyAbortController } from '../util/cancellation.js'
 import { DEFAULT_TUNING } from '../util/default-tuning.js'
 import { LinkedList, ListNode } from '../util/linked-list.js'
+import { explainTimeout } from '../util/timeout-error.js'
 import { TimerBatches, type TimerTarget, toleranceOf } from '../util/timer-batches.js'
 import { MAX_MS } from './options.js'
 import { CallTimeoutError } from './store-errors.js'
@@ -155,7 +156,7 @@ export class Dispatcher {
     const limitMs = Math.min(this.store.tuning?.connectTimeout?.ms ?? 0, MAX_MS)
     if (this.waking || !(limitMs > callTimeoutMs)) return
     const ended = new LazyAbortController()
-    const timeoutError = () => new CallTimeoutError(limitMs, this.#explainTimeout())
+    const timeoutError = () => new CallTimeoutError(limitMs, explainTimeout(this.store))
     this.#wakeUpEnded = ended
     this.waking = wakeUp(this.store, this.clock, { limitMs, callTimeoutMs, timeoutError }, ended).then((error) => {
       if (this.#wakeUpEnded !== ended) return
@@ -208,15 +209,7 @@ export class Dispatcher {
     this.abandon(call)
     // If one shard hangs, its calls fill the lane. The leases on other shards must not expire in the queue.
     if (call.lane === this.renewals) while (this.renewals.queue.size > 0) this.#sendNext(this.renewals)
-    this.#fail(call, new CallTimeoutError(call.timeoutMs, this.#explainTimeout()))
-  }
-
-  #explainTimeout(): string | undefined {
-    try {
-      return this.store.explainTimeout?.()
-    } catch {
-      return undefined
-    }
+    this.#fail(call, new CallTimeoutError(call.timeoutMs, explainTimeout(this.store)))
   }
 
   /** Reports whether renewals are queued on the heartbeat thread. Acquisitions wait for those too. */

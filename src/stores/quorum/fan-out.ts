@@ -81,7 +81,7 @@ export abstract class Round<T, R> implements TimerTarget {
   /** Returns each member's result for an error message. `text` describes a successful reply. */
   reports(text: (value: T) => string): MemberReport[] {
     return this.members.map((member) => {
-      if (!this.hasResponded(member)) return [member, 'no response']
+      if (!this.hasResponded(member)) return [member, member.explain('no response')]
       const result = this.#results[member.index]
       return [member, this.#failed & member.bit ? result : text(result as T)]
     })

@@ -2,6 +2,7 @@ import { StoreError } from '../../errors.js'
 import type { Clock } from '../../runtime/environment.js'
 import type { CallOptions, ClaimRef, HeldRef, Probe, ReadOptions, Store, Watch } from '../../store.js'
 import { CallContext, cancellationOf } from '../../util/cancellation.js'
+import { explainTimeout } from '../../util/timeout-error.js'
 import { Prober, type ServerInfo } from './prober.js'
 
 /** A request can take this many round trips: SQL members need several, and a busy server adds to each. */
@@ -85,6 +86,12 @@ export class Member {
   /** Records that the caller stopped waiting for a reply. A member that is merely far away remains responsive. */
   recordSilence(waitedMs: number): void {
     this.isUnresponsive ||= waitedMs >= this.patienceMs
+  }
+
+  /** Adds the store's explanation, such as a full pool, to the report of a missing response. */
+  explain(silence: string): string {
+    const explanation = explainTimeout(this.store)
+    return explanation ? `${silence} (${explanation})` : silence
   }
 
   /** The promise form of `send`. */

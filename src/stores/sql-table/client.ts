@@ -19,6 +19,7 @@ export interface ConnectionPool<Reply> {
   idleCount(): number
   /** Whether the pool is open, and has neither an idle connection nor room for a new one. */
   isFull(): boolean
+  hasEnded?(): boolean
   checkOut(): Promise<PooledConnection<Reply>>
   /** Creates a pool of one with this pool's settings and hooks. Absent if they cannot be copied. */
   createExtra?(connectTimeoutMs: number): ExtraPool<Reply>
@@ -27,6 +28,8 @@ export interface ConnectionPool<Reply> {
 /** Its open connection does not keep the process running. */
 export interface ExtraPool<Reply> extends ConnectionPool<Reply> {
   end(): void
+  /** Drops a connection whose hook has not returned, for which `end()` would wait. */
+  abort?(): void
 }
 
 /** Calls `callback` once, after the connection has been released or discarded. */

@@ -116,9 +116,16 @@ export class ExtraConnection<Reply> {
     // A lost connection is replaced from the pool's current settings, whose password may have changed.
     if (this.#pool?.idleCount() === 0) this.#end()
     this.#pool ??= this.#shared.createExtra?.(OPEN_TIMEOUT_MS)
-    if (!this.#pool) return undefined
+    const pool = this.#pool
+    if (!pool) return undefined
     this.#timer ??= this.#clock.timer(CHECK_MS, () => this.#closeIfUnused())
-    const connection = await this.#health.checkOut(this.#pool)
+    // The driver's timeout does not cover the application's hooks.
+    const opening = this.#health.checkOut(pool)
+    const connection = await resultWithin(this.#clock, OPEN_TIMEOUT_MS, opening)
+    if (!connection) {
+      opening.then((late) => late.discard()).catch(() => {})
+      return void pool.abort?.()
+    }
     if (connection.id === this.#tested) return connection
     this.#tested = undefined
     // A pooler accepts a client even if it has no server connection for it.
@@ -139,6 +146,7 @@ export class ExtraConnection<Reply> {
 
   #closeIfUnused(): void {
     const now = this.#clock.now()
+    if (this.#shared.hasEnded?.()) this.#leases.clear()
     for (const [id, expiresAt] of this.#leases) {
       if (now < expiresAt) break
       this.#leases.delete(id)

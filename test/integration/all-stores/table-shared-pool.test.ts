@@ -1,12 +1,15 @@
 /** The table stores on a pool that the application has filled. */
 import assert from 'node:assert/strict'
+import { Socket } from 'node:net'
 import { after, describe, type TestContext, test } from 'node:test'
 import pg from 'pg'
 import { connect } from '../../../src/connect/index.js'
 import { tcpProxy } from '../../../src/faults/index.js'
 import { createLeases } from '../../../src/index.js'
+import { memoryStore } from '../../../src/stores/memory.js'
 import { mysqlTableStore } from '../../../src/stores/mysql.js'
 import { postgresTableStore } from '../../../src/stores/postgres.js'
+import { quorumStore } from '../../../src/stores/quorum.js'
 import { postgresJs } from '../../support/host/sql-clients.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer } from '../../support/servers/postgres.js'
@@ -74,10 +77,12 @@ describe('a shared pool', { concurrency: true }, () => {
       const drain = () => {
         for (const connection of borrowed.splice(0)) connection.release()
       }
+      let ended: Promise<void> | undefined
+      const endPool = () => (ended ??= pool.end())
       t.after(async () => {
         drain()
         await leases.close()
-        await pool.end()
+        await endPool()
         await proxy.close()
       })
       return {
@@ -85,6 +90,8 @@ describe('a shared pool', { concurrency: true }, () => {
         query,
         observer: () => connect(`${database.server.database.url}?locks=table`, { namespace: settings.user }),
         pooled: () => pool.totalCount ?? pool.pool._allConnections.length,
+        drain,
+        endPool,
         fill: async () => borrowed.push(...(await Promise.all(Array.from({ length: settings.size }, () => borrow())))),
         async renewals(count: number) {
           renewals = 0
@@ -146,6 +153,16 @@ describe('a shared pool', { concurrency: true }, () => {
       assert.equal(await lease.release(), 'released')
     })
 
+    test(`${name}: the extra connection closes with the pool, even if a lease is held`, async (t) => {
+      const { leases, fill, drain, endPool, renewals, connections } = await start(t)
+      const lease = await leases.acquire('k', { ...LEASE, ttlMs: 600_000 })
+      await fill()
+      await renewals(2)
+      drain()
+      await endPool()
+      await until('all connections are closed', async () => (await connections()) === 0).finally(() => lease.release())
+    })
+
     test(`${name}: a pool with room gets no extra connection`, async (t) => {
       const { leases, renewals, connections, pooled } = await start(t, { size: 10 })
       await using _lease = await leases.acquire('k', LEASE)
@@ -153,6 +170,65 @@ describe('a shared pool', { concurrency: true }, () => {
       assert.ok((await connections()) <= pooled())
     })
   }
+
+  for (const [hook, ignored] of [
+    ['listener', /set role|SELECT 1/],
+    ['onConnect', /set role/],
+  ] as const) {
+    test(`pg, ${hook}: an extra connection that goes silent after the login is replaced`, async (t) => {
+      const sockets: Socket[] = []
+      function stream() {
+        const socket = new Socket()
+        const write = socket.write.bind(socket)
+        const filter = (data: Buffer) => ignored.test(String(data)) || write(data)
+        if (sockets.push(socket) === 2) socket.once('connect', () => Object.assign(socket, { write: filter }))
+        return socket
+      }
+      const onConnect = async (client: pg.ClientBase) => void (await client.query('set role leaser'))
+      const pool = new pg.Pool({
+        ...postgres.database.config,
+        max: 1,
+        stream,
+        ...(hook === 'onConnect' && { onConnect }),
+      })
+      // Unless the application catches it, a listener's rejection ends the process.
+      const rejections: unknown[] = []
+      if (hook === 'listener')
+        pool.on('connect', (client) => onConnect(client).catch((error) => rejections.push(error)))
+      const leases = createLeases(postgresTableStore(pool), { renewEveryMs: 700, onWarning() {} })
+      const lease = await leases.acquire(hook, { ...LEASE, ttlMs: 25_000 })
+      const borrowed = await pool.connect()
+      t.after(async () => {
+        borrowed.release()
+        await lease.release()
+        await leases.close().finally(() => pool.end())
+      })
+      await new Promise((resolve) => {
+        leases.observe(({ type }) => type === 'renewed' && sockets.length > 2 && resolve(type))
+        lease.signal.addEventListener('abort', resolve)
+      })
+      assert.equal(lease.held, true)
+      assert.equal(sockets[1]?.destroyed, true)
+      assert.deepEqual(rejections, [])
+    })
+  }
+
+  test('a quorum names the full pools of its members', async (t) => {
+    const settings = { ...DEFAULTS, size: 1, user: 'voter' }
+    const members = await Promise.all(
+      Object.values(DATABASES).map(({ open, server }) => open({ ...settings, port: server.port })),
+    )
+    const quorum = quorumStore([...members.map(({ store }) => store), memoryStore()], { allowLocalMembers: true })
+    const leases = createLeases(quorum, { onWarning() {} })
+    await leases.run('vote', LEASE, () => {})
+    const borrowed = await Promise.all(members.map(({ borrow }) => borrow()))
+    t.after(async () => {
+      for (const connection of borrowed) connection.release()
+      await leases.close()
+      await Promise.all(members.map(({ pool }) => pool.end()))
+    })
+    await assert.rejects(leases.acquire('other', { waitMs: 500 }), /connection pool is exhausted/)
+  })
 
   test('a timeout names the pool of a client that hides it', async (t) => {
     const sql = postgresJs(`postgres://postgres@127.0.0.1:${postgres.port}/postgres`, { max: 1 })

@@ -97,6 +97,7 @@ function adaptPool(promised: Client, inner: Client): ConnectionPool<TableReply> 
     isDedicated: dedicatedPools.has(promised),
     idleCount: () => idle.length,
     isFull: () => !inner._closed && idle.length === 0 && (inner._allConnections?.length ?? 0) >= size,
+    hasEnded: () => inner._closed === true,
     ...(canCopy && { createExtra: (timeoutMs) => createExtra(inner as CorePool, timeoutMs) }),
     async checkOut() {
       const lent = await getConnection()

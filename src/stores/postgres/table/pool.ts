@@ -44,6 +44,11 @@ interface PgPoolClient {
   }
 }
 
+interface PgClient extends EventEmitter, Pick<PgPoolClient, 'connection'> {
+  connect(callback: (error?: Error) => void): void
+  query(text: string): Promise<unknown>
+}
+
 interface PgPool extends EventEmitter {
   connect(): Promise<PgPoolClient>
   end(): Promise<void>
@@ -71,21 +76,34 @@ function lender(pool: PgPool): ConnectionPool<TableReply> {
     isDedicated: dedicatedPools.has(pool),
     idleCount: () => pool.idleCount,
     isFull: () => !pool.ending && pool.totalCount - pool.idleCount + pool.waitingCount >= size,
+    hasEnded: () => pool.ending === true,
     checkOut: async () => adaptConnection(await pool.connect()),
   }
 }
 
 function createExtra(pool: PgPool, connectionTimeoutMillis: number): ExtraPool<TableReply> {
   // The constructor of a subclass may take other arguments.
-  const Pool = ownerOf(pool, 'connect')?.constructor as new (options: object, Client: unknown) => PgPool
+  const Pool = ownerOf(pool, 'connect')?.constructor as new (options: object) => PgPool
   const limits = { max: 1, min: 0, idleTimeoutMillis: 0, allowExitOnIdle: true, connectionTimeoutMillis }
+  let latest: PgClient | undefined
+  const abort = () => abortSocket(latest?.connection?.stream)
+  /**
+   * Runs a statement before the hooks do. A full pooler would leave theirs unanswered until the connection closes, and
+   * the unhandled rejection in a `connect` listener would end the process.
+   */
+  class Client extends (pool.Client as new () => PgClient) {
+    override connect(callback: (error?: Error) => void): void {
+      latest = this.on('error', () => {})
+      super.connect((error) => (error ? callback(error) : this.query('SELECT 1').then(() => callback(), callback)))
+    }
+  }
   // The password is not enumerable.
-  const extra = new Pool({ ...pool.options, password: pool.options?.password, ...limits }, pool.Client)
+  const extra = new Pool({ ...pool.options, password: pool.options?.password, ...limits, Client })
   extra.on('error', () => {})
   extra.on('acquire', (client: PgPoolClient) => client.connection?.stream?.unref?.())
   for (const event of ['connect', 'acquire', 'release', 'remove'])
     extra.on(event, (...args) => pool.emit(event, ...args))
-  return { ...lender(extra), end: () => void extra.end().catch(() => {}) }
+  return { ...lender(extra), abort, end: () => void extra.end().catch(() => {}) }
 }
 
 function adaptConnection(client: PgPoolClient): PooledConnection<TableReply> {
