@@ -60,6 +60,7 @@ const DATABASES = {
 }
 
 const LEASE = { ttlMs: 6_000, waitMs: 30_000 }
+const CLIENT = { renewEveryMs: 700, waitForStore: true, onWarning() {} }
 let users = 0
 
 describe('a shared pool', { concurrency: true }, () => {
@@ -69,7 +70,7 @@ describe('a shared pool', { concurrency: true }, () => {
       const proxy = await tcpProxy({ port: database.server.port, latencyMs: settings.latencyMs })
       const { pool, store, borrow, query } = await database.open({ ...settings, port: proxy.port })
       let renewals = 0
-      const leases = createLeases(store, { namespace: settings.user, renewEveryMs: 700, onWarning() {} })
+      const leases = createLeases(store, { namespace: settings.user, ...CLIENT })
       leases.observe(({ type }) => {
         if (type === 'renewed') renewals++
       })
@@ -195,7 +196,7 @@ describe('a shared pool', { concurrency: true }, () => {
       const rejections: unknown[] = []
       if (hook === 'listener')
         pool.on('connect', (client) => onConnect(client).catch((error) => rejections.push(error)))
-      const leases = createLeases(postgresTableStore(pool), { renewEveryMs: 700, onWarning() {} })
+      const leases = createLeases(postgresTableStore(pool), CLIENT)
       const lease = await leases.acquire(hook, { ...LEASE, ttlMs: 25_000 })
       const borrowed = await pool.connect()
       t.after(async () => {
@@ -219,7 +220,7 @@ describe('a shared pool', { concurrency: true }, () => {
       Object.values(DATABASES).map(({ open, server }) => open({ ...settings, port: server.port })),
     )
     const quorum = quorumStore([...members.map(({ store }) => store), memoryStore()], { allowLocalMembers: true })
-    const leases = createLeases(quorum, { onWarning() {} })
+    const leases = createLeases(quorum, CLIENT)
     await leases.run('vote', LEASE, () => {})
     const borrowed = await Promise.all(members.map(({ borrow }) => borrow()))
     t.after(async () => {
