@@ -1,6 +1,7 @@
 import { systemEnvironment } from '../runtime/environment.js'
 import type { CallOptions, Store } from '../store.js'
 import { cancellationOf, cancelledError } from '../util/cancellation.js'
+import { explainTimeout } from '../util/timeout-error.js'
 import { QuorumAcquire } from './quorum/acquire.js'
 import { inspect, list, probe, revoke, revokeGrant } from './quorum/admin.js'
 import { adopt, detach } from './quorum/adoption.js'
@@ -68,6 +69,10 @@ export function quorumStore(members: readonly Store[], options: QuorumOptions = 
 
   const store: Store = {
     name,
+    explainTimeout() {
+      const member = members.find(explainTimeout)
+      return member && `${member.location ?? member.name}: ${explainTimeout(member)}`
+    },
     location: `the quorum of ${members.map((member) => member.location ?? member.name).join(', ')}`,
     traits,
     tuning: combineTuning(members),

@@ -125,8 +125,10 @@ describe('a shared pool', { concurrency: true }, () => {
     }
 
     test(`${name}: a job keeps its lease behind 600 of its own queries, 60 ms away`, async (t) => {
-      const { leases, query } = await start(t, { size: 10, latencyMs: 60 })
+      const { leases, query, renewals } = await start(t, { size: 10, latencyMs: 60 })
       await leases.run('k', LEASE, async (lease) => {
+        // A slow first grant has used up part of the TTL.
+        await renewals(1)
         await Promise.all(Array.from({ length: 600 }, () => query(database.sleep)))
         assert.equal(lease.held, true)
       })
@@ -142,7 +144,7 @@ describe('a shared pool', { concurrency: true }, () => {
 
     test(`${name}: renewals wait for the pool if the server refuses another connection`, async (t) => {
       const { leases, query, renewals } = await start(t, { serverLimit: 2 })
-      const lease = await leases.acquire('k', LEASE)
+      const lease = await leases.acquire('k', { ...LEASE, ttlMs: 20_000 })
       let isBusy = true
       const load = Array.from({ length: 14 }, async () => {
         while (isBusy) await query(database.sleep)
@@ -219,16 +221,20 @@ describe('a shared pool', { concurrency: true }, () => {
     const members = await Promise.all(
       Object.values(DATABASES).map(({ open, server }) => open({ ...settings, port: server.port })),
     )
-    const quorum = quorumStore([...members.map(({ store }) => store), memoryStore()], { allowLocalMembers: true })
-    const leases = createLeases(quorum, CLIENT)
+    const quorum = (options = {}) =>
+      quorumStore([...members.map(({ store }) => store), memoryStore()], { allowLocalMembers: true, ...options })
+    const leases = createLeases(quorum(), CLIENT)
+    // Its calls time out before its members do.
+    const unused = createLeases(quorum({ memberTimeoutMs: 3_000 }), { ...CLIENT, callTimeoutMs: 500 })
     await leases.run('vote', LEASE, () => {})
     const borrowed = await Promise.all(members.map(({ borrow }) => borrow()))
     t.after(async () => {
       for (const connection of borrowed) connection.release()
-      await leases.close()
+      await Promise.all([leases.close(), unused.close()])
       await Promise.all(members.map(({ pool }) => pool.end()))
     })
-    await assert.rejects(leases.acquire('other', { waitMs: 500 }), /connection pool is exhausted/)
+    for (const each of [leases, unused])
+      await assert.rejects(each.acquire('other', { waitMs: 500 }), /connection pool is exhausted/)
   })
 
   test('a timeout names the pool of a client that hides it', async (t) => {
