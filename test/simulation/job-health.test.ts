@@ -149,7 +149,7 @@ for (const [rule, name, only, edit, firstSeed] of [
     'late trigger',
     'a trigger never expires',
     ['backfill', 'slow'],
-    cron('triggers', 'jobs.clock.wall() <= expiresAt', 'true'),
+    cron('triggers', 'this.#context.jobs.clock.wall() <= trigger.expiresAt', 'true'),
     3,
   ],
   [
