@@ -24,6 +24,7 @@ export function slowStartAdvice(
 ): string {
   const { option, ms } = store.tuning?.connectTimeout ?? {}
   if (wasReached || store.traits.scope !== 'network' || !isSilence(error)) return ''
+  if (errorMessage(error).includes('pool is exhausted')) return ''
   if (option && errorMessage(error).includes(optionName(option))) return ''
   const wait = canWait && `set ${optionName('waitForStore')} and ${optionName('waitMs')}`
   const remedy = option ? `${ms === undefined ? 'set' : 'raise'} the store's ${optionName(option)}` : wait

@@ -44,7 +44,7 @@ export async function waitForBackground(context: WaitScope, tree: ProcessTree, g
   run?.liftMaxHold()
   do {
     if (clock.now() >= maxHoldAt) return 'at max-hold'
-    if (clock.wall() >= nextAt) return 'at the next planned time'
+    if (clock.wall() >= nextAt) return 'for the next run'
     // All runs wake together, and so share a scan.
     await sleep(clock, POLL_MS - (clock.now() % POLL_MS), { keepAlive: true })
     if (signals.stopping.aborted) return STOPPED

@@ -140,7 +140,7 @@ async function guardCommand(
         watchdog.announceTermination(killInMs)
         report.terminating(killInMs)
         const next = `SIGKILL follows in ${formatDuration(killInMs)}`
-        const advice = leftovers ? `; the setting leftovers=wait|kill|leave is ${leftovers.action}` : ''
+        const advice = leftovers ? `; see the setting leftovers=wait|kill|leave (now ${leftovers.action})` : ''
         if (hasLeftovers) return say(`sent SIGTERM to the processes that the command left running, ${next}${advice}`)
         const why = lease.signal.aborted
           ? ''

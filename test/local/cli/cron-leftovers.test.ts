@@ -46,7 +46,7 @@ describe('background work', { concurrency: 2 }, () => {
 
   isolatedLinuxTest('the next planned time ends it', async (cli) => {
     const replica = cli.start(['cron', '--leftovers=wait', 'job', '* * * * * *', '-c', ENDLESS])
-    await replica.waitForOutput(/terminated at the next planned time[\s\S]*failed with exit code 143[\s\S]*starting/)
+    await replica.waitForOutput(/terminated for the next run[\s\S]*failed with exit code 143[\s\S]*starting/)
     assert.ok(!alive(pidsIn(replica.stdout())[0]))
   })
 
