@@ -108,7 +108,8 @@ describe('mysql://', () => {
     const { code, stderr } = await cli.run(['show', ...stores, 'k'])
     assert.equal(code, 69, stderr)
     const named = addresses.map(({ kind, at }) => `${kind} at ${at}, database test`)
-    assert.ok(stderr.endsWith(`: ${named.join(' and ')}: no response\n`), stderr)
+    const advice = "if the server needs time to wake up, set the store's connect-timeout"
+    assert.ok(stderr.endsWith(`: ${named.join(' and ')}: no response; ${advice}\n`), stderr)
     assert.doesNotMatch(stderr, /secret/)
   })
 
