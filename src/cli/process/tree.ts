@@ -11,6 +11,8 @@ const MAX_STOP_SCANS = 20
 /** How long the result of another tree's scan can stand in for a scan, and how long if it is only to be remembered. */
 const SHARED_SCAN_MS = 50
 const REMEMBERED_SCAN_MS = 500
+/** A kill takes several scans, and may wait for those of the previous one. A longer scan is taken for a pause. */
+const KILL_LEAD = { scans: 12, maxScanMs: 300, decay: 0.95 }
 
 const now = (): number => systemEnvironment().clock.now()
 
@@ -40,6 +42,8 @@ export class ProcessTree {
   static readonly #sharing = new Set<ProcessTree>()
   /** The trees that are stopped, and about to be killed together. */
   static readonly #doomed = new Set<ProcessTree>()
+  /** The duration of the slowest recent scan. */
+  static #scanMs = 0
   readonly root: TreeRoot
   /** Start times by process ID. A process that was found once remains a member after its parent exits. */
   #known = new Map<number, number>()
@@ -60,6 +64,11 @@ export class ProcessTree {
   shareScans(): () => void {
     if (this.#canScan) ProcessTree.#sharing.add(this)
     return () => void ProcessTree.#sharing.delete(this)
+  }
+
+  /** How much earlier a kill must begin because the other commands of this process may be killed with it. */
+  get killLeadMs(): number {
+    return ProcessTree.#sharing.size > 1 ? KILL_LEAD.scans * ProcessTree.#scanMs : 0
   }
 
   /** Records the current members, so that they can still be found if they later detach from the command. */
@@ -112,12 +121,14 @@ export class ProcessTree {
         },
       }),
     )
+    const startedAt = now()
     try {
       findMembers(searches)
     } catch {
       return
     }
     const at = now()
+    ProcessTree.#scanMs = Math.max(Math.min(at - startedAt, KILL_LEAD.maxScanMs), ProcessTree.#scanMs * KILL_LEAD.decay)
     for (const { tree, members } of results) {
       tree.#known = new Map(members.map(({ pid, started }) => [pid, started]))
       tree.#unread = { members, at }

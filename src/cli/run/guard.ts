@@ -6,6 +6,8 @@ import type { ProcessTree } from '../process/tree.js'
 import { type Plan, stepAt } from './plan.js'
 
 const DEADLINE_STEP_MS = 1
+/** The share of the grace period that a slow kill may take. */
+const MAX_LEAD_SHARE = 0.75
 
 /** The part of a lease that a guard uses. The watchdog implements it from the orders it receives. */
 export interface GuardedLease {
@@ -124,6 +126,11 @@ export class Guard {
     return Math.min(this.#clock.now() + this.#plan.graceMs, this.#deadline - this.#plan.marginMs)
   }
 
+  #latestKill(): number {
+    const { marginMs, graceMs } = this.#plan
+    return this.#deadline - marginMs - Math.min(this.#tree.killLeadMs, graceMs * MAX_LEAD_SHARE)
+  }
+
   #handleLoss(): void {
     const reason: unknown = this.#lease.signal.reason
     const isStillLocked = reason instanceof LeaseLostError && ['revoked', 'max-hold'].includes(reason.reason)
@@ -140,7 +147,7 @@ export class Guard {
     if (!this.#lease.signal.aborted) this.#lease.signal.addEventListener('abort', this.#onAbort)
     const [clock, tree, events] = [this.#clock, this.#tree, this.#events]
     const [killAtNow, hasCommandExited, wasTermSent] = [
-      () => this.#killAt,
+      () => Math.min(this.#killAt, this.#latestKill()),
       () => this.#commandEnded,
       () => this.#wasTermSent,
     ]

@@ -9,7 +9,7 @@ import { type Fixture, onFixture } from '../../support/core/fixture.js'
 /** With the fixture's TTL of 1 s, the deadline is 988 ms after a renewal and the margin is 50 ms. */
 const PLAN = createPlan(1_000, 200)
 
-async function guarded({ env: { clock }, leases, runUntil }: Fixture, heartbeat: boolean) {
+async function guarded({ env: { clock }, leases, runUntil }: Fixture, heartbeat: boolean, killLeadMs = 0) {
   const startedAt = clock.now()
   const lease = await runUntil(leases.acquire('k', { heartbeat }))
   const times: { lost?: number; term?: number; kill?: number } = {}
@@ -17,7 +17,8 @@ async function guarded({ env: { clock }, leases, runUntil }: Fixture, heartbeat:
     times[name] ??= Math.round(clock.now() - startedAt)
   }
   lease.signal.addEventListener('abort', record('lost'))
-  const tree: Pick<ProcessTree, 'terminate' | 'kill' | 'scan'> = {
+  const tree: Pick<ProcessTree, 'terminate' | 'kill' | 'scan' | 'killLeadMs'> = {
+    killLeadMs,
     terminate: record('term'),
     kill: record('kill'),
     scan: () => ({ seen: [], isGone: times.kill !== undefined }),
@@ -42,6 +43,16 @@ onFixture(
     assert.deepEqual(times, { term: 738, kill: 938, lost: 988 })
   },
 )
+
+for (const [leadMs, kill] of [
+  [100, 838],
+  [5_000, 788],
+])
+  onFixture(`a kill that takes ${leadMs} ms begins earlier, but after TERM`, async (fixture) => {
+    const { times } = await guarded(fixture, false, leadMs)
+    await stepOneTtl(fixture)
+    assert.deepEqual(times, { term: 738, kill, lost: 988 })
+  })
 
 for (const [name, force] of [
   ['a revocation sends TERM in the next step and KILL after the grace', false],
