@@ -40,6 +40,10 @@ export function commandWarnings(command: string): string[] {
   if (/^-[nqs]\s/.test(script)) warnings.push('options before the command, as in cronie, make it fail. Remove them')
   if (input !== '' && /\/dev\/stdin|\/fd\/0/.test(script))
     warnings.push('the input after % is a socket, which Linux cannot open by a path. Put "cat |" before the command')
+  if (/\/dev\/std(?:out|err)\b|\/(?:dev|self)\/fd\/[12]\b/.test(script))
+    warnings.push(
+      "without --prefix-output, this reopens holdfast's output, which can fail or truncate a log. Use >&1 or >&2",
+    )
   if (/(?:^|[\s;&|(/])(?:setsid|start-stop-daemon|daemonize)\s/.test(unquoted)) warnings.push(DAEMON_WARNING)
   return warnings
 }

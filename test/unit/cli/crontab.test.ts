@@ -92,6 +92,7 @@ test('what cron accepts is read as cron reads it, with a warning', () => {
     ['@daily echo $(date +"%F")', '@daily', /first %/],
     ['@daily curl host/a%20b', '@daily', /first %/],
     ['@daily -n x', '@daily', /cronie/],
+    ['@daily x >/dev/stdout', '@daily', /reopens holdfast's output/],
     ['@daily setsid -f x', '@daily', /leftovers=leave/],
   ] as const) {
     const { entries, warnings } = parse(line)
