@@ -1,6 +1,7 @@
 /** What must hold for each store on the compare-and-swap engine. */
 import { test } from 'node:test'
 import type { Store } from '../../src/index.js'
+import { until } from '../support/waiting/until.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
 import { storeChecks } from './store-checks.js'
 import type { Feature, Version } from './versions.js'
@@ -26,6 +27,8 @@ export function casChecks({ feature, url, open, dump }: CasServer): void {
         const leases = (await version.load('.')).createLeases(await open(version, place), { ttlMs: 60_000 })
         t.after(() => leases.close())
         await leases.once('recorded', { slot: 'a' }, () => {})
+        // `once()` can return before the history's lease is released.
+        await until('the history is free', async () => !/grantedAt/.test(JSON.stringify(await dump(place))))
         const stored = await leases.runAll(['plain', 'Not a/DNS name, and longer than the slug'], () => dump(place))
         const entries = JSON.parse(JSON.stringify(stored), (_name, value) =>
           typeof value === 'string' && value.startsWith('{"v":') ? JSON.parse(value) : value,

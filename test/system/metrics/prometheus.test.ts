@@ -21,7 +21,6 @@ const CONTRACT = [
   ['holdfast_job_overdue', 'gauge', ''],
   ['holdfast_job_paused', 'gauge', ''],
   ['holdfast_job_runs_total', 'counter', 'outcome'],
-  ['holdfast_job_alerts_total', 'counter', 'outcome'],
   ['holdfast_lease_acquired_total', 'counter', ''],
   ['holdfast_lease_hold_seconds', 'histogram', 'le'],
   ['holdfast_lease_lost_total', 'counter', 'reason'],

@@ -10,10 +10,9 @@ for (const [message, expected] of [
   ["Hostname/IP does not match certificate's altnames: IP: ::1 is not in the cert's list: ", /another host.*lists$/],
   ['certificate signature failure', /not trusted/],
   ['certificate has expired', /renew it/],
+  ['sslv3 alert certificate expired', /^the server refused the client certificate/],
+  ['tlsv13 alert certificate required', /^the server requires a client certificate/],
 ] as const)
   test(`explains ${message}`, () => assert.match(describeCertificateError(new Error(message)), expected))
 
-test("leaves other errors alone, including the server's rejection of a client certificate", () => {
-  for (const message of ['read ECONNRESET', 'sslv3 alert certificate expired', 'tlsv13 alert certificate required'])
-    assert.equal(describeCertificateError(new Error(message)), null)
-})
+test('leaves other errors alone', () => assert.equal(describeCertificateError(new Error('read ECONNRESET')), null))
