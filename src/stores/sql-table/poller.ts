@@ -115,7 +115,11 @@ export class Poller {
   }
 
   close(): void {
-    for (const watched of this.#keys.values()) watched.turn.cancel(watched)
+    for (const watched of this.#keys.values()) {
+      watched.turn.cancel(watched)
+      // A poll in flight still has the key.
+      watched.waiters.clear()
+    }
     this.#keys.clear()
     this.#next?.timer.cancel()
   }
