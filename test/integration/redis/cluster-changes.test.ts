@@ -180,6 +180,8 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       assert.match(`${refused}`, /replica/)
       const lease = await fixture.leases.acquire('lost')
       await cluster.failover(slot)
+      // A new client refuses a master until the others have heard of its promotion.
+      await cluster.waitUntilSettled()
       const next = await other.leases.acquire('lost', { waitMs: 20_000 })
       assert.ok(next.fence > lease.fence)
       assert.match(`${(await waitForLoss(lease)).reason}`, /missing|taken/)
