@@ -2,7 +2,7 @@
 import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { shellLine } from '../../src/cli/output/shell.js'
+import { shellLine } from '../../src/display/shell.js'
 import type { Deployment } from '../../src/torture/deployments/deployment.js'
 import { launchDeployment } from '../../src/torture/deployments/launch.js'
 import { KINDS } from '../../src/torture/names.js'

@@ -1,9 +1,9 @@
 /** Warnings are printed even with `--quiet`: each one describes a setup that can give wrong results. */
 import { adapterFor } from '../connect/store-url.js'
 import { DEFAULTS } from '../core/options.js'
+import { shellWord } from '../display/shell.js'
 import type { LeaseWarning, Store, WarningListener } from '../store.js'
 import { say } from './output/output.js'
-import { shellWord } from './output/shell.js'
 import type { Target } from './stores/target.js'
 import { storeUrlHint } from './stores/url-hint.js'
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { symlinkSync } from 'node:fs'
 import { test } from 'node:test'
-import { explain } from '../../src/cli/output/job-reasons.js'
+import { explain } from '../../src/display/job-reasons.js'
 import { IS_SAMPLE } from '../support/host/sample.js'
 import { runChild } from '../support/processes/child.js'
 import { checkJob, newTally } from '../support/simulation/job-rules.js'

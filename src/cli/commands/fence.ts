@@ -1,8 +1,8 @@
+import { shellWord } from '../../display/shell.js'
 import { fenceMigration, type SqlDialect } from '../../fencing/index.js'
 import { privilegesComment } from '../../fencing/sql/privileges.js'
 import { asUsage, EXIT, usageError } from '../exit.js'
 import { print, printVerbatim } from '../output/output.js'
-import { shellWord } from '../output/shell.js'
 import { getOption, has, type Parsed } from '../parser/args.js'
 import { DIALECTS } from '../specs/fence.js'
 

@@ -1,5 +1,5 @@
 import type { ScheduledRun, ScheduleOptions } from '../../cron/options.js'
-import { fullTime } from '../output/wall-time.js'
+import { fullTime } from '../../display/wall-time.js'
 import type { Leftovers } from '../run/leftovers.js'
 import type { Variables } from './crontab.js'
 

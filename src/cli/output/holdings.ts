@@ -2,13 +2,13 @@
 import { hostname } from 'node:os'
 import { DEFAULTS } from '../../core/options.js'
 import { SLOTS } from '../../core/patterns/shared-keys.js'
+import { type Entry, type KeyState, withoutRepeatedSlots } from '../../display/read-write.js'
+import { fullTime, isoTime, localTime } from '../../display/wall-time.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { Holding, Store } from '../../store.js'
 import { formatDuration } from '../../util/format-duration.js'
 import { forceRevokeAdvice, revokeAdvice, suggestCommand, type Target } from '../stores/target.js'
 import { type Column, formatFields, table } from './layout.js'
-import { type Entry, type KeyState, withoutRepeatedSlots } from './read-write.js'
-import { fullTime, isoTime, localTime } from './wall-time.js'
 
 const COLUMNS: readonly Column[] = [
   { head: 'KEY', flexible: true },

@@ -1,11 +1,18 @@
 /** Formats the status of jobs as tables. */
 import { formatExactDuration } from '../../connect/duration.js'
 import type { JobRun, JobStatus } from '../../core/jobs/history/status.js'
+import {
+  describePause,
+  describeTrigger,
+  explain,
+  isAbandoned,
+  lacksMessage,
+  NO_MESSAGES,
+} from '../../display/job-reasons.js'
+import { fullTime, localTime } from '../../display/wall-time.js'
 import { formatDuration } from '../../util/format-duration.js'
-import { describePause, describeTrigger, explain, isAbandoned, lacksMessage, NO_MESSAGES } from './job-reasons.js'
 import { type Column, formatFields, table } from './layout.js'
 import { printable } from './printable.js'
-import { fullTime, localTime } from './wall-time.js'
 
 const JOB_COLUMNS: readonly Column[] = [
   { head: 'KEY', flexible: true },

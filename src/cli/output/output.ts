@@ -5,9 +5,10 @@
  */
 import { constants, fstatSync, openSync, readFileSync, write } from 'node:fs'
 import { Writable } from 'node:stream'
+import { escapeJson } from '../../display/controls.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { CliError, EXIT } from '../exit.js'
-import { escapeJson, printable } from './printable.js'
+import { printable } from './printable.js'
 
 export { printable }
 

@@ -1,9 +1,9 @@
 /** The table of commands, built from `specs/`. It drives the parser, `--help`, the manual page and shell completion. */
 
 import { quoteInput } from '../../connect/redact.js'
+import { shellWord } from '../../display/shell.js'
 import { nearest } from '../../util/nearest.js'
 import { usageError } from '../exit.js'
-import { shellWord } from '../output/shell.js'
 import { COMPLETION } from '../specs/completion.js'
 import { ACQUIRE, RELEASE, RENEW } from '../specs/detached.js'
 import { DOCTOR } from '../specs/doctor.js'

@@ -1,6 +1,6 @@
 import { closeSync, constants, openSync, readSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
-import { shellWord } from '../output/shell.js'
+import { shellWord } from '../../display/shell.js'
 
 /** Linux reads no more of a `#!` line than this. */
 const FIRST_LINE_BYTES = 256

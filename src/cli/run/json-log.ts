@@ -1,9 +1,10 @@
 import { close, constants, open, write } from 'node:fs'
+import { escapeJson } from '../../display/controls.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { usageError } from '../exit.js'
 import { describeOpenError } from '../output/file-errors.js'
 import { say } from '../output/output.js'
-import { escapeJson, maskPasswords } from '../output/printable.js'
+import { maskPasswords } from '../output/printable.js'
 
 /** How long to wait for pending writes at the end of a run. */
 const FLUSH_TIMEOUT_MS = 2_000

@@ -32,8 +32,11 @@ const DIRECTIONS: Record<string, { readonly values: readonly string[]; readonly 
   connect: { values: ['base', 'core', 'stores', 'connect', 'thread'] },
   thread: { values: ['base', 'core', 'stores', 'connect', 'thread'] },
   cron: { values: ['base', 'core', 'cron'] },
+  display: { values: ['base', 'core', 'connect', 'cron', 'display'] },
+  // It reaches the store only through the public methods of `Leases`.
+  dashboard: { values: ['base', 'display', 'dashboard'], types: ['core'] },
   torture: { values: BELOW_CLI },
-  cli: { values: [...BELOW_CLI, 'cli'] },
+  cli: { values: [...BELOW_CLI, 'display', 'dashboard', 'cli'] },
 }
 
 /** Returns the layer of a source file. The base layer is the public contract, `util/` and `runtime/`. */

@@ -1,5 +1,5 @@
 /** Plays a random history of one scheduled job, and writes down what really happened and what a monitor saw. */
-import { explain as currentExplain } from '../../../src/cli/output/job-reasons.js'
+import { explain as currentExplain } from '../../../src/display/job-reasons.js'
 import { StoreError } from '../../../src/index.js'
 import { plainClaim } from '../core/claims.js'
 import { createFleet, HOUR, MINUTE, SECOND } from './fleet.js'

@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { CliError } from '../../../src/cli/exit.js'
 import { printable } from '../../../src/cli/output/output.js'
-import { shellWord } from '../../../src/cli/output/shell.js'
 import { parse } from '../../../src/cli/parser/args.js'
 import { COMMANDS, type CommandSpec } from '../../../src/cli/parser/commands.js'
 import { formatHelp, formatOverview } from '../../../src/cli/parser/help.js'
+import { shellWord } from '../../../src/display/shell.js'
 import { cliFixture } from '../../support/cli/fixture.js'
 
 const spec = (name: string): CommandSpec => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { fullTime } from '../../../src/cli/output/wall-time.js'
 import { parseInstant } from '../../../src/cli/parser/instant.js'
+import { fullTime } from '../../../src/display/wall-time.js'
 
 test('every spelling of an offset gives the same instant', () => {
   const instant = Date.UTC(2028, 1, 29, 1, 30)

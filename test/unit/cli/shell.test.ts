@@ -7,11 +7,11 @@ import { join } from 'node:path'
 import { after, describe, test } from 'node:test'
 import { acquireAdvice } from '../../../src/cli/output/holdings.js'
 import { printable } from '../../../src/cli/output/output.js'
-import { shellLine } from '../../../src/cli/output/shell.js'
 import { getOption, parse } from '../../../src/cli/parser/args.js'
 import { findCommand } from '../../../src/cli/parser/commands.js'
 import { forceRevokeAdvice, resolveTarget, revokeAdvice, suggestCommand } from '../../../src/cli/stores/target.js'
 import { checkNames } from '../../../src/cli/warnings.js'
+import { shellLine } from '../../../src/display/shell.js'
 import { SeededRandom } from '../../../src/simulation/random.js'
 
 const home = mkdtempSync(join(tmpdir(), 'holdfast-shell-'))

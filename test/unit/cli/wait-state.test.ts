@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { truncateToLine } from '../../../src/cli/output/live-terminal.js'
-import { isoTime, localTime } from '../../../src/cli/output/wall-time.js'
 import { type AttemptEvent, Reminders, WaitState } from '../../../src/cli/run/wait-state.js'
+import { isoTime, localTime } from '../../../src/display/wall-time.js'
 
 const event = (fields: Partial<AttemptEvent>): AttemptEvent => ({
   ...{ type: 'attempt', namespace: 'n', key: 'k', store: 's', durationMs: 1, attempt: 2, outcome: 'held' },

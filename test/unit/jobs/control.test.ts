@@ -1,7 +1,7 @@
 /** Pauses and triggers, in virtual time at a round trip of 60 ms. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { explain, isAbandoned } from '../../../src/cli/output/job-reasons.js'
+import { explain, isAbandoned } from '../../../src/display/job-reasons.js'
 import { StoreError } from '../../../src/index.js'
 import { createFleet, DAY, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 

@@ -1,7 +1,7 @@
 /** The cases behind the rules of `test/simulation/job-health.test.ts`, with their exact results. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { explain } from '../../../src/cli/output/job-reasons.js'
+import { explain } from '../../../src/display/job-reasons.js'
 import { StoreError } from '../../../src/index.js'
 import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 

@@ -1,7 +1,7 @@
 /** Many schedules in one process: the limit on starts, and `maxRunningJobs`. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { explain } from '../../../src/cli/output/job-reasons.js'
+import { explain } from '../../../src/display/job-reasons.js'
 import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const DUE = Date.parse('2030-01-01T02:00Z')

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { explain } from '../../../src/cli/output/job-reasons.js'
 import { schedule } from '../../../src/cron/index.js'
+import { explain } from '../../../src/display/job-reasons.js'
 import { StoreError } from '../../../src/index.js'
 import { testLeases } from '../../../src/testing/index.js'
 import { settling } from '../../support/core/fixture.js'

@@ -1,5 +1,5 @@
-import { redactValue } from '../../connect/redact.js'
-import { escapeControls, UNPRINTABLE } from './printable.js'
+import { redactValue } from '../connect/redact.js'
+import { escapeControls, UNPRINTABLE } from './controls.js'
 
 /** Quotes a word so that it is safe to display and to paste into a shell. A password in it is masked. */
 export function shellWord(value: string): string {

@@ -1,6 +1,6 @@
 /** Explains the problem of a job. A reason states what the store shows, and names a cause only if one was observed. */
-import type { JobPause, JobTrigger } from '../../core/jobs/control/status.js'
-import type { JobRun, JobStatus } from '../../core/jobs/history/status.js'
+import type { JobPause, JobTrigger } from '../core/jobs/control/status.js'
+import type { JobRun, JobStatus } from '../core/jobs/history/status.js'
 import { fullTime } from './wall-time.js'
 
 /** A live scheduler records a miss within this time. */

@@ -1,8 +1,8 @@
 /** Recognizes the leases that make up a read-write lock, so that `ls` and `show` can present them as one. */
-import type { Leases } from '../../core/leases.js'
-import { parseSlotKey, SLOTS, slotKeys, slotPrefix, WRITER_SLOT } from '../../core/patterns/shared-keys.js'
-import { systemEnvironment } from '../../runtime/environment.js'
-import type { Holding } from '../../store.js'
+import type { Leases } from '../core/leases.js'
+import { parseSlotKey, SLOTS, slotKeys, slotPrefix, WRITER_SLOT } from '../core/patterns/shared-keys.js'
+import { systemEnvironment } from '../runtime/environment.js'
+import type { Holding } from '../store.js'
 
 /** A stored lease, and its role if it belongs to a read-write lock. */
 export interface Entry extends Holding {
