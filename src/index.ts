@@ -40,3 +40,4 @@ export {
   type Timer,
 } from './runtime/environment.js'
 export type * from './store.js'
+export type { AllowUndefined } from './util/allow-undefined.js'

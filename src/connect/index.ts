@@ -1,6 +1,7 @@
 import { createLeases, type Leases } from '../core/leases.js'
 import type { LeasesOptions } from '../core/options.js'
 import type { QuorumOptions } from '../stores/quorum.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { describeValue } from '../util/validate.js'
 import { InputError } from './input-error.js'
 import { openMembers, validateQuorum } from './open.js'
@@ -52,7 +53,7 @@ interface UrlObject {
  */
 export async function connect(
   url: string | UrlObject | undefined | readonly (string | UrlObject | undefined)[],
-  options: ConnectOptions = {},
+  options: AllowUndefined<Omit<ConnectOptions, 'quorum'> & { readonly quorum?: AllowUndefined<QuorumOptions> }> = {},
 ): Promise<Leases> {
   const members = Array.from(Array.isArray(url) ? url : [url], parseMember)
   if (members.length === 0) throw new InputError('connect: the array is empty; pass at least one store URL')
@@ -82,7 +83,11 @@ function parseMember(given: unknown): StoreDescription {
   throw new InputError('connect: refuse: is the placeholder set by holdfast run --no-inherit-store; pass a store URL')
 }
 
-function validateHeartbeat({ heartbeat = 'event-loop', maxBlockedMs, workerFile }: ConnectOptions): void {
+function validateHeartbeat({
+  heartbeat = 'event-loop',
+  maxBlockedMs,
+  workerFile,
+}: AllowUndefined<Omit<ConnectOptions, 'quorum'>>): void {
   if (heartbeat !== 'event-loop' && heartbeat !== 'thread') {
     const hint = typeof heartbeat === 'boolean' ? `; pass heartbeat: ${heartbeat} to acquire() or run() instead` : ''
     throw new InputError(

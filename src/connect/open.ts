@@ -1,6 +1,7 @@
 /** Opens one store, or a quorum of several. */
 import type { Store } from '../store.js'
 import type { QuorumOptions } from '../stores/quorum.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { forAudience } from '../util/message-style.js'
 import type { OpenOptions } from './adapter.js'
 import { InputError } from './input-error.js'
@@ -27,7 +28,7 @@ export function validateQuorum(members: readonly StoreDescription[], allowFewer:
 export async function openMembers(
   members: readonly StoreDescription[],
   options: OpenOptions,
-  quorum: QuorumOptions,
+  quorum: AllowUndefined<QuorumOptions>,
 ): Promise<Store> {
   const stores = await Promise.all(members.map((member) => adapterFor(member).open(member, options)))
   const [only] = stores

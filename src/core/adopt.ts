@@ -1,6 +1,7 @@
 import { AsyncResource } from 'node:async_hooks'
 import { LeaseLostError } from '../errors.js'
 import type { CallOptions, LossReason, RenewOutcome } from '../store.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { deferred } from '../util/async.js'
 import * as check from '../util/validate.js'
 import { ActiveLease } from './active-lease.js'
@@ -23,7 +24,7 @@ export async function adopt(
   registry: Registry<ActiveLease>,
   resolver: OptionsResolver,
   token: string,
-  given: AdoptOptions,
+  given: AllowUndefined<AdoptOptions>,
 ): Promise<ActiveLease> {
   const { dispatcher } = registry
   const { clock } = dispatcher
@@ -79,7 +80,11 @@ export async function adopt(
   }
 }
 
-function resolveRequest(resolver: OptionsResolver, detached: DetachedLease, given: AdoptOptions): AcquireRequest {
+function resolveRequest(
+  resolver: OptionsResolver,
+  detached: DetachedLease,
+  given: AllowUndefined<AdoptOptions>,
+): AcquireRequest {
   check.knownOptions('adopt', given, ADOPT_OPTIONS)
   check.key(detached.key.name)
   // Resolving without a heartbeat rejects a TTL that this store would have to split.

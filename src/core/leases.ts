@@ -1,6 +1,7 @@
 import { LeaseError } from '../errors.js'
 import { inRootContext } from '../runtime/async-context.js'
 import type { Holding, Key, RevokeOutcome, Store } from '../store.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import type { CallContext } from '../util/cancellation.js'
 import { LinkedList } from '../util/linked-list.js'
 import * as check from '../util/validate.js'
@@ -87,7 +88,7 @@ const storeRefCounts = new WeakMap<Store, number>()
  * await leases.close()
  * ```
  */
-export function createLeases(store: Store, options: LeasesOptions = {}): Leases {
+export function createLeases(store: Store, options: AllowUndefined<LeasesOptions> = {}): Leases {
   return new Leases(store, options)
 }
 
@@ -120,7 +121,7 @@ export class Leases implements AsyncDisposable {
   #closed: Promise<void> | null = null
 
   /** Use {@link createLeases}. */
-  constructor(store: Store, options: LeasesOptions) {
+  constructor(store: Store, options: AllowUndefined<LeasesOptions>) {
     this.#store = store
     this.#settings = resolveSettings(store, options, this.#observers)
     this.#optionsResolver = new OptionsResolver(store, this.#settings, options)
@@ -167,7 +168,7 @@ export class Leases implements AsyncDisposable {
    * console.log(lease ? 'acquired' : 'already running')
    * ```
    */
-  async tryAcquire(key: string, options?: TryAcquireOptions): Promise<Lease | null> {
+  async tryAcquire(key: string, options?: AllowUndefined<TryAcquireOptions>): Promise<Lease | null> {
     const lease = leaseOrNull(await acquire(this.#host, key, this.#optionsResolver.resolve('try', options), false))
     return lease && new Lease(lease)
   }
@@ -189,7 +190,7 @@ export class Leases implements AsyncDisposable {
    * lease.assertHeld()
    * ```
    */
-  acquire(key: string, options?: AcquireOptions): Promise<Lease> {
+  acquire(key: string, options?: AllowUndefined<AcquireOptions>): Promise<Lease> {
     // An async function would add about 300 bytes to every pending call.
     try {
       check.singleKey(key)
@@ -214,8 +215,8 @@ export class Leases implements AsyncDisposable {
    * ```
    */
   run<T>(key: string, work: Work<T>): Promise<T>
-  run<T>(key: string, options: AcquireOptions | undefined, work: Work<T>): Promise<T>
-  async run<T>(key: string, optionsOrWork?: AcquireOptions | Work<T>, maybeWork?: Work<T>): Promise<T> {
+  run<T>(key: string, options: AllowUndefined<AcquireOptions> | undefined, work: Work<T>): Promise<T>
+  async run<T>(key: string, optionsOrWork?: AllowUndefined<AcquireOptions> | Work<T>, maybeWork?: Work<T>): Promise<T> {
     const [options, work] =
       typeof optionsOrWork === 'function' ? [undefined, optionsOrWork] : [optionsOrWork, maybeWork]
     check.singleKey(key)
@@ -245,9 +246,22 @@ export class Leases implements AsyncDisposable {
    * ```
    */
   tryRun<T>(key: string, work: Work<T>): Promise<TryRunResult<T>>
-  tryRun<T>(key: string, options: TryAcquireOptions | undefined, work: Work<T>): Promise<TryRunResult<T>>
-  async tryRun<T>(key: string, first?: TryAcquireOptions | Work<T>, second?: Work<T>): Promise<TryRunResult<T>> {
-    const [options, work] = optionsAndWork<TryAcquireOptions, Work<T>>('tryRun', TRY_OPTIONS, first, second)
+  tryRun<T>(
+    key: string,
+    options: AllowUndefined<TryAcquireOptions> | undefined,
+    work: Work<T>,
+  ): Promise<TryRunResult<T>>
+  async tryRun<T>(
+    key: string,
+    first?: AllowUndefined<TryAcquireOptions> | Work<T>,
+    second?: Work<T>,
+  ): Promise<TryRunResult<T>> {
+    const [options, work] = optionsAndWork<AllowUndefined<TryAcquireOptions>, Work<T>>(
+      'tryRun',
+      TRY_OPTIONS,
+      first,
+      second,
+    )
     return await tryRun(this.#host, key, options, work)
   }
 
@@ -262,7 +276,7 @@ export class Leases implements AsyncDisposable {
    * await leases.once('report', { everyMs: 3_600_000 }, () => console.log('once in this hour'))
    * ```
    */
-  once<T>(key: string, options: OnceOptions, work: Work<T>): Promise<OnceResult<T>> {
+  once<T>(key: string, options: AllowUndefined<OnceOptions>, work: Work<T>): Promise<OnceResult<T>> {
     return once(this.#jobs, key, options, work)
   }
 
@@ -288,7 +302,7 @@ export class Leases implements AsyncDisposable {
   }
 
   /** Removes a job's runs and schedule, but not its slots or attempt counts. Resolves with whether it had any. */
-  clearHistory(key: string, options: ClearHistoryOptions = {}): Promise<boolean> {
+  clearHistory(key: string, options: AllowUndefined<ClearHistoryOptions> = {}): Promise<boolean> {
     return this.#jobs.clear(key, options)
   }
 
@@ -306,7 +320,7 @@ export class Leases implements AsyncDisposable {
    * console.log(await leases.once('report', { slot: 'second' }, () => {})) // { ran: false, reason: 'paused' }
    * ```
    */
-  pauseJob(key: string, options: PauseOptions = {}): Promise<JobPause> {
+  pauseJob(key: string, options: AllowUndefined<PauseOptions> = {}): Promise<JobPause> {
     return pauseJob(this.#jobs, key, options)
   }
 
@@ -319,7 +333,7 @@ export class Leases implements AsyncDisposable {
    * Makes one replica of a schedule run the job now, even if it is paused. A run that fails is a result, not an error.
    * @throws {LeaseError} `ERR_LEASE_NO_JOB` if no schedule has this key.
    */
-  triggerJob(key: string, options: TriggerOptions = {}): Promise<TriggerResult> {
+  triggerJob(key: string, options: AllowUndefined<TriggerOptions> = {}): Promise<TriggerResult> {
     return triggerJob(this.#jobs, key, options)
   }
 
@@ -353,9 +367,14 @@ export class Leases implements AsyncDisposable {
    * ```
    */
   elect(key: string, lead: Work<unknown>): Election
-  elect(key: string, options: ElectOptions | undefined, lead: Work<unknown>): Election
-  elect(key: string, first?: ElectOptions | Work<unknown>, second?: Work<unknown>): Election {
-    const [options, lead] = optionsAndWork<ElectOptions, Work<unknown>>('elect', ELECT_OPTIONS, first, second)
+  elect(key: string, options: AllowUndefined<ElectOptions> | undefined, lead: Work<unknown>): Election
+  elect(key: string, first?: AllowUndefined<ElectOptions> | Work<unknown>, second?: Work<unknown>): Election {
+    const [options, lead] = optionsAndWork<AllowUndefined<ElectOptions>, Work<unknown>>(
+      'elect',
+      ELECT_OPTIONS,
+      first,
+      second,
+    )
     return new Election(this.#host, key, options, lead)
   }
 
@@ -371,7 +390,7 @@ export class Leases implements AsyncDisposable {
    * for await (const leader of leases.leaders('scheduler', { signal: AbortSignal.timeout(100) })) console.log(leader)
    * ```
    */
-  leaders(key: string, options: LeadersOptions = {}): AsyncGenerator<Leader | null, void, undefined> {
+  leaders(key: string, options: AllowUndefined<LeadersOptions> = {}): AsyncGenerator<Leader | null, void, undefined> {
     return leaders(this.#host, key, options, () => this.inspect(key))
   }
 
@@ -388,14 +407,27 @@ export class Leases implements AsyncDisposable {
    * ```
    */
   runAll<T>(keys: readonly string[], work: GroupWork<T>): Promise<T>
-  runAll<T>(keys: readonly string[], options: AcquireOptions | undefined, work: GroupWork<T>): Promise<T>
-  async runAll<T>(keys: readonly string[], first?: AcquireOptions | GroupWork<T>, second?: GroupWork<T>): Promise<T> {
-    const [options, work] = optionsAndWork<AcquireOptions, GroupWork<T>>('runAll', ACQUIRE_OPTIONS, first, second)
+  runAll<T>(
+    keys: readonly string[],
+    options: AllowUndefined<AcquireOptions> | undefined,
+    work: GroupWork<T>,
+  ): Promise<T>
+  async runAll<T>(
+    keys: readonly string[],
+    first?: AllowUndefined<AcquireOptions> | GroupWork<T>,
+    second?: GroupWork<T>,
+  ): Promise<T> {
+    const [options, work] = optionsAndWork<AllowUndefined<AcquireOptions>, GroupWork<T>>(
+      'runAll',
+      ACQUIRE_OPTIONS,
+      first,
+      second,
+    )
     return await runAll(this.#host, keys, options, work)
   }
 
   /** Acquires several keys as {@link runAll} does. The caller must release the group. */
-  acquireAll(keys: readonly string[], options?: AcquireOptions): Promise<LeaseGroup> {
+  acquireAll(keys: readonly string[], options?: AllowUndefined<AcquireOptions>): Promise<LeaseGroup> {
     return acquireAll(this.#host, keys, options)
   }
 
@@ -428,10 +460,10 @@ export class Leases implements AsyncDisposable {
    * await catalog.write.run({ waitMs: 60_000 }, ({ fence }) => console.log(`alone, with token ${fence}`))
    * ```
    */
-  readWrite(key: string, options: ReadWriteOptions | undefined): ReadWriteLock
+  readWrite(key: string, options: AllowUndefined<ReadWriteOptions> | undefined): ReadWriteLock
   /** Returns a read-write lock whose readers have no fencing token. */
   readWrite(key: string): ReadWriteLock
-  readWrite(key: string, options?: ReadWriteOptions): ReadWriteLock {
+  readWrite(key: string, options?: AllowUndefined<ReadWriteOptions>): ReadWriteLock {
     return readWrite(this.#host, key, options)
   }
 
@@ -449,7 +481,7 @@ export class Leases implements AsyncDisposable {
    * await using lease = await leases.adopt(token)
    * ```
    */
-  async adopt(token: string, options: AdoptOptions = {}): Promise<Lease> {
+  async adopt(token: string, options: AllowUndefined<AdoptOptions> = {}): Promise<Lease> {
     this.#assertOpen()
     const adoption = adopt(this.#registry, this.#optionsResolver, token, options)
     this.#registry.track(adoption)
@@ -490,7 +522,7 @@ export class Leases implements AsyncDisposable {
    * `force` frees the key immediately, and the slots of a `readWrite()` writer with it. This can break mutual
    * exclusion, because the holder may still be working.
    */
-  async revoke(key: string, options: { readonly force?: boolean } = {}): Promise<RevokeOutcome> {
+  async revoke(key: string, options: { readonly force?: boolean | undefined } = {}): Promise<RevokeOutcome> {
     check.knownOptions('revoke', options, REVOKE_OPTIONS)
     const { force = false } = options
     check.boolean('force', force)
@@ -536,10 +568,10 @@ export class Leases implements AsyncDisposable {
    * immediately in either case, and new acquisitions are refused unless `acceptCalls` is set.
    * @throws {StoreUnavailableError} if some leases could not be released. They may stay locked until their TTL expires.
    */
-  close(options: CloseOptions | undefined): Promise<void>
+  close(options: AllowUndefined<CloseOptions> | undefined): Promise<void>
   /** Closes without a drain period. Idempotent. */
   close(): Promise<void>
-  close(options?: CloseOptions): Promise<void> {
+  close(options?: AllowUndefined<CloseOptions>): Promise<void> {
     if (this.#closed) return this.#closed
     let resolved: Required<CloseOptions>
     try {

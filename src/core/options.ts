@@ -2,6 +2,7 @@ import type { AsyncResource } from 'node:async_hooks'
 import { hostname } from 'node:os'
 import { type Environment, systemEnvironment } from '../runtime/environment.js'
 import type { Life, Store, StoreTraits, WarningListener } from '../store.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { forAudience, formatMs, optionMs, optionName } from '../util/message-style.js'
 import { applyTable, duration, OFF_BY_DEFAULT, type OptionTable, text } from '../util/option-table.js'
 import { STORES_WITH } from '../util/stores-with.js'
@@ -182,7 +183,7 @@ export interface AcquireRequest {
   readonly onHeld?: () => void
 }
 
-export function resolveSettings(store: Store, options: LeasesOptions, observers: Observers): Settings {
+export function resolveSettings(store: Store, options: AllowUndefined<LeasesOptions>, observers: Observers): Settings {
   check.store('store', store)
   for (const name of ['maxCalls', 'maxRenewals', 'maxWaitersPerKey', 'maxPollMs'] as const)
     check.integer(`store.tuning.${name}`, store.tuning?.[name] ?? 1, [1, Number.MAX_SAFE_INTEGER])
@@ -230,23 +231,23 @@ const MAX_CACHED_SHAPES = 16
 export class OptionsResolver {
   readonly #store: Store
   readonly #settings: Settings
-  readonly #base: LeasesOptions
+  readonly #base: AllowUndefined<LeasesOptions>
   readonly #defaults: { [mode in AcquireMode]?: AcquireRequest } = {}
   readonly #cache: { readonly shape: LeaseShape; readonly resolved: ResolvedAcquireOptions }[] = []
 
-  constructor(store: Store, settings: Settings, base: LeasesOptions) {
+  constructor(store: Store, settings: Settings, base: AllowUndefined<LeasesOptions>) {
     this.#store = store
     this.#settings = settings
     this.#base = { ...base }
   }
 
-  resolve(mode: AcquireMode, given?: AcquireOptions, method?: string): AcquireRequest {
+  resolve(mode: AcquireMode, given?: AllowUndefined<AcquireOptions>, method?: string): AcquireRequest {
     if (given !== undefined) return this.#resolve(mode, given, method)
     this.#defaults[mode] ??= this.#resolve(mode, {})
     return this.#defaults[mode]
   }
 
-  #resolve(mode: AcquireMode, given: AcquireOptions, method?: string): AcquireRequest {
+  #resolve(mode: AcquireMode, given: AllowUndefined<AcquireOptions>, method?: string): AcquireRequest {
     const waits = mode === 'wait'
     checkCallOptions(method ?? (waits ? 'acquire' : 'tryAcquire'), given, waits ? ACQUIRE_OPTIONS : TRY_OPTIONS)
     const { signal, label } = given
@@ -257,7 +258,13 @@ export class OptionsResolver {
     return { options: this.#resolveShape(given), waitMs, signal, label: label ?? this.#settings.label }
   }
 
-  #resolveShape({ ttlMs, heartbeat, minHoldMs, maxHoldMs, life }: AcquireOptions): ResolvedAcquireOptions {
+  #resolveShape({
+    ttlMs,
+    heartbeat,
+    minHoldMs,
+    maxHoldMs,
+    life,
+  }: AllowUndefined<AcquireOptions>): ResolvedAcquireOptions {
     for (const { shape, resolved } of this.#cache) {
       const hasSameTimes = shape.ttlMs === ttlMs && shape.minHoldMs === minHoldMs && shape.maxHoldMs === maxHoldMs
       if (hasSameTimes && shape.heartbeat === heartbeat && shape.life === life) return resolved
@@ -275,7 +282,7 @@ function resolveAcquireOptions(
   store: Store,
   settings: Settings,
   options: LeaseShape,
-  base: LeasesOptions,
+  base: AllowUndefined<LeasesOptions>,
 ): ResolvedAcquireOptions {
   const ttlMs = orDefault(options.ttlMs, settings.ttlMs)
   check.positiveDuration('ttlMs', ttlMs, MAX_MS)
@@ -318,7 +325,12 @@ const orDefault = <T>(value: T | undefined, fallback: T): T => (value === undefi
 type Timing = SplitTtl & Pick<Settings, 'renewEveryMs' | 'callTimeoutMs'>
 
 /** Checks the settings against each other and the store, and derives the intervals that `given` does not set. */
-function resolveTiming(settings: Settings, given: LeasesOptions, store: Store, heartbeat: boolean): Timing {
+function resolveTiming(
+  settings: Settings,
+  given: AllowUndefined<LeasesOptions>,
+  store: Store,
+  heartbeat: boolean,
+): Timing {
   if (settings.lockDelayMs > 0) requireTrait(store, 'lockDelay', 'lockDelayMs')
   checkTtl(settings, store, heartbeat)
   const { ttlMs, extraTtlMs } = splitTtl(settings, store.traits)

@@ -8,6 +8,7 @@ import type { Leases } from '../core/leases.js'
 import { releaseAfterWork } from '../core/run.js'
 import { type AcquireTimeoutError, LeaseError } from '../errors.js'
 import type { Clock, Timer } from '../runtime/environment.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import * as check from '../util/validate.js'
 import { ScheduledJob } from './job.js'
 import type { ScheduledRun, ScheduleOptions } from './options.js'
@@ -39,7 +40,7 @@ const REACTION_MS = 1_000
 export function schedule(
   leases: Leases,
   key: string,
-  options: ScheduleOptions,
+  options: AllowUndefined<ScheduleOptions>,
   work: (lease: Lease, run: ScheduledRun) => unknown,
 ): ScheduledJob {
   check.leases(leases, ['history'])

@@ -9,6 +9,7 @@ import type { SlotRun } from '../core/jobs/slot-run.js'
 import { coreOf, type Lease } from '../core/lease.js'
 import { graceWarningOf } from '../core/messages.js'
 import type { AcquireRequest } from '../core/options.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { onAbort } from '../util/cancellation.js'
 import { errorMessage } from '../util/error-message.js'
 import * as check from '../util/validate.js'
@@ -91,7 +92,7 @@ export class ScheduledJob implements AsyncDisposable {
   #current: PlannedTime | undefined
 
   /** Use `schedule()`. */
-  constructor(jobs: Jobs, key: string, options: ScheduleOptions, runner: Runner) {
+  constructor(jobs: Jobs, key: string, options: AllowUndefined<ScheduleOptions>, runner: Runner) {
     check.key(key)
     const { onError, onAlert, request, ...timing } = resolveOptions(jobs, options)
     jobs.assertSupported('schedule()')

@@ -3,6 +3,7 @@ import { DEFAULT_IDLE_POLL_MS } from '../core/jobs/idle-poll.js'
 import { MAX_RETAIN_MS } from '../core/jobs/slot-record.js'
 import { type AcquireRequest, checkCallOptions, MAX_MS, type TryAcquireOptions } from '../core/options.js'
 import { LeaseError } from '../errors.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import * as check from '../util/validate.js'
 import type { JobAlert } from './alerts/failure.js'
 import { Calendar } from './calendar.js'
@@ -67,7 +68,7 @@ interface ResolvedOptions extends Required<Pick<ScheduleOptions, 'catchUpMs' | '
 }
 
 /** Checks the options, and fills in the defaults. */
-export function resolveOptions(jobs: Jobs, options: ScheduleOptions): ResolvedOptions {
+export function resolveOptions(jobs: Jobs, options: AllowUndefined<ScheduleOptions>): ResolvedOptions {
   checkCallOptions('schedule', options, SCHEDULE_OPTIONS)
   const { cron, timeZone, catchUpMs = DEFAULT_CATCH_UP_MS, retries = 0, onError, onAlert, ...others } = options
   const { jitterMs = 0, idlePollMs = DEFAULT_IDLE_POLL_MS, ...rest } = others

@@ -2,6 +2,7 @@ import { setMaxListeners } from 'node:events'
 import { StoreError } from '../errors.js'
 import { type Clock, systemEnvironment } from '../runtime/environment.js'
 import type { CallOptions, ClaimRef, Key, Store } from '../store.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { breakOff, delayReply, delayRequest, type Fault, hang, loseReply, loseRequest, pass, refuse } from './fault.js'
 
 /** An operation that a fault can affect. `hint` is the delivery of a notification to a watcher. */
@@ -64,7 +65,7 @@ setMaxListeners(0, neverAborted)
  * store.heal()
  * ```
  */
-export function faultyStore(store: Store, options: FaultOptions = {}): FaultyStore {
+export function faultyStore(store: Store, options: AllowUndefined<FaultOptions> = {}): FaultyStore {
   const clock = options.clock ?? systemEnvironment().clock
   const counts = new Map<Operation, number>()
   let plan: FaultPlan = options.plan ?? (() => pass)

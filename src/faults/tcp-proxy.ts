@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { type Clock, type Environment, systemEnvironment } from '../runtime/environment.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import * as check from '../util/validate.js'
 import type { FlowPolicy } from './tcp-flow.js'
 import { Link, type LinkContext, resetSocket } from './tcp-link.js'
@@ -49,7 +50,7 @@ export interface TcpProxy {
   /** Buffers all traffic until `heal()`, like a short outage that TCP retransmission recovers from. */
   hang(): void
   /** Delays traffic by `ms` in each direction, or by a separate time per direction. Order is preserved. */
-  delay(ms: number | { readonly requests?: number; readonly replies?: number }): void
+  delay(ms: number | { readonly requests?: number | undefined; readonly replies?: number | undefined }): void
   /** Resets new connections immediately. Existing ones keep working. */
   refuse(): void
   /** Resets both sides of all existing connections and discards buffered data. New connections are unaffected. */
@@ -94,7 +95,7 @@ const HANG: FlowPolicy = { kind: 'hang', delayMs: 0 }
  * await proxy.close()
  * ```
  */
-export async function tcpProxy(options: TcpProxyOptions): Promise<TcpProxy> {
+export async function tcpProxy(options: AllowUndefined<TcpProxyOptions>): Promise<TcpProxy> {
   const { port, host = '127.0.0.1', latencyMs = 0, environment = systemEnvironment() } = options
   check.duration('latencyMs', latencyMs, MAX_LATENCY_MS)
   return routingProxy(environment.clock, (link) => link.route({ host, port }), latencyMs)

@@ -1,4 +1,5 @@
 import { FenceScopeError } from '../errors.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import * as check from '../util/validate.js'
 import { rememberKey, staleError } from './token-keys.js'
 
@@ -46,7 +47,7 @@ const MAX_RESOURCE_BYTES = 1_024
 
 export function validateGuardOptions(
   caller: string,
-  options: GuardOptions,
+  options: AllowUndefined<GuardOptions>,
   extraOptions: readonly string[] = [],
 ): void {
   check.knownOptions(caller, options, ['resource', 'ceiling', ...extraOptions])
@@ -61,7 +62,10 @@ export function checkName(option: string, value: unknown): asserts value is stri
 }
 
 /** Validates a lease and determines its resource. Throws a TypeError or RangeError if the lease is invalid. */
-export function resolveFence(lease: Fenced, { resource, ceiling = CEILING }: GuardOptions): PresentedFence {
+export function resolveFence(
+  lease: Fenced,
+  { resource, ceiling = CEILING }: AllowUndefined<GuardOptions>,
+): PresentedFence {
   const { key, fence, scope = '' } = typeof lease === 'object' && lease !== null ? lease : ({} as Partial<Fenced>)
   if (typeof fence !== 'bigint' || typeof key !== 'string' || typeof scope !== 'string') {
     const [field, value] =
@@ -88,7 +92,7 @@ export function resolveFence(lease: Fenced, { resource, ceiling = CEILING }: Gua
 }
 
 /** As `resolveFence`, for a token that is about to be compared with the resource's. */
-export function presentFence(lease: Fenced, options: GuardOptions): PresentedFence {
+export function presentFence(lease: Fenced, options: AllowUndefined<GuardOptions>): PresentedFence {
   const presented = resolveFence(lease, options)
   rememberKey(presented)
   return presented

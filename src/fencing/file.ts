@@ -2,6 +2,7 @@ import { closeSync, fsyncSync, openSync, realpathSync, renameSync } from 'node:f
 import { open, stat, unlink } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { systemEnvironment } from '../runtime/environment.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { checkName, type Fenced } from './fenced.js'
 import type { SqlGuardOptions } from './sql/pooled.js'
 import { type GuardedDatabase, sqliteGuard } from './sql/sqlite.js'
@@ -39,10 +40,14 @@ export interface FileGuard {
  * await guard.write(lease, 'new content')
  * ```
  */
-export function fileGuard(database: GuardedDatabase, path: string, options: SqlGuardOptions = {}): FileGuard {
+export function fileGuard(
+  database: GuardedDatabase,
+  path: string,
+  options: AllowUndefined<SqlGuardOptions> = {},
+): FileGuard {
   checkName('path', path)
   const file = realPath(path)
-  const guard = sqliteGuard(database, { resource: file, ...options })
+  const guard = sqliteGuard(database, { ...options, resource: options?.resource ?? file })
   return {
     advance: (lease) => guard.advance(lease),
     async write(lease, data) {

@@ -1,3 +1,4 @@
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import {
   assertAccepted,
   checkName,
@@ -77,7 +78,7 @@ return replies`
  * await guard.write(lease, ['SET', 'report', 'done'], ['EXPIRE', 'report', 3600])
  * ```
  */
-export function redisGuard(client: RedisGuardClient, options: RedisGuardOptions = {}): RedisGuard {
+export function redisGuard(client: RedisGuardClient, options: AllowUndefined<RedisGuardOptions> = {}): RedisGuard {
   if (typeof client?.eval !== 'function')
     throw new TypeError('redisGuard: client must be an ioredis or node-redis client')
   validateGuardOptions('redisGuard', options, ['fenceKey'])

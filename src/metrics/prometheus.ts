@@ -1,4 +1,5 @@
 import type { Leases } from '../core/leases.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import * as check from '../util/validate.js'
 import { isRegistry, loadPromClient, type PrometheusRegistry } from './prom-client.js'
 import { RegistryMetrics } from './registry-metrics.js'
@@ -31,7 +32,11 @@ const metricsByRegistry = new WeakMap<PrometheusRegistry, RegistryMetrics>()
  * console.log(await register.metrics())
  * ```
  */
-export function prometheus(leases: Leases, register?: PrometheusRegistry, options: PrometheusOptions = {}): () => void {
+export function prometheus(
+  leases: Leases,
+  register?: PrometheusRegistry,
+  options: AllowUndefined<PrometheusOptions> = {},
+): () => void {
   const { keyLabel } = options
   validateArguments(leases, register, keyLabel)
   const client = loadPromClient()

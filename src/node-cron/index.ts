@@ -3,6 +3,7 @@ import type { Lease } from '../core/lease.js'
 import type { Leases } from '../core/leases.js'
 import { MAX_MS } from '../core/options.js'
 import { isCalledBy } from '../core/patterns/call-marker.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { type Deferred, deferred } from '../util/async.js'
 import * as check from '../util/validate.js'
 import { TickRunner } from './tick-runner.js'
@@ -60,7 +61,10 @@ interface Run {
  * const coordinator = runCoordinator(await connect(process.env.LOCK_URL), { maxHoldMs: 3_600_000 })
  * ```
  */
-export function runCoordinator(leases: Leases, options: RunCoordinatorOptions = {}): RecordingCoordinator {
+export function runCoordinator(
+  leases: Leases,
+  options: AllowUndefined<RunCoordinatorOptions> = {},
+): RecordingCoordinator {
   check.leases(leases, ['once'])
   check.knownOptions('runCoordinator', options, ['prefix', 'maxHoldMs', 'waitMs'])
   const { prefix = 'cron:', waitMs, ...limits } = options

@@ -3,6 +3,7 @@ import { mayHaveUsedSlot } from '../core/jobs/start.js'
 import type { Leases } from '../core/leases.js'
 import type { Work } from '../core/run.js'
 import { LeaseLostError, StoreUnavailableError, StoreUnsafeError } from '../errors.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 
 /** Covers a restart or failover and the grace period that follows it. */
 const DEFAULT_WAIT_MS = 300_000
@@ -24,7 +25,7 @@ export class TickRunner {
   }
 
   /** Resolves after the work, or if the tick is left to another replica. Rejects if nobody may have run it. */
-  async run(key: string, options: OnceOptions, canWait: boolean, work: Work<unknown>): Promise<void> {
+  async run(key: string, options: AllowUndefined<OnceOptions>, canWait: boolean, work: Work<unknown>): Promise<void> {
     if (!canWait || this.#waitMs === 0) return void (await this.#leases.once(key, options, work))
     const superseded = new AbortController()
     this.#latest.get(key)?.abort()
@@ -36,7 +37,12 @@ export class TickRunner {
     }
   }
 
-  async #runOrWait(key: string, options: OnceOptions, signal: AbortSignal, work: Work<unknown>): Promise<void> {
+  async #runOrWait(
+    key: string,
+    options: AllowUndefined<OnceOptions>,
+    signal: AbortSignal,
+    work: Work<unknown>,
+  ): Promise<void> {
     let hasStarted = false
     let failure: Error | undefined
     try {

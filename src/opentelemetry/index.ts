@@ -1,6 +1,7 @@
 /** OpenTelemetry metrics and spans for leases. See `docs/reference/metrics.md`. */
 import type { Leases } from '../core/leases.js'
 import { SET_TRACER } from '../core/tracing.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import * as check from '../util/validate.js'
 import { loadApi, type Meter, type Tracer } from './api.js'
 import { reportMetrics } from './instruments.js'
@@ -33,7 +34,7 @@ const stops = new WeakMap<Leases, () => void>()
  * await leases.run('report', () => console.log('traced'))
  * ```
  */
-export function openTelemetry(leases: Leases, options: OpenTelemetryOptions = {}): () => void {
+export function openTelemetry(leases: Leases, options: AllowUndefined<OpenTelemetryOptions> = {}): () => void {
   validateArguments(leases, options)
   const api = loadApi()
   const stopMetrics = reportMetrics(api, leases, options.meter, options.keyLabel)
@@ -49,7 +50,7 @@ export function openTelemetry(leases: Leases, options: OpenTelemetryOptions = {}
   return stop
 }
 
-function validateArguments(leases: Leases, options: OpenTelemetryOptions): void {
+function validateArguments(leases: Leases, options: AllowUndefined<OpenTelemetryOptions>): void {
   check.leases(leases, [SET_TRACER])
   check.knownOptions('openTelemetry', options, ['meter', 'tracer', 'keyLabel'])
   const { meter, tracer, keyLabel } = options

@@ -39,7 +39,7 @@ export interface Environment {
 export function sleep(
   clock: Clock,
   ms: number,
-  options: { signal?: Cancellation; keepAlive?: boolean } = {},
+  options: { signal?: Cancellation | undefined; keepAlive?: boolean | undefined } = {},
 ): Promise<void> {
   const { signal, keepAlive = false } = options
   return new Promise((resolve) => {

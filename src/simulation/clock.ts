@@ -1,4 +1,5 @@
 import type { Clock, HostClock, Timer } from '../runtime/environment.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import type { Scheduled, Scheduler } from './scheduler.js'
 
 export interface ClockOptions {
@@ -32,7 +33,7 @@ export class VirtualClock implements Clock {
   #sleptMs = 0
   #deferred: (() => void)[] = []
 
-  constructor(scheduler: Scheduler, options: ClockOptions = {}) {
+  constructor(scheduler: Scheduler, options: AllowUndefined<ClockOptions> = {}) {
     const { rate = 1, offsetMs = 0, wallMs = WALL_START_MS, identity = 'virtual' } = options
     this.#scheduler = scheduler
     this.#rate = rate

@@ -1,4 +1,5 @@
 import type { Environment } from '../runtime/environment.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { type ClockOptions, VirtualClock } from './clock.js'
 import { SeededRandom } from './random.js'
 import { Scheduler } from './scheduler.js'
@@ -9,7 +10,7 @@ export interface VirtualEnvironment extends Environment {
   readonly random: SeededRandom
   readonly scheduler: Scheduler
   /** Creates another machine on the same scheduler, with its own clock and random number generator. */
-  machine(name: string, options?: ClockOptions): VirtualEnvironment
+  machine(name: string, options?: AllowUndefined<ClockOptions>): VirtualEnvironment
   /** Advances simulated time by `ms`. */
   advance(ms: number): Promise<void>
   /** Advances simulated time until `work` settles. See {@link Scheduler.runUntil}. */
@@ -27,18 +28,26 @@ export interface VirtualEnvironment extends Environment {
  * await environment.advance(60_000)
  * ```
  */
-export function virtualEnvironment(seed: string | number, options: ClockOptions = {}): VirtualEnvironment {
+export function virtualEnvironment(
+  seed: string | number,
+  options: AllowUndefined<ClockOptions> = {},
+): VirtualEnvironment {
   return createMachine(new Scheduler(), new SeededRandom(seed), options)
 }
 
-function createMachine(scheduler: Scheduler, random: SeededRandom, options: ClockOptions): VirtualEnvironment {
+function createMachine(
+  scheduler: Scheduler,
+  random: SeededRandom,
+  options: AllowUndefined<ClockOptions>,
+): VirtualEnvironment {
   const clock = new VirtualClock(scheduler, options)
   return {
     clock,
     host: clock.host,
     random,
     scheduler,
-    machine: (name, overrides = {}) => createMachine(scheduler, random.fork(name), { identity: name, ...overrides }),
+    machine: (name, { identity = name, ...overrides } = {}) =>
+      createMachine(scheduler, random.fork(name), { identity, ...overrides }),
     advance: (ms) => scheduler.advance(ms),
     runUntil: (work, limitMs) => scheduler.runUntil(work, limitMs),
   }

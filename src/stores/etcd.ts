@@ -1,4 +1,5 @@
 import type { Store } from '../store.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { Client } from './etcd/client/client.js'
 import { KeySpace } from './etcd/keys.js'
 import { type EtcdOptions, resolveOptions } from './etcd/options.js'
@@ -23,7 +24,7 @@ export { type EtcdOptions, etcdTraits } from './etcd/options.js'
  * await leases.close()
  * ```
  */
-export function etcdStore(options: EtcdOptions): Store {
+export function etcdStore(options: AllowUndefined<EtcdOptions>): Store {
   const { servers, prefix, environment } = resolveOptions(options)
   return new EtcdStore(new Client(servers, environment), new KeySpace(prefix), environment)
 }

@@ -20,6 +20,7 @@ import type {
   StoreTuning,
   WriteRecordOutcome,
 } from '../store.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { cancellationOf, cancelledError } from '../util/cancellation.js'
 import { Steps } from '../util/steps.js'
 import * as check from '../util/validate.js'
@@ -65,7 +66,7 @@ export interface MemoryServer {
  * await leases.run('report', () => console.log('running'))
  * ```
  */
-export function memoryStore(options: MemoryOptions = {}): Store {
+export function memoryStore(options: AllowUndefined<MemoryOptions> = {}): Store {
   return memoryServer(options).connect()
 }
 
@@ -81,7 +82,7 @@ export function memoryStore(options: MemoryOptions = {}): Store {
  * console.log(await createLeases(server.connect()).tryAcquire('report')) // null
  * ```
  */
-export function memoryServer(options: MemoryOptions = {}): MemoryServer {
+export function memoryServer(options: AllowUndefined<MemoryOptions> = {}): MemoryServer {
   const { environment = systemEnvironment(), fencing = memoryTraits.fencing, detachable = false } = options
   check.boolean('detachable', detachable)
   const table = new LeaseTable(environment.clock)

@@ -1,4 +1,5 @@
 import type { Store, StoreTraits } from '../store.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { integer } from '../util/option-table.js'
 import { MysqlAdmin } from './mysql/admin.js'
 import { mysqlBackend } from './mysql/backend.js'
@@ -63,7 +64,7 @@ export const mysqlTraits: StoreTraits = traitsOf(DEFAULTS)
  * await leases.close()
  * ```
  */
-export function mysqlStore(connect: MysqlConnect, options: MysqlOptions = {}): Store {
+export function mysqlStore(connect: MysqlConnect, options: AllowUndefined<MysqlOptions> = {}): Store {
   const validConnect = validateConnect(connect)
   const { maxConnections, ...settings } = resolveSessionOptions('mysqlStore', options, {
     maxConnections: { default: MAX_CONNECTIONS.default, check: integer(1, MAX_CONNECTIONS.max) },

@@ -36,7 +36,7 @@ export interface StoreCall {
 export function observedStore(
   store: Store,
   observe: (call: StoreCall) => void,
-  options: { readonly environment?: Environment } = {},
+  options: { readonly environment?: Environment | undefined } = {},
 ): Store {
   if (typeof store?.acquire !== 'function') throw new TypeError('observedStore: the first argument must be a store')
   if (typeof observe !== 'function') throw new TypeError('observedStore: the second argument must be a function')

@@ -1,4 +1,5 @@
 import type { Store, StoreTraits } from '../store.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { PostgresAdmin } from './postgres/admin.js'
 import { postgresBackend } from './postgres/backend.js'
 import { type Connect, validateConnect } from './postgres/driver.js'
@@ -35,7 +36,7 @@ export type { PostgresQueryable } from './postgres/table/client.js'
  * await leases.close()
  * ```
  */
-export function postgresStore(connect: Connect, options: PostgresOptions = {}): Store {
+export function postgresStore(connect: Connect, options: AllowUndefined<PostgresOptions> = {}): Store {
   const validConnect = validateConnect(connect)
   const settings = resolveOptions(options)
   const { clock } = settings.environment
@@ -78,7 +79,7 @@ export interface PostgresTableOptions extends TableStoreOptions {
  * await pool.end()
  * ```
  */
-export function postgresTableStore(pool: PostgresQueryable, options: PostgresTableOptions = {}): Store {
+export function postgresTableStore(pool: PostgresQueryable, options: AllowUndefined<PostgresTableOptions> = {}): Store {
   const client = adaptClient(pool)
   const settings = resolveTableOptions('postgresTableStore', options, { schema: SCHEMA_RULE })
   const connectTimeoutMs = settings.connectTimeoutMs ?? (client.pool?.isDedicated ? undefined : connectTimeoutOf(pool))

@@ -1,5 +1,6 @@
 import { systemEnvironment } from '../runtime/environment.js'
 import type { CallOptions, Store } from '../store.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { cancellationOf, cancelledError } from '../util/cancellation.js'
 import { explainTimeout } from '../util/timeout-error.js'
 import { QuorumAcquire } from './quorum/acquire.js'
@@ -43,7 +44,7 @@ export type { QuorumOptions } from './quorum/options.js'
  * await leases.run('report', (lease) => console.log(lease.fence))
  * ```
  */
-export function quorumStore(members: readonly Store[], options: QuorumOptions = {}): Store {
+export function quorumStore(members: readonly Store[], options: AllowUndefined<QuorumOptions> = {}): Store {
   const { fencing, memberTimeoutMs, environment = systemEnvironment() } = validateOptions(members, options)
   const isFenced = fencing !== 'none'
   const traits = combineTraits(members, isFenced)

@@ -1,4 +1,5 @@
 import type { Store } from '../store.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { ClusterStore } from './redis/cluster/store.js'
 import { ConnectionManager } from './redis/connection-manager.js'
 import { detectClient } from './redis/drivers/detect.js'
@@ -34,7 +35,7 @@ export { type RedisSentinelOptions, redisSentinel } from './redis/sentinel/drive
  * await leases.close()
  * ```
  */
-export function redisStore(client: RedisClientLike, options: RedisOptions = {}): Store {
+export function redisStore(client: RedisClientLike, options: AllowUndefined<RedisOptions> = {}): Store {
   const settings = validateOptions(options)
   const source = detectClient(client, settings)
   if ('seeds' in source) return new ClusterStore(source, settings)

@@ -1,5 +1,6 @@
 import type { Environment } from '../runtime/environment.js'
 import type { Store } from '../store.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import type { SqliteDatabase } from './sqlite/driver.js'
 import { resolveOptions, type SqliteOptions } from './sqlite/options.js'
 import { SqliteStore } from './sqlite/store.js'
@@ -22,11 +23,14 @@ export { type SqliteOptions, sqliteTraits } from './sqlite/options.js'
  * await leases.close()
  * ```
  */
-export function sqliteStore(options: SqliteOptions): Store
-export function sqliteStore(database: SqliteDatabase, options?: { readonly environment?: Environment }): Store
+export function sqliteStore(options: AllowUndefined<SqliteOptions>): Store
 export function sqliteStore(
-  from: SqliteOptions | SqliteDatabase,
-  options: { readonly environment?: Environment } = {},
+  database: SqliteDatabase,
+  options?: { readonly environment?: Environment | undefined },
+): Store
+export function sqliteStore(
+  from: AllowUndefined<SqliteOptions> | SqliteDatabase,
+  options: { readonly environment?: Environment | undefined } = {},
 ): Store {
   return new SqliteStore(resolveOptions(from, options))
 }

@@ -1,4 +1,5 @@
 import type { Store } from '../store.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { resolveOptions, type ZookeeperOptions } from './zookeeper/options.js'
 import { ZookeeperStore } from './zookeeper/store.js'
 
@@ -22,6 +23,6 @@ export { type ZookeeperOptions, zookeeperTraits } from './zookeeper/options.js'
  * await leases.close()
  * ```
  */
-export function zookeeperStore(options: ZookeeperOptions): Store {
+export function zookeeperStore(options: AllowUndefined<ZookeeperOptions>): Store {
   return new ZookeeperStore(resolveOptions(options))
 }

@@ -7,6 +7,7 @@ import { faultyStore } from '../faults/faulty-store.js'
 import type { Environment } from '../runtime/environment.js'
 import { SeededRandom } from '../simulation/random.js'
 import { memoryServer } from '../stores/memory.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import * as check from '../util/validate.js'
 import { ManualClock } from './manual-clock.js'
 
@@ -29,7 +30,7 @@ export interface TestLeases extends AsyncDisposable {
   /** Advances the clock until `promise` settles, and returns its result. Rejects after `limitMs` (default 1 hour). */
   runUntil<T>(promise: PromiseLike<T>, limitMs?: number): Promise<T>
   /** Holds the key in `other` until the lease is released. Rejects if the key is held. */
-  hold(key: string, options?: TryAcquireOptions): Promise<Lease>
+  hold(key: string, options?: AllowUndefined<TryAcquireOptions>): Promise<Lease>
   /** Deletes the lease that `leases` holds. Advances the clock, if necessary, until its signal has aborted. */
   lose(key: string): Promise<void>
   /** Makes every store call of `leases` fail until `reconnect()`. */
@@ -52,8 +53,8 @@ export interface TestLeases extends AsyncDisposable {
  * console.log(lease.signal.aborted) // true
  * ```
  */
-export function testLeases(options: TestLeasesOptions = {}): TestLeases {
-  const { now = START_TIME, ...leasesOptions } = options
+export function testLeases(options: AllowUndefined<TestLeasesOptions> = {}): TestLeases {
+  const { now = START_TIME, label = 'test', ...leasesOptions } = options
   if ('environment' in options)
     throw new TypeError('testLeases: unknown option "environment". To supply a clock, use createLeases')
   const startTime = isDate(now) ? now.getTime() : now
@@ -63,7 +64,7 @@ export function testLeases(options: TestLeasesOptions = {}): TestLeases {
   const environment: Environment = { clock, host, random: new SeededRandom('testLeases') }
   const server = memoryServer({ environment, detachable: true })
   const store = faultyStore(server.connect(), { clock })
-  const leases = createLeases(store, { label: 'test', ...leasesOptions, environment })
+  const leases = createLeases(store, { label, ...leasesOptions, environment })
   const { observe: _, ...sharedOptions } = leasesOptions
   const other = createLeases(server.connect(), { ...sharedOptions, label: 'other', environment })
   const close = async () => {

@@ -10,6 +10,7 @@ import { StoreError } from '../errors.js'
 import { inRootContext } from '../runtime/async-context.js'
 import { type Environment, systemEnvironment, type Timer } from '../runtime/environment.js'
 import type { Store } from '../store.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import { errorMessage } from '../util/error-message.js'
 import * as check from '../util/validate.js'
 import { StoreWarnings } from '../util/warnings.js'
@@ -25,7 +26,11 @@ const START_TIMEOUT_MS = 60_000
 
 type GivenConfig = Omit<ThreadConfig, 'maxBlockedMs'> & { readonly maxBlockedMs: number | undefined }
 
-export async function connectThread(given: GivenConfig, options: LeasesOptions, workerFile?: unknown): Promise<Leases> {
+export async function connectThread(
+  given: GivenConfig,
+  options: AllowUndefined<LeasesOptions>,
+  workerFile?: unknown,
+): Promise<Leases> {
   // Otherwise each thread would start another.
   if (isHeartbeatThread()) throw new InputError('connect: the application was started on its own heartbeat thread')
   const { members, maxBlockedMs = DEFAULT_MAX_BLOCKED_MS } = given

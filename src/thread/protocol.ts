@@ -1,14 +1,16 @@
 /** The messages between the application and its heartbeat thread. All times are on the application's clock. */
+
 import type { MessagePort } from 'node:worker_threads'
 import type { StoreDescription } from '../connect/store-url.js'
 import type { RenewalPolicy, RenewerArguments } from '../core/renewer.js'
 import type { HeldRef, LeaseWarning, Life, LossReason, Store } from '../store.js'
 import type { QuorumOptions } from '../stores/quorum.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import type { EncodedError } from './errors.js'
 
 export interface ThreadConfig {
   readonly members: readonly StoreDescription[]
-  readonly quorum: QuorumOptions
+  readonly quorum: AllowUndefined<QuorumOptions>
   readonly maxBlockedMs: number
 }
 

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import ts from 'typescript-5'
+import { optionalArguments } from './option-types.js'
 import { TypeComparison } from './type-comparison.js'
 import { current, releases, type Version } from './versions.js'
 
@@ -70,7 +71,14 @@ const host = ts.createCompilerHost(options)
 host.getCurrentDirectory = () => current.root
 host.readFile = (path) => samples.get(path) ?? ts.sys.readFile(path)
 const modules = releases().flatMap(modulesOf)
-const files = [...modules.flatMap(({ before, after }) => [before, after]), ...samples.keys()]
+const entryPoints = current.subpaths.map((subpath) => current.resolve(subpath, 'types'))
+samples.set(
+  samplePath('required'),
+  `import type { AcquireOptions } from 'holdfast'
+  type Defined<T extends number> = T
+  export type Ttl = Defined<Required<AcquireOptions>['ttlMs']>`,
+)
+const files = [...entryPoints, ...modules.flatMap(({ before, after }) => [before, after]), ...samples.keys()]
 const program = ts.createProgram(files, options, host)
 
 test('the declarations compile, so no type is compared as an unresolved any', () => {
@@ -105,3 +113,22 @@ for (const [index, [from, to, expected]] of CONTROLS.entries()) {
     assert.match(new TypeComparison(program).breaks([pair]).join('\n'), expected ?? /^$/)
   })
 }
+
+/** Contracts that users implement, and data that holdfast produces. */
+const NOT_OPTIONS = new RegExp(
+  '^(Store|FaultyStore|CasBackend|Environment|TimerOptions|VirtualClock|Harness|Drivers|Fenced|TaskContext|' +
+    'Setting|Schedule|Outcome|.+Like|.+Error)$',
+)
+
+test('every option accepts undefined under exactOptionalPropertyTypes', () => {
+  const refusing = (options: Map<string, boolean>) => [...options.keys()].filter((name) => !options.get(name))
+  const options = optionalArguments(program, entryPoints, NOT_OPTIONS)
+  assert.ok(options.size > 200, `found only ${options.size} options`)
+  assert.deepEqual(refusing(options), [], 'declare the parameter as AllowUndefined<…>')
+  assert.match(refusing(optionalArguments(program, [samplePath('original')], NOT_OPTIONS)).join(), /Options\.ttl/)
+})
+
+test('Required still removes undefined from an exported option type', () => {
+  const errors = program.getSemanticDiagnostics(program.getSourceFile(samplePath('required')))
+  assert.equal(ts.formatDiagnostics(errors, host), '')
+})

@@ -1,5 +1,6 @@
 import { inspect } from 'node:util'
 import { isDate } from 'node:util/types'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import type { ActiveLease } from '../active-lease.js'
 import { acquireUnlessClosing, checkWork, leaseOrNull } from '../host.js'
 import { coreOf, type Lease } from '../lease.js'
@@ -35,7 +36,12 @@ export type Skip = 'done' | 'paused'
 
 export const ONCE_OPTIONS = [...SLOT_OPTIONS, ...ACQUIRE_OPTIONS]
 
-export async function once<T>(jobs: Jobs, key: string, options: OnceOptions, work: Work<T>): Promise<OnceResult<T>> {
+export async function once<T>(
+  jobs: Jobs,
+  key: string,
+  options: AllowUndefined<OnceOptions>,
+  work: Work<T>,
+): Promise<OnceResult<T>> {
   if (typeof options !== 'object' || options === null)
     throw new TypeError('once: pass everyMs or slot before the work, as in once(key, { everyMs: 60_000 }, work)')
   checkCallOptions('once', options, ONCE_OPTIONS)

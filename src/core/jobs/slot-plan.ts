@@ -1,5 +1,6 @@
 /** Turns the options of `once()` into a slot. */
 import { isDate } from 'node:util/types'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { forAudience, optionMs, optionName } from '../../util/message-style.js'
 import * as check from '../../util/validate.js'
 import { DAY_MS, DEFAULT_RETAIN_MS, MAX_RETAIN_MS, type Slot } from './slot-record.js'
@@ -40,7 +41,7 @@ export interface SlotPlan {
 const EARLY_TIMER_MS = 100
 
 /** Validates the slot options. Call it before acquiring, so that a slow store cannot move a run to the next slot. */
-export function planSlot(options: SlotOptions, wallMs: number): SlotPlan {
+export function planSlot(options: AllowUndefined<SlotOptions>, wallMs: number): SlotPlan {
   const {
     slot,
     everyMs,

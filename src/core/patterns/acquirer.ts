@@ -1,3 +1,4 @@
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import type { Refusal } from '../acquisition.js'
 import { leaseOrNull, leaseOrThrow, optionsAndWork } from '../host.js'
 import { Lease } from '../lease.js'
@@ -13,7 +14,7 @@ import type { TryRunResult } from './try-run.js'
 
 type Acquire = (
   mode: AcquireMode,
-  options: AcquireOptions | undefined,
+  options: AllowUndefined<AcquireOptions> | undefined,
   keepAlive: boolean,
 ) => Promise<RunnableLease | Refusal>
 
@@ -27,29 +28,42 @@ export class Acquirer {
   }
 
   /** Like `Leases.acquire`. */
-  async acquire(options?: AcquireOptions): Promise<Lease> {
+  async acquire(options?: AllowUndefined<AcquireOptions>): Promise<Lease> {
     return new Lease(leaseOrThrow(await this.#acquire('wait', options, false)))
   }
 
   /** Like `Leases.tryAcquire`. Resolves with `null` if the caller would have to wait. */
-  async tryAcquire(options?: TryAcquireOptions): Promise<Lease | null> {
+  async tryAcquire(options?: AllowUndefined<TryAcquireOptions>): Promise<Lease | null> {
     const lease = leaseOrNull(await this.#acquire('try', options, false))
     return lease && new Lease(lease)
   }
 
   /** Like `Leases.run`. A nested call acquires another lease, even with `reentrant`. */
   run<T>(work: Work<T>): Promise<T>
-  run<T>(options: AcquireOptions | undefined, work: Work<T>): Promise<T>
-  async run<T>(first: AcquireOptions | Work<T> | undefined, second?: Work<T>): Promise<T> {
-    const [options, work] = optionsAndWork<AcquireOptions, Work<T>>('run', ACQUIRE_OPTIONS, first, second)
+  run<T>(options: AllowUndefined<AcquireOptions> | undefined, work: Work<T>): Promise<T>
+  async run<T>(first: AllowUndefined<AcquireOptions> | Work<T> | undefined, second?: Work<T>): Promise<T> {
+    const [options, work] = optionsAndWork<AllowUndefined<AcquireOptions>, Work<T>>(
+      'run',
+      ACQUIRE_OPTIONS,
+      first,
+      second,
+    )
     return await runWithLease(leaseOrThrow(await this.#acquire('wait', options, true)), work)
   }
 
   /** Like `Leases.tryRun`. */
   tryRun<T>(work: Work<T>): Promise<TryRunResult<T>>
-  tryRun<T>(options: TryAcquireOptions | undefined, work: Work<T>): Promise<TryRunResult<T>>
-  async tryRun<T>(first: TryAcquireOptions | Work<T> | undefined, second?: Work<T>): Promise<TryRunResult<T>> {
-    const [options, work] = optionsAndWork<TryAcquireOptions, Work<T>>('tryRun', TRY_OPTIONS, first, second)
+  tryRun<T>(options: AllowUndefined<TryAcquireOptions> | undefined, work: Work<T>): Promise<TryRunResult<T>>
+  async tryRun<T>(
+    first: AllowUndefined<TryAcquireOptions> | Work<T> | undefined,
+    second?: Work<T>,
+  ): Promise<TryRunResult<T>> {
+    const [options, work] = optionsAndWork<AllowUndefined<TryAcquireOptions>, Work<T>>(
+      'tryRun',
+      TRY_OPTIONS,
+      first,
+      second,
+    )
     const lease = leaseOrNull(await this.#acquire('try', options, true))
     return lease ? { ran: true, value: await runWithLease(lease, work) } : { ran: false, reason: 'held' }
   }

@@ -1,4 +1,5 @@
 import { type Clock, sleep } from '../../runtime/environment.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { LazyAbortController } from '../../util/cancellation.js'
 import * as check from '../../util/validate.js'
 import type { Warn } from '../../util/warnings.js'
@@ -18,7 +19,10 @@ export interface CloseOptions {
 const MAX_EXIT_CODE = 255
 
 /** Accepts any argument without `drainMs`, because a bound `close` that is used as a hook receives the hook's. */
-export function resolveCloseOptions(options: CloseOptions | undefined, warn: Warn): Required<CloseOptions> {
+export function resolveCloseOptions(
+  options: AllowUndefined<CloseOptions> | undefined,
+  warn: Warn,
+): Required<CloseOptions> {
   const { drainMs, acceptCalls = false } = options ?? {}
   check.boolean('acceptCalls', acceptCalls)
   if (acceptCalls && drainMs === undefined) throw new TypeError('close: acceptCalls requires drainMs')

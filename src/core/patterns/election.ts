@@ -1,4 +1,5 @@
 import { sleep } from '../../runtime/environment.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { onAbort } from '../../util/cancellation.js'
 import { errorMessage } from '../../util/error-message.js'
 import * as check from '../../util/validate.js'
@@ -43,7 +44,7 @@ export class Election implements AsyncDisposable {
   #term: Term | undefined
 
   /** Use `Leases.elect`. */
-  constructor(host: PatternHost, key: string, options: ElectOptions | undefined, lead: Work<unknown>) {
+  constructor(host: PatternHost, key: string, options: AllowUndefined<ElectOptions> | undefined, lead: Work<unknown>) {
     const { drainMs, onError, ...rest } = options ?? {}
     check.key(key)
     if (drainMs !== undefined) check.duration('drainMs', drainMs, MAX_MS)

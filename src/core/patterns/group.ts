@@ -1,3 +1,4 @@
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { onAbort } from '../../util/cancellation.js'
 import * as check from '../../util/validate.js'
 import type { ActiveLease } from '../active-lease.js'
@@ -28,7 +29,7 @@ export type GroupWork<T> = (group: LeaseGroup) => T | PromiseLike<T>
 export async function acquireAll(
   host: PatternHost,
   keys: readonly string[],
-  options: AcquireOptions = {},
+  options: AllowUndefined<AcquireOptions> = {},
 ): Promise<LeaseGroup> {
   checkCallOptions('acquireAll', options, ACQUIRE_OPTIONS)
   const uses = await acquireUses(host, EXCLUSIVE_RUNNER, keys, options, false)
@@ -38,7 +39,7 @@ export async function acquireAll(
 export async function runAll<T>(
   host: PatternHost,
   keys: readonly string[],
-  options: AcquireOptions | undefined,
+  options: AllowUndefined<AcquireOptions> | undefined,
   work: GroupWork<T>,
 ): Promise<T> {
   const uses = await acquireUses(host, host.runner, keys, options, true)
@@ -71,7 +72,7 @@ async function acquireUses(
   host: PatternHost,
   runner: WorkRunner,
   keys: readonly string[],
-  options: AcquireOptions | undefined,
+  options: AllowUndefined<AcquireOptions> | undefined,
   keepAlive: boolean,
 ): Promise<LeaseUse[]> {
   const ordered = canonicalOrder(keys)

@@ -1,5 +1,6 @@
 import { sleep } from '../../runtime/environment.js'
 import type { Holding } from '../../store.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { backoff } from '../../util/backoff.js'
 import { LazyAbortController, unlessAborted } from '../../util/cancellation.js'
 import { errorMessage } from '../../util/error-message.js'
@@ -31,7 +32,7 @@ const OUTAGE_BACKOFF = { baseMs: 100, capMs: 2_000 }
 export async function* leaders(
   host: PatternHost,
   key: string,
-  options: LeadersOptions,
+  options: AllowUndefined<LeadersOptions>,
   inspect: () => Promise<Holding | null>,
 ): AsyncGenerator<Leader | null, void, undefined> {
   check.key(key)

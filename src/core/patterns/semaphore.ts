@@ -1,3 +1,4 @@
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import * as check from '../../util/validate.js'
 import type { Refusal } from '../acquisition.js'
 import { leaseOrThrow, optionsAndWork, type PatternHost } from '../host.js'
@@ -42,7 +43,7 @@ export class Semaphore extends Acquirer {
   }
 
   /** Acquires `count` permits, all or none, within one `waitMs`. The caller must release the group. */
-  async acquireMany(count: number, options?: AcquireOptions): Promise<PermitGroup> {
+  async acquireMany(count: number, options?: AllowUndefined<AcquireOptions>): Promise<PermitGroup> {
     return createPermitGroup(leaseOrThrow(await this.#acquireMany('acquireMany', count, options, false)))
   }
 
@@ -58,11 +59,20 @@ export class Semaphore extends Acquirer {
    * ```
    */
   runMany<T>(count: number, work: ManyWork<T>): Promise<T>
-  runMany<T>(count: number, options: AcquireOptions | undefined, work: ManyWork<T>): Promise<T>
-  async runMany<T>(count: number, first?: AcquireOptions | ManyWork<T>, second?: ManyWork<T>): Promise<T> {
+  runMany<T>(count: number, options: AllowUndefined<AcquireOptions> | undefined, work: ManyWork<T>): Promise<T>
+  async runMany<T>(
+    count: number,
+    first?: AllowUndefined<AcquireOptions> | ManyWork<T>,
+    second?: ManyWork<T>,
+  ): Promise<T> {
     if (typeof count === 'function' || (typeof count === 'object' && count !== null))
       throw new TypeError('runMany: the count is missing; pass the number of permits first, as in runMany(2, work)')
-    const [options, work] = optionsAndWork<AcquireOptions, ManyWork<T>>('runMany', ACQUIRE_OPTIONS, first, second)
+    const [options, work] = optionsAndWork<AllowUndefined<AcquireOptions>, ManyWork<T>>(
+      'runMany',
+      ACQUIRE_OPTIONS,
+      first,
+      second,
+    )
     const lease = leaseOrThrow(await this.#acquireMany('runMany', count, options, true))
     return await runWithLease(lease, () => work(createPermitGroup(lease)))
   }
@@ -70,7 +80,7 @@ export class Semaphore extends Acquirer {
   #acquireMany(
     method: string,
     count: number,
-    options: AcquireOptions | undefined,
+    options: AllowUndefined<AcquireOptions> | undefined,
     keepAlive: boolean,
   ): Promise<CompositeLease | Refusal> {
     const [host, key, limit] = [this.#host, this.#key, this.#limit]

@@ -1,3 +1,4 @@
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { acquire, leaseOrNull, type PatternHost } from '../host.js'
 import type { TryAcquireOptions } from '../options.js'
 import type { Work } from '../run.js'
@@ -10,7 +11,7 @@ export type TryRunResult<T> =
 export async function tryRun<T>(
   host: PatternHost,
   key: string,
-  options: TryAcquireOptions | undefined,
+  options: AllowUndefined<TryAcquireOptions> | undefined,
   work: Work<T>,
 ): Promise<TryRunResult<T>> {
   const request = host.options.resolve('try', options)

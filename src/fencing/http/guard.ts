@@ -1,4 +1,5 @@
 import { FenceScopeError, LeaseError, StaleFenceError } from '../../errors.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import * as check from '../../util/validate.js'
 import type { Fenced } from '../fenced.js'
 import { advance } from '../reader.js'
@@ -85,7 +86,7 @@ interface ErrorResponse {
  * }).listen(8080)
  * ```
  */
-export function httpGuard(keeper: FenceKeeper, options: HttpGuardOptions = {}): HttpGuard {
+export function httpGuard(keeper: FenceKeeper, options: AllowUndefined<HttpGuardOptions> = {}): HttpGuard {
   if (typeof keeper?.advance !== 'function')
     throw new TypeError('httpGuard: the first argument must be a guard, such as postgresGuard(pool)')
   check.knownOptions('httpGuard', options, ['key', 'exempt', 'fencedReads', 'onError'])

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto'
 import { LeaseError, LeaseLostError } from '../../errors.js'
 import { systemEnvironment } from '../../runtime/environment.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import {
   assertAccepted,
   checkName,
@@ -79,7 +80,11 @@ const EMPTY_POINTER: Pointer = { count: 0, fence: '0', scope: '', object: null, 
  * await guard.write(lease, 'new content')
  * ```
  */
-export function objectGuard(objects: Objects, name: string, options: ObjectGuardOptions = {}): ObjectGuard {
+export function objectGuard(
+  objects: Objects,
+  name: string,
+  options: AllowUndefined<ObjectGuardOptions> = {},
+): ObjectGuard {
   validateGuardOptions('objectGuard', options, ['by'])
   checkName('name', name)
   const { by = 'fence' } = options

@@ -1,3 +1,4 @@
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import * as check from '../../util/validate.js'
 import {
   checkName,
@@ -43,7 +44,7 @@ export interface CheckFenceOptions extends GuardOptions {
  * await checkFence(lease, { dialect: 'postgres', run: ({ sql, params }) => client.query(sql, params) })
  * ```
  */
-export async function checkFence(lease: Fenced, options: CheckFenceOptions): Promise<void> {
+export async function checkFence(lease: Fenced, options: AllowUndefined<CheckFenceOptions>): Promise<void> {
   validateGuardOptions('checkFence', options, ['dialect', 'run', 'table', 'schema'])
   const { dialect, run, table = FENCE_TABLE } = options
   checkDialect(dialect)

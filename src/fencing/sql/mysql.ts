@@ -1,3 +1,4 @@
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import * as check from '../../util/validate.js'
 import {
   connectionLostError,
@@ -71,7 +72,7 @@ export interface MysqlGuardOptions extends SqlGuardOptions {
  */
 export function mysqlGuard<Connection extends MysqlConnection>(
   pool: MysqlPool<Connection>,
-  options: MysqlGuardOptions = {},
+  options: AllowUndefined<MysqlGuardOptions> = {},
 ): SqlGuard<Connection> {
   // Only the callback-style pool of mysql2 has a promise() method.
   if (typeof pool?.getConnection !== 'function' || typeof (pool as { promise?: unknown }).promise === 'function')

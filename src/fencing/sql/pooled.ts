@@ -1,5 +1,6 @@
 /** The logic shared by the PostgreSQL and MySQL guards. Each write is a transaction on one pooled connection. */
 import { AsyncLocalStorage } from 'node:async_hooks'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { errorMessage } from '../../util/error-message.js'
 import * as check from '../../util/validate.js'
 import {
@@ -128,7 +129,7 @@ const ROLLBACK = { sql: 'ROLLBACK', params: [] }
 export function pooledGuard<Client>(
   adapter: PoolAdapter<Client>,
   caller: string,
-  options: SqlGuardOptions,
+  options: AllowUndefined<SqlGuardOptions>,
 ): SqlGuard<Client> {
   validateGuardOptions(caller, options, ['table', 'schema', 'idleMs'])
   const { table = FENCE_TABLE } = options

@@ -1,3 +1,4 @@
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import * as check from '../../util/validate.js'
 import {
   endedEarlyError,
@@ -69,7 +70,7 @@ export interface PostgresGuardOptions extends SqlGuardOptions {
  */
 export function postgresGuard<Pool extends PgPool>(
   pool: Pool,
-  options: PostgresGuardOptions = {},
+  options: AllowUndefined<PostgresGuardOptions> = {},
 ): SqlGuard<ClientOf<Pool>> {
   if (typeof pool?.connect !== 'function' || typeof pool.totalCount !== 'number')
     throw new TypeError('postgresGuard: pool must be a pg Pool; in your own transaction, use checkFence')

@@ -1,16 +1,17 @@
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { FENCE_TABLE } from './fence-table.js'
 import type { MigrationOptions } from './migration/migration.js'
 import { quoteName } from './statement.js'
 
 /** Returns an SQL comment with the GRANT statements that a migration needs. Empty for SQLite, which has no users. */
-export function privilegesComment(options: MigrationOptions): string {
+export function privilegesComment(options: AllowUndefined<MigrationOptions>): string {
   if (options.dialect === 'sqlite') return ''
   const lines = ['Required privileges (substitute your own user names):', ...privileges(options)]
   // An identifier can contain a line break, which would end the comment.
   return `-- ${lines.join('\n').replace(/[\r\n]/g, '$&-- ')}\n\n`
 }
 
-function privileges({ dialect, table, schema }: MigrationOptions): string[] {
+function privileges({ dialect, table, schema }: AllowUndefined<MigrationOptions>): string[] {
   const onSchema = `  GRANT USAGE, CREATE ON SCHEMA ${quoteName(dialect, schema ?? 'public')} TO migration_user;`
   if (table === undefined) {
     const fences = dialect === 'postgres' ? `public.${FENCE_TABLE}` : FENCE_TABLE

@@ -1,3 +1,4 @@
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import * as check from '../../util/validate.js'
 import { checkName, type Fenced, type GuardOptions, presentFence, validateGuardOptions } from '../fenced.js'
 import { advance } from '../reader.js'
@@ -68,7 +69,7 @@ export interface RowGuard {
  * await guard.update(lease, { id: 7 }, { state: 'done' })
  * ```
  */
-export function rowGuard(options: RowGuardOptions): RowGuard {
+export function rowGuard(options: AllowUndefined<RowGuardOptions>): RowGuard {
   validateGuardOptions('rowGuard', options, ['dialect', 'run', 'table', 'column'])
   const { dialect, run, table, column = 'lock_version' } = options
   checkDialect(dialect)

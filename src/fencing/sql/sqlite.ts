@@ -1,3 +1,4 @@
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import * as check from '../../util/validate.js'
 import { checkName, type Fenced, presentFence, validateGuardOptions } from '../fenced.js'
 import { advanceSync } from '../reader.js'
@@ -49,7 +50,7 @@ const AsyncFunction = (async () => {}).constructor
  * sqliteGuard(database).write(lease, () => database.exec('UPDATE invoices SET total = 5'))
  * ```
  */
-export function sqliteGuard(database: GuardedDatabase, options: SqlGuardOptions = {}): SqliteGuard {
+export function sqliteGuard(database: GuardedDatabase, options: AllowUndefined<SqlGuardOptions> = {}): SqliteGuard {
   if (typeof database?.exec !== 'function' || typeof database.prepare !== 'function')
     throw new TypeError('database must be an open better-sqlite3 or node:sqlite database')
   validateGuardOptions('sqliteGuard', options, ['table'])

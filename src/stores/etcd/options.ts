@@ -4,6 +4,7 @@ import type { ConnectionOptions } from 'node:tls'
 import { type Environment, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits, TtlAdvice } from '../../store.js'
 import type { Address } from '../../util/address.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import * as check from '../../util/validate.js'
 import { EXPIRING_TRAITS } from '../shared/options.js'
 
@@ -40,7 +41,7 @@ const OPTION_NAMES = ['endpoints', 'tls', 'auth', 'prefix', 'environment']
 const DEFAULT_PORT = 2_379
 
 /** Validates the options and applies defaults. */
-export function resolveOptions(options: EtcdOptions): Settings {
+export function resolveOptions(options: AllowUndefined<EtcdOptions>): Settings {
   check.knownOptions('etcdStore', options, OPTION_NAMES)
   const { endpoints, tls, auth, prefix = 'holdfast', environment = systemEnvironment() } = options
   if (options.environment !== undefined) check.environment('environment', environment)

@@ -1,4 +1,5 @@
 import type { StoreTraits } from '../../store.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { only } from '../../util/option-table.js'
 import {
   DEFAULTS,
@@ -27,7 +28,7 @@ export interface Settings extends SessionSettings {
   readonly schema: string
 }
 
-export const resolveOptions = (options: PostgresOptions): Settings =>
+export const resolveOptions = (options: AllowUndefined<PostgresOptions>): Settings =>
   resolveSessionOptions('postgresStore', options, {
     pooler: { check: only('session', '; other pool modes cannot hold session locks') },
     schema: SCHEMA_RULE,

@@ -2,6 +2,7 @@
 
 import type { Environment } from '../../runtime/environment.js'
 import type { Store, StoreTraits, StoreTuning, TtlAdvice } from '../../store.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { DEFAULT_TUNING } from '../../util/default-tuning.js'
 import { applyTable, duration, OFF_BY_DEFAULT, type OptionTable, only } from '../../util/option-table.js'
 import { commonTtlLimits } from '../shared/options.js'
@@ -41,7 +42,10 @@ const TTL_MIN_MS = 50
  * Validates the members and options, and returns the options.
  * @throws TypeError if the members cannot form a quorum, or RangeError if a value is out of range.
  */
-export function validateOptions(members: readonly Store[], options: QuorumOptions): QuorumOptions {
+export function validateOptions(
+  members: readonly Store[],
+  options: AllowUndefined<QuorumOptions>,
+): AllowUndefined<QuorumOptions> {
   if (!Array.isArray(members)) throw new TypeError('quorumStore: the first argument must be an array of stores')
   const { allowFewer, allowLocalMembers, fencing } = applyTable('quorumStore', options, RULES)
   validateMembers(members, allowFewer)

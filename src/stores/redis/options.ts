@@ -1,5 +1,6 @@
 import { type Environment, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import {
   applyTable,
   duration,
@@ -94,7 +95,7 @@ export interface Settings extends Resolved<RedisOptions, typeof RULES> {
   readonly warnings: StoreWarnings
 }
 
-export const validateOptions = (options: RedisOptions): Settings => ({
+export const validateOptions = (options: AllowUndefined<RedisOptions>): Settings => ({
   ...applyTable('redisStore', options, RULES),
   connectTuning: connectTuning(options.connectTimeoutMs),
   ttlLimits: ttlLimits(options.maxTtlMs),

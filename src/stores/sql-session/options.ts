@@ -2,6 +2,7 @@
 
 import { type Environment, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { applyTable, duration, OFF_BY_DEFAULT, type OptionTable, only, type Resolved } from '../../util/option-table.js'
 import * as check from '../../util/validate.js'
 import { type ConnectTuning, connectTuning, MAX_TTL_MS, SESSION_TRAITS, ttlLimits } from '../shared/options.js'
@@ -56,7 +57,7 @@ export interface SessionSettings extends Resolved<SessionStoreOptions, typeof RU
 
 /** Validates the options and applies defaults. `own` has the rules of the options that the store adds. */
 export function resolveSessionOptions<
-  O extends SessionStoreOptions,
+  O extends AllowUndefined<SessionStoreOptions>,
   T extends OptionTable<Omit<O, keyof typeof RULES>>,
 >(caller: string, options: O, own: T): SessionSettings & Resolved<O, T> {
   const settings = applyTable(caller, options, { ...RULES, ...own }) as SessionSettings & Resolved<O, T>

@@ -2,6 +2,7 @@
 
 import { type Environment, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { applyTable, duration, OFF_BY_DEFAULT, type OptionTable, type Resolved, text } from '../../util/option-table.js'
 import * as check from '../../util/validate.js'
 import { EXPIRING_TRAITS, MAX_TTL_MS } from '../shared/options.js'
@@ -36,7 +37,10 @@ const RULES = {
 export type TableSettings = Resolved<TableStoreOptions, typeof RULES>
 
 /** Validates the options and applies defaults. `own` has the rules of the options that the store adds. */
-export const resolveTableOptions = <O extends TableStoreOptions, T extends OptionTable<Omit<O, keyof typeof RULES>>>(
+export const resolveTableOptions = <
+  O extends AllowUndefined<TableStoreOptions>,
+  T extends OptionTable<Omit<O, keyof typeof RULES>>,
+>(
   caller: string,
   options: O,
   own?: T,

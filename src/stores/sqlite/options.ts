@@ -1,6 +1,7 @@
 import { resolve } from 'node:path'
 import { type Environment, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { describeValue, knownOptions } from '../../util/validate.js'
 import { EXPIRING_TRAITS } from '../shared/options.js'
 import { type Driver, driverFrom, type SqliteDatabase } from './driver.js'
@@ -37,8 +38,8 @@ export interface ResolvedOptions {
 }
 
 export function resolveOptions(
-  from: SqliteOptions | SqliteDatabase,
-  options: { readonly environment?: Environment },
+  from: AllowUndefined<SqliteOptions> | SqliteDatabase,
+  options: { readonly environment?: Environment | undefined },
 ): ResolvedOptions {
   if (typeof from !== 'object' || from === null) {
     throw new TypeError(

@@ -4,6 +4,7 @@ import type { ConnectionOptions } from 'node:tls'
 import { type Environment, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits, TtlAdvice } from '../../store.js'
 import type { Address } from '../../util/address.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { applyTable, duration, integer, type OptionTable } from '../../util/option-table.js'
 import * as check from '../../util/validate.js'
 import { SESSION_TRAITS } from '../shared/options.js'
@@ -59,7 +60,7 @@ export const ROOT_ZNODE = '/holdfast'
 const FORM = "'host:port,host:port/chroot'"
 
 /** Validates the options and applies defaults. */
-export function resolveOptions(options: ZookeeperOptions): Settings {
+export function resolveOptions(options: AllowUndefined<ZookeeperOptions>): Settings {
   const { servers, tls, auth, ...settings } = applyTable('zookeeperStore', options, RULES)
   return {
     ...settings,

@@ -2,6 +2,7 @@
 import { isDate } from 'node:util/types'
 import { LeaseError } from '../../../errors.js'
 import { sleep } from '../../../runtime/environment.js'
+import type { AllowUndefined } from '../../../util/allow-undefined.js'
 import { backoff } from '../../../util/backoff.js'
 import { errorMessage } from '../../../util/error-message.js'
 import { optionName } from '../../../util/message-style.js'
@@ -61,7 +62,7 @@ const WAKE_UP_MS = 1_000
 const RESULT_POLL = { baseMs: 250, capMs: 2_000 }
 const SUGGESTION_MS = 2_000
 
-export async function pauseJob(jobs: Jobs, key: string, options: PauseOptions): Promise<JobPause> {
+export async function pauseJob(jobs: Jobs, key: string, options: AllowUndefined<PauseOptions>): Promise<JobPause> {
   jobs.checkCall('pauseJob()', key)
   checkCallOptions('pauseJob', options, PAUSE_OPTIONS)
   const { forMs, reason } = options
@@ -99,7 +100,11 @@ export async function resumeJob(jobs: Jobs, key: string): Promise<boolean> {
   return wasPaused
 }
 
-export async function triggerJob(jobs: Jobs, key: string, options: TriggerOptions): Promise<TriggerResult> {
+export async function triggerJob(
+  jobs: Jobs,
+  key: string,
+  options: AllowUndefined<TriggerOptions>,
+): Promise<TriggerResult> {
   jobs.checkCall('triggerJob()', key)
   checkCallOptions('triggerJob', options, TRIGGER_OPTIONS)
   const { plannedAt = new Date(jobs.clock.wall()), waitMs = 0 } = options

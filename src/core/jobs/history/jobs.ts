@@ -2,6 +2,7 @@ import { channel } from 'node:diagnostics_channel'
 import { LeaseError } from '../../../errors.js'
 import type { Clock, Timer } from '../../../runtime/environment.js'
 import type { Holding, Key, Store } from '../../../store.js'
+import type { AllowUndefined } from '../../../util/allow-undefined.js'
 import { backoff } from '../../../util/backoff.js'
 import type { CallContext } from '../../../util/cancellation.js'
 import { errorMessage } from '../../../util/error-message.js'
@@ -227,7 +228,7 @@ export class Jobs {
   }
 
   /** Also replaces a damaged record. */
-  async clear(key: string, options: ClearHistoryOptions): Promise<boolean> {
+  async clear(key: string, options: AllowUndefined<ClearHistoryOptions>): Promise<boolean> {
     this.checkCall('clearHistory()', key)
     checkCallOptions('clearHistory', options, CLEAR_HISTORY_OPTIONS)
     const { futureSlots = false } = options

@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto'
+import type { AllowUndefined } from '../../../util/allow-undefined.js'
 import * as check from '../../../util/validate.js'
 import { checkName } from '../../fenced.js'
 import { createTable, FENCE_TABLE } from '../fence-table.js'
@@ -37,7 +38,7 @@ const FENCES = {
  * for (const statement of up) console.log(statement)
  * ```
  */
-export function fenceMigration(options: MigrationOptions): Migration {
+export function fenceMigration(options: AllowUndefined<MigrationOptions>): Migration {
   check.knownOptions('fenceMigration', options, ['dialect', 'table', 'schema', 'column'])
   const { dialect, table, schema, column = 'lock_version' } = options
   checkDialect(dialect)

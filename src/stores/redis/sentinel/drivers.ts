@@ -1,6 +1,7 @@
 /** Reads each driver's Sentinel options and opens single-server connections with them. */
 
 import { type Address, type AddressMap, mapAddress } from '../../../util/address.js'
+import type { AllowUndefined } from '../../../util/allow-undefined.js'
 import type { DriverEvents, OpeningConnection, ReadSelectedDatabase, RedisClientLike } from '../drivers/driver.js'
 import { type Ioredis, OVERRIDES, openIoredis, selectedDatabaseReader } from '../drivers/ioredis.js'
 import { type NodeRedis, openNodeRedis } from '../drivers/node-redis.js'
@@ -105,7 +106,10 @@ type CreateClient = (options: any) => any
  * const store = redisStore(redisSentinel(createClient, { name: 'mymaster', sentinelRootNodes }))
  * ```
  */
-export function redisSentinel(createClient: CreateClient, options: RedisSentinelOptions): RedisClientLike {
+export function redisSentinel(
+  createClient: CreateClient,
+  options: AllowUndefined<RedisSentinelOptions>,
+): RedisClientLike {
   const invalid = (message: string) => new TypeError(`redisSentinel: ${message}`)
   if (typeof createClient !== 'function')
     throw invalid('the first argument must be createClient from the redis package')
