@@ -35,6 +35,7 @@ const HANDLERS: Record<string, () => Promise<(parsed: Parsed) => Promise<number>
   revoke: async () => (await import('./commands/revoke.js')).revoke,
   doctor: async () => (await import('./commands/doctor.js')).doctor,
   tune: async () => (await import('./commands/tune.js')).tune,
+  schema: async () => (await import('./commands/schema.js')).schema,
   fence: async () => (await import('./commands/fence.js')).fence,
   simulate: async () => (await import('./commands/simulate.js')).simulate,
   torture: async () => (await import('./commands/torture.js')).torture,

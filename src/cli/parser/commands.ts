@@ -15,6 +15,7 @@ import { CRON, HISTORY, JOBS } from '../specs/jobs.js'
 import { LS } from '../specs/ls.js'
 import { REVOKE } from '../specs/revoke.js'
 import { RUN } from '../specs/run.js'
+import { SCHEMA } from '../specs/schema.js'
 import { SHOW } from '../specs/show.js'
 import { SIMULATE } from '../specs/simulate.js'
 import type { CommandSpec } from '../specs/spec.js'
@@ -41,6 +42,7 @@ const MAIN_COMMANDS: readonly CommandSpec[] = [
   REVOKE,
   DOCTOR,
   TUNE,
+  SCHEMA,
   FENCE,
   SIMULATE,
   TORTURE,

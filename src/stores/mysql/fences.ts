@@ -15,6 +15,8 @@ const COLUMNS = 'bucket SMALLINT NOT NULL PRIMARY KEY, fence BIGINT NOT NULL'
 const CREATE = `CREATE TABLE IF NOT EXISTS ${TABLE} (${COLUMNS}) ENGINE = InnoDB`
 const INITIAL_ROWS = Array.from({ length: BUCKETS }, (_, bucket) => `(${bucket}, 0)`).join(', ')
 const FILL = `INSERT IGNORE INTO ${TABLE} (bucket, fence) VALUES ${INITIAL_ROWS}`
+export const SET_UP_FENCE_TABLE = [CREATE, FILL]
+export const FENCE_PRIVILEGES = 'SELECT, INSERT, UPDATE'
 const COUNT = `SELECT COUNT(*) FROM ${TABLE} WHERE bucket BETWEEN 0 AND ${BUCKETS - 1} AND fence IS NOT NULL`
 
 /** The server would rather scan so small a table, and would then wait for any row that is locked. */
@@ -123,7 +125,7 @@ const describeDenied = async (session: Executor): Promise<string> =>
   `permission denied for table ${TABLE}. Ask an administrator to run: ${await buildGrant(session)}`
 
 const buildGrant = async (session: Executor): Promise<string> =>
-  formatGrant('SELECT, INSERT, UPDATE', TABLE, (await session.query({ text: SELECT_GRANTEE })).rows)
+  formatGrant(FENCE_PRIVILEGES, TABLE, (await session.query({ text: SELECT_GRANTEE })).rows)
 
 /** Returns repair instructions, or `null` if the table is intact or missing. A repair must never lower a token. */
 async function describeDamage(session: Executor): Promise<string | null> {

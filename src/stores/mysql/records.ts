@@ -28,11 +28,11 @@ import {
   perRow,
 } from './table/statements.js'
 
-const TABLE = 'holdfast_lease_records'
-const CREATE =
+export const TABLE = 'holdfast_lease_records'
+export const CREATE_RECORD_TABLE =
   `CREATE TABLE IF NOT EXISTS ${TABLE} (id BINARY(32) NOT NULL PRIMARY KEY, value BLOB NOT NULL, ` +
   'expires_at BIGINT NOT NULL, KEY expiry (expires_at)) ENGINE = InnoDB'
-const READ_WRITE = 'SELECT, INSERT, UPDATE, DELETE'
+export const READ_WRITE = 'SELECT, INSERT, UPDATE, DELETE'
 const DENIED = [ERRNO.tableAccessDenied, ERRNO.columnAccessDenied, ERRNO.databaseAccessDenied]
 const LOCK_CONFLICTS = [ERRNO.lockWaitTimeout, ERRNO.deadlock, ERRNO.statementTimeout, ERRNO.statementTimeoutMariadb]
 
@@ -114,6 +114,28 @@ class MysqlRecords implements RecordTable {
     return (await this.#ownedRows(batch)).map((row, i) => row?.value === batch[i]?.value)
   }
 
+  async checkAccess(): Promise<string | null> {
+    const connection = this.#connection
+    // The server checks privileges first, so a user that has them learns that the table is missing.
+    const attempt = (statement: Statement | string) =>
+      connection.select(statement).then(
+        () => true,
+        (error) => (isMissingTable(error) ? false : Promise.reject(error)),
+      )
+    try {
+      // Unlike EXPLAIN, this does not wait for a table lock.
+      const exists = await attempt(select(`1 AS a FROM ${TABLE} WHERE id IS NULL`, 'FOR UPDATE'))
+      await attempt(`EXPLAIN INSERT INTO ${TABLE} VALUES ('', '', 0) ON DUPLICATE KEY UPDATE expires_at = 0`)
+      await attempt(`EXPLAIN DELETE FROM ${TABLE} WHERE id = ''`)
+      // For the same reason, this invalid definition tests the CREATE privilege without creating anything.
+      if (!exists) await connection.create(`CREATE TABLE ${TABLE} (a INT PRIMARY KEY, a INT)`)
+    } catch (error) {
+      if (DENIED.includes(serverErrno(error))) return this.#describeSetup(READ_WRITE)
+      if (serverErrno(error) !== ERRNO.duplicateColumn) throw error
+    }
+    return null
+  }
+
   async prune(limit: number): Promise<number> {
     const isExpired = `expires_at <= ${NOW}`
     const expired = select(`HEX(id) AS a FROM ${TABLE} WHERE ${isExpired} ORDER BY expires_at LIMIT ${limit}`)
@@ -158,7 +180,7 @@ class MysqlRecords implements RecordTable {
     } catch (error) {
       await this.#throwUnlessMissing(error, READ_WRITE)
     }
-    await this.#connection.create(CREATE).catch(async (error: unknown) => {
+    await this.#connection.create(CREATE_RECORD_TABLE).catch(async (error: unknown) => {
       throw serverErrno(error) === 0 || isLockConflict(error)
         ? error
         : await this.#setupError('could not create', error, READ_WRITE)
@@ -169,12 +191,13 @@ class MysqlRecords implements RecordTable {
   async #setupError(problem: string, error: unknown, privileges: string): Promise<Error> {
     const { location } = this.#connection
     const { cause } = error as Error
+    const setup = await this.#describeSetup(privileges)
+    return new StoreUnsafeError(`${location}: ${problem} table ${TABLE} (${describeError(cause)}). ${setup}`, { cause })
+  }
+
+  async #describeSetup(privileges: string): Promise<string> {
     const grant = formatGrant(privileges, TABLE, await this.#connection.select(SELECT_GRANTEE))
-    return new StoreUnsafeError(
-      `${location}: ${problem} table ${TABLE} (${describeError(cause)}). ` +
-        `Ask an administrator to run: ${CREATE}; ${grant}`,
-      { cause },
-    )
+    return `Ask an administrator to run: ${CREATE_RECORD_TABLE}; ${grant}`
   }
 }
 

@@ -27,9 +27,11 @@ export const fenceTable = (schema: string): string => `${quoteSchema(schema)}.fe
  * Buckets 0 to 63 store the highest fencing token of their keys. A negative bucket stores when that server timeline was
  * first seen, in µs, and has its stamp in `step`.
  */
-const createTable = (schema: string): string =>
+export const createFenceTable = (schema: string): string =>
   `create table if not exists ${fenceTable(schema)} ` +
   '(bucket smallint primary key, step integer not null, fence bigint not null) with (fillfactor = 50)'
+
+export const FENCE_PRIVILEGES = 'select, insert, update'
 
 /** Leaves time for another client that is setting up the table to commit. */
 const AWAIT_CREATOR = 'set local lock_timeout = 1000'
@@ -58,11 +60,14 @@ async function ensureFenceTable(session: Executor, schema: string): Promise<void
   // Like advisory locks, the default schema is open to every role, which also lets the database owner dump it.
   // Another schema may contain the application's data or be served by an API, so it is never opened.
   const isPublic = schema === DEFAULT_SCHEMA
-  const grant = [`usage on schema ${quoteSchema(schema)}`, `select, insert, update on ${table}`].map(
+  const grant = [`usage on schema ${quoteSchema(schema)}`, `${FENCE_PRIVILEGES} on ${table}`].map(
     (privileges) => `grant ${privileges} to ${isPublic ? 'public' : role}`,
   )
   // Even with "if not exists", creating a schema needs a privilege on the database.
-  const create = [...(hasSchema ? [] : [`create schema if not exists ${quoteSchema(schema)}`]), createTable(schema)]
+  const create = [
+    ...(hasSchema ? [] : [`create schema if not exists ${quoteSchema(schema)}`]),
+    createFenceTable(schema),
+  ]
   const permissionError = (statements: readonly string[], what: string, cause?: unknown) =>
     new StoreUnsafeError(
       `${session.location}: ${what}. Ask an administrator to run: ${statements.join('; ')}; ` +

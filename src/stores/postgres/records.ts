@@ -98,6 +98,10 @@ export class PostgresRecords implements RecordTable {
     return batch.map(({ key }) => written.has(rowId(key)))
   }
 
+  checkAccess(): Promise<string | null> {
+    return this.#tables.checkAccess()
+  }
+
   async prune(limit: number): Promise<number> {
     const text = `delete from ${this.#name} where id = any(array(
         select id from ${this.#name} where expires_at <= now()

@@ -18,6 +18,7 @@ function checkSchema(name: string, schema: unknown): void {
   if (schema.startsWith('pg_')) throw new RangeError(expected('not start with "pg_", which PostgreSQL reserves'))
 }
 
+export const quoteIdentifier = (name: string): string => `"${name.replaceAll('"', '""')}"`
+
 /** Formats a schema name as an SQL identifier. */
-export const quoteSchema = (schema: string): string =>
-  schema === DEFAULT_SCHEMA ? schema : `"${schema.replaceAll('"', '""')}"`
+export const quoteSchema = (schema: string): string => (schema === DEFAULT_SCHEMA ? schema : quoteIdentifier(schema))

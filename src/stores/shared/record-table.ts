@@ -1,6 +1,7 @@
 /** The record table of the SQL stores. Session locks and table leases use the same one. */
 import type { Clock } from '../../runtime/environment.js'
-import type { CallOptions, HeldRef, Key, KeyRecord, RecordFilter } from '../../store.js'
+import type { CallOptions, Finding, HeldRef, Key, KeyRecord, RecordFilter } from '../../store.js'
+import { errorMessage } from '../../util/error-message.js'
 import { MAX_RECORD_READS } from './record-listing.js'
 
 export interface RecordRef extends HeldRef {
@@ -47,6 +48,18 @@ export interface RecordTable {
   page(request: PageRequest): Promise<RecordPage>
   /** Deletes up to `limit` expired records, and returns their number. */
   prune(limit: number): Promise<number>
+  /** Returns the remedy if the user can neither use the table nor create it. Changes nothing. */
+  checkAccess(): Promise<string | null>
+}
+
+/** Leases work without the record table, so a problem with it is only a warning. */
+export async function recordFindings(table: RecordTable, location: string): Promise<Finding[]> {
+  const problem = await table.checkAccess().then(
+    (remedy) =>
+      remedy && `jobs and once() need the record table, which this user cannot create or fully use. ${remedy}`,
+    (error: unknown) => `could not check the record table, which jobs and once() need: ${errorMessage(error)}`,
+  )
+  return problem ? [{ level: 'warning', message: `${location}: ${problem}` }] : []
 }
 
 /** Keeps a statement under 1 MB. MySQL closes a connection that exceeds `max_allowed_packet`. */

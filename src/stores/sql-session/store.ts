@@ -29,7 +29,7 @@ import { MAX_TTL_ADVICE } from '../shared/options.js'
 import { OtherClients } from '../shared/other-clients.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
 import { keysToRead, type OutcomeWithRecords, serveReadsFromGrants } from '../shared/read-ahead.js'
-import { scanTable } from '../shared/record-table.js'
+import { recordFindings, scanTable } from '../shared/record-table.js'
 import { ServerLimits } from '../shared/server-limits.js'
 import { AbandonedLocks } from './abandoned-locks.js'
 import { Acquirer } from './acquire.js'
@@ -285,7 +285,11 @@ export class SessionStore implements Store {
     const session = await this.#sessions.use(cancellationOf(call))
     const { id, incarnation, version, isDurable, warnings = [] } = session.server
     const findings = [...session.server.findings, ...(await this.#others.findings(call))]
-    if (!call.brief && !session.server.refusal) findings.push(...((await this.#backend.checkFailover?.(session)) ?? []))
+    if (!call.brief && !session.server.refusal)
+      findings.push(
+        ...((await this.#backend.checkFailover?.(session)) ?? []),
+        ...(await recordFindings(this.#backend.records(session), session.location)),
+      )
     for (const { message } of warnings) findings.push({ level: 'warning', message })
     // A quorum compares its members' clocks, so the time read when connecting is too old.
     const serverTimeMs = Number(await session.run(this.#backend.time))

@@ -37,7 +37,7 @@ import { ABSENT, closedError, RELEASED } from '../shared/outcomes.js'
 import { Pruner } from '../shared/pruner.js'
 import { serveReadsFromGrants } from '../shared/read-ahead.js'
 import { MAX_RECORD_READS } from '../shared/record-listing.js'
-import { type Page, type PageRange, type RecordWrite, scanTable } from '../shared/record-table.js'
+import { type Page, type PageRange, type RecordWrite, recordFindings, scanTable } from '../shared/record-table.js'
 import { ServerLimits } from '../shared/server-limits.js'
 import { PoolBatcher, type Submission } from './batcher.js'
 import { Connections } from './connections.js'
@@ -299,8 +299,15 @@ export class TableStore implements Store {
     return this.#run(call, async () => {
       const probe = await this.#checks.probe(call.timeoutMs)
       if (probe.findings.some(({ level }) => level === 'unsafe')) return probe
-      const failover = call.brief ? [] : await this.#connections.run({ run: async (sql) => sql.checkFailover?.() })
-      return { ...probe, findings: [...probe.findings, ...(failover ?? []), ...(await this.#others.findings(call))] }
+      const further = call.brief
+        ? []
+        : await this.#connections.run({
+            run: async (sql) => [
+              ...((await sql.checkFailover?.()) ?? []),
+              ...(await recordFindings(sql.records, this.location)),
+            ],
+          })
+      return { ...probe, findings: [...probe.findings, ...further, ...(await this.#others.findings(call))] }
     })
   }
 

@@ -69,7 +69,8 @@ export function adaptClient(given: unknown): TableClient<TableReply> {
   if (!isPrisma && typeof client.query !== 'function')
     throw new TypeError(
       'mysqlTableStore: pool must be a mysql2 pool, a Prisma client or an object with a query(text, values) method, ' +
-        `but got ${given instanceof Promise ? 'a promise; await it first' : `a value of type ${typeof given}`}`,
+        `but got ${given instanceof Promise ? 'a promise; await it first' : `a value of type ${typeof given}`}` +
+        ((given as { $client?: unknown })?.$client ? '; with Drizzle, pass db.$client' : ''),
     )
   const promised = typeof client.promise === 'function' ? client.promise() : client
   const inner = client.pool ?? client

@@ -25,6 +25,15 @@ export const RECORD_TABLES = {
     '(id bytea primary key, value bytea not null, expires_at timestamptz not null, unique (expires_at, id))',
 }
 
+export const READ_WRITE = 'select, insert, update, delete'
+
+/** Whether the role can use each table, or create it. With a list, `has_table_privilege` would accept any one item. */
+const IS_USABLE = `select bool_and(case when n.oid is null then has_database_privilege(current_database(), 'create')
+    else has_schema_privilege(n.oid, 'usage')
+      and coalesce(has_table_privilege(c.oid, privilege), has_schema_privilege(n.oid, 'create')) end)::text as result
+  from unnest(string_to_array($2::text, ',')) wanted cross join unnest('{${READ_WRITE}}'::text[]) privilege
+  left join pg_namespace n on nspname = $1::text left join pg_class c on relnamespace = n.oid and relname = wanted`
+
 const EXISTING = `select json_build_object(
   'user', quote_ident(current_user),
   'hasSchema', exists(select from pg_namespace where nspname = $1::text),
@@ -43,6 +52,16 @@ interface Existing {
   readonly hasSchema: boolean
   readonly tables: readonly string[]
   readonly secured: readonly SecuredTable[]
+}
+
+interface SetupStep {
+  readonly create: string | null
+  readonly grant: string
+}
+
+function describeSetup(steps: readonly SetupStep[]): string {
+  const statements = steps.flatMap(({ create, grant }) => (create ? [create, grant] : [grant]))
+  return `Ask an administrator to run: ${statements.join('; ')};`
 }
 
 /** Runs statements on a group of tables. A permission error contains the statements that fix it. */
@@ -74,10 +93,7 @@ export class Tables {
           : describeRowSecurity(existing?.secured ?? [])
         if (policies) throw new StoreUnsafeError(`${cause.message}: ${policies}`, { cause })
         const setup = isRead ? this.#setup(existing, 'select', existing?.user) : this.#setup(existing)
-        const statements = setup.flatMap(({ create, grant }) => (create ? [create, grant] : [grant]))
-        throw new StoreUnsafeError(`${cause.message}. Ask an administrator to run: ${statements.join('; ')};`, {
-          cause,
-        })
+        throw new StoreUnsafeError(`${cause.message}. ${describeSetup(setup)}`, { cause })
       })
   }
 
@@ -88,6 +104,12 @@ export class Tables {
 
   runOrCreate<Row>(text: string, values: Values): Promise<Row[]> {
     return this.run(text, values, () => this.#create().then(() => this.#runner.run<Row>(text, values)))
+  }
+
+  /** Returns the remedy if the role can neither use the tables nor create them. */
+  async checkAccess(): Promise<string | null> {
+    const [isUsable] = await this.#runner.run<boolean>(IS_USABLE, [this.schema, Object.keys(this.#definitions).join()])
+    return isUsable ? null : describeSetup(this.#setup(await this.#existing()))
   }
 
   async #create(): Promise<void> {
@@ -106,9 +128,9 @@ export class Tables {
   /** `if not exists` is avoided: it needs the CREATE privilege regardless, and some clients print its notice. */
   #setup(
     existing: Existing | undefined,
-    privileges = 'select, insert, update, delete',
+    privileges = READ_WRITE,
     role = this.#isPublic ? 'public' : existing?.user,
-  ): { create: string | null; grant: string }[] {
+  ): SetupStep[] {
     const schema = quoteSchema(this.schema)
     return [
       {

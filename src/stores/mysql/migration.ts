@@ -1,0 +1,26 @@
+/** The tables and grants of the MySQL stores, as statements that can be applied more than once. */
+import type { MigrationOptions } from '../shared/migration.js'
+import { FENCE_PRIVILEGES, SET_UP_FENCE_TABLE } from './fences.js'
+import { TABLE as FENCES } from './keys.js'
+import { quoteIdentifier } from './privileges.js'
+import { CREATE_RECORD_TABLE, READ_WRITE, TABLE as RECORDS } from './records.js'
+import { CREATE_TABLES, LEASES, PRUNED } from './table/statements.js'
+
+/** Unlike a string, an identifier means the same in every `sql_mode`. The host defaults to `%`, as in MySQL. */
+function quoteAccount(account: string): string {
+  const at = account.lastIndexOf('@')
+  return (at < 0 ? [account, '%'] : [account.slice(0, at), account.slice(at + 1)]).map(quoteIdentifier).join('@')
+}
+
+/** The statements name no database, so that one migration serves every environment. */
+export function mysqlMigration({ locks, roles }: MigrationOptions): string[] {
+  const grants =
+    locks === 'table'
+      ? [PRUNED, LEASES, RECORDS].map((table) => `${READ_WRITE} ON ${table}`)
+      : [`${FENCE_PRIVILEGES} ON ${FENCES}`, `${READ_WRITE} ON ${RECORDS}`]
+  return [
+    ...(locks === 'table' ? CREATE_TABLES : SET_UP_FENCE_TABLE),
+    CREATE_RECORD_TABLE,
+    ...roles.flatMap((role) => grants.map((each) => `GRANT ${each} TO ${quoteAccount(role)}`)),
+  ]
+}

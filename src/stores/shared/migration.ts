@@ -1,0 +1,6 @@
+/** What the SQL stores need to know to print their tables and grants. */
+export interface MigrationOptions {
+  readonly locks: 'session' | 'table'
+  /** The roles or accounts that get access to the tables. */
+  readonly roles: readonly string[]
+}
