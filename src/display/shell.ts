@@ -17,3 +17,6 @@ const escapeBytes = (character: string): string =>
   character < '\x80' ? escapeControls(character) : Buffer.from(character).toString('hex').replace(/../g, '\\x$&')
 
 export const shellLine = (words: readonly string[]): string => words.map(shellWord).join(' ')
+
+export const keyCommand = (command: string, key: string, flags: readonly string[]): string =>
+  shellLine(['holdfast', command, ...flags, ...(key.startsWith('-') ? ['--'] : []), key])

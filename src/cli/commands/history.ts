@@ -1,8 +1,7 @@
-import type { JobStatus } from '../../core/jobs/history/status.js'
 import { DEFAULTS } from '../../core/options.js'
-import { describePause, isAbandoned, isScheduled } from '../../display/job-reasons.js'
+import { describePause } from '../../display/job-reasons.js'
+import { remedies } from '../../display/remedies.js'
 import { shellLine } from '../../display/shell.js'
-import { isoTime } from '../../display/wall-time.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { EXIT } from '../exit.js'
 import { describeHolding } from '../output/holdings.js'
@@ -41,39 +40,11 @@ async function report(key: string, target: Target, json: boolean): Promise<boole
       ['lease', holding ? describeHolding(holding) : undefined],
       ['store', target.location],
       ['namespace', target.namespace ?? DEFAULTS.namespace],
-      ...remedies(job, target, wall),
+      ...remedies(job, (command, ...flags) => suggestCommand(target, command, key, ...flags), wall),
     ] as const
     await print(formatHistory(job, more, wall, terminalSize()?.columns ?? null))
   }
   return job !== null
-}
-
-/** Neither a trigger nor a run by hand helps a schedule that no process attends to. */
-function remedies(job: JobStatus, target: Target, wall: number): [string, string | undefined][] {
-  const { key, problem, runs, pause } = job
-  const outcome = runs[0]?.outcome
-  if (pause) {
-    const hasFailed = outcome === 'failed' || outcome === 'lost' || outcome === 'unknown'
-    return [
-      // A pause stops a run with a slot too.
-      ['to rerun', hasFailed && isScheduled(job) ? suggestRerun(job, target, wall) : undefined],
-      ['to resume', suggestCommand(target, 'resume', key)],
-    ]
-  }
-  if ((problem !== 'failed' && problem !== 'overdue') || outcome === 'running') return []
-  const retire: [string, string] = ['if retired', suggestCommand(target, 'history', key, '--clear')]
-  if (isAbandoned(job, wall))
-    return [['to continue', 'make sure that a scheduler is running and can take the key'], retire]
-  return [['to rerun', suggestRerun(job, target, wall)], retire]
-}
-
-/** A run by hand counts only if it has a slot. Returns `undefined` if the rerun has been triggered already. */
-function suggestRerun(job: JobStatus, target: Target, wall: number): string | undefined {
-  const { key, runs, triggers = [] } = job
-  if (!isScheduled(job)) return suggestCommand(target, 'run', key, '--slot', `rerun-${isoTime(wall)}`, '-c', 'COMMAND')
-  const time = runs.find(({ slot, outcome }) => slot instanceof Date && outcome !== 'succeeded')?.slot
-  if (triggers.some(({ plannedAt }) => !time || +plannedAt === +time)) return undefined
-  return suggestCommand(target, 'trigger', key, ...(time ? ['--planned-at', isoTime(+time)] : []))
 }
 
 async function clear(key: string, target: Target, json: boolean, futureSlots: boolean): Promise<boolean> {

@@ -1,6 +1,7 @@
 /** Formats the status of jobs as tables. */
-import { formatExactDuration } from '../../connect/duration.js'
+
 import type { JobRun, JobStatus } from '../../core/jobs/history/status.js'
+import { formatRunDuration, formatSchedule, formatSlot } from '../../display/job-fields.js'
 import {
   describePause,
   describeTrigger,
@@ -10,7 +11,6 @@ import {
   NO_MESSAGES,
 } from '../../display/job-reasons.js'
 import { fullTime, localTime } from '../../display/wall-time.js'
-import { formatDuration } from '../../util/format-duration.js'
 import { type Column, formatFields, table } from './layout.js'
 import { printable } from './printable.js'
 
@@ -40,19 +40,8 @@ const TRIGGER_COLUMN: Column = { head: 'TRIGGERED BY', flexible: true }
 const timeCell = (time: Date | undefined, wall: number): string => (time ? localTime(+time, wall) : '-')
 const plannedTime = ({ slot }: JobRun): Date | undefined => (slot instanceof Date ? slot : undefined)
 
-function durationCell({ outcome, attempt, startedAt, endedAt }: JobRun, wall: number): string {
-  const end = outcome === 'running' ? wall : endedAt
-  return startedAt && attempt && end ? formatDuration(+end - +startedAt) : '-'
-}
-
 export const formatOutcome = ({ outcome, error, count = 1 }: JobRun): string =>
   `${outcome}${count > 1 ? ` ${count} times` : ''}${error === undefined ? '' : ` (${error})`}`
-
-function formatSchedule({ schedule }: JobStatus): string | undefined {
-  if (!schedule) return undefined
-  const rule = 'cron' in schedule ? schedule.cron : `every ${formatExactDuration(schedule.everyMs)}`
-  return schedule.timeZone === undefined ? rule : `${rule} ${schedule.timeZone}`
-}
 
 /** A run in progress must not hide the failure before it. */
 const formatState = ({ state, problem }: JobStatus): string =>
@@ -65,7 +54,7 @@ export function formatJobTable(jobs: readonly JobStatus[], wall: number, width: 
       ? [
           timeCell(run.startedAt ?? plannedTime(run), wall),
           `${formatOutcome(run)}${run.trigger ? ', triggered' : ''}`,
-          durationCell(run, wall),
+          formatRunDuration(run, wall) ?? '-',
           run.label ?? '-',
         ]
       : ['-', '-', '-', '-']
@@ -89,7 +78,7 @@ export function formatHistory(
   wall: number,
   width: number | null,
 ): string {
-  const { key, schedule, runs, lastSuccessAt, nextRunAt, overdueAt, confirmedAt, triggers = [] } = job
+  const { key, runs, lastSuccessAt, nextRunAt, overdueAt, confirmedAt, triggers = [] } = job
   const why = explain(job, wall)
   const fields = formatFields([
     ['key', key],
@@ -105,16 +94,12 @@ export function formatHistory(
     ...more,
     ['failed runs', runs.some(lacksMessage) && !why?.includes(NO_MESSAGES) ? NO_MESSAGES : undefined],
   ])
-  // The slot of a period in a time zone stands for a date, and not for an instant.
-  const isDate = schedule && 'everyMs' in schedule && schedule.timeZone !== undefined
-  const slotCell = ({ slot }: JobRun) =>
-    slot instanceof Date ? (isDate ? slot.toISOString().slice(0, 10) : fullTime(+slot)) : (slot ?? '-')
   const row = (run: JobRun) => [
-    slotCell(run),
+    formatSlot(job, run),
     formatOutcome(run),
     String(run.attempt ?? '-'),
     timeCell(run.startedAt, wall),
-    durationCell(run, wall),
+    formatRunDuration(run, wall) ?? '-',
     run.label ?? '-',
     run.trigger?.by ?? '-',
   ]

@@ -6,7 +6,7 @@ import { redactUrl } from '../../connect/redact.js'
 import { adapterFor, parseStoreUrl, type StoreDescription, unwrapUrl } from '../../connect/store-url.js'
 import { splitUrlList } from '../../connect/url-list.js'
 import { DEFAULTS } from '../../core/options.js'
-import { shellLine } from '../../display/shell.js'
+import { keyCommand } from '../../display/shell.js'
 import type { Store } from '../../store.js'
 import { usageError } from '../exit.js'
 import { muteLibraries } from '../output/output.js'
@@ -127,7 +127,7 @@ export const describeTarget = ({ namespace = DEFAULTS.namespace, location }: Tar
 
 /** Builds a command line for the same target that the user can paste into a shell. */
 export const suggestCommand = (target: Target, command: string, key: string, ...flags: string[]): string =>
-  shellLine(['holdfast', command, ...target.args, ...flags, ...(key.startsWith('-') ? ['--'] : []), key])
+  keyCommand(command, key, [...target.args, ...flags])
 
 export const forceRevokeAdvice = (target: Target, key: string): string =>
   `free it at your own risk: ${suggestCommand(target, 'revoke', key, '--force')}`

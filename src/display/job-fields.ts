@@ -1,0 +1,22 @@
+import { formatExactDuration } from '../connect/duration.js'
+import type { JobRun, JobStatus } from '../core/jobs/history/status.js'
+import { formatDuration } from '../util/format-duration.js'
+import { fullTime } from './wall-time.js'
+
+export function formatRunDuration({ outcome, attempt, startedAt, endedAt }: JobRun, wall: number): string | undefined {
+  const end = outcome === 'running' ? wall : endedAt
+  return startedAt && attempt && end ? formatDuration(+end - +startedAt) : undefined
+}
+
+export function formatSchedule({ schedule }: JobStatus): string | undefined {
+  if (!schedule) return undefined
+  const rule = 'cron' in schedule ? schedule.cron : `every ${formatExactDuration(schedule.everyMs)}`
+  return schedule.timeZone === undefined ? rule : `${rule} ${schedule.timeZone}`
+}
+
+export function formatSlot({ schedule }: JobStatus, { slot }: JobRun): string {
+  if (!(slot instanceof Date)) return slot ?? '-'
+  // The slot of a period in a time zone stands for a date, and not for an instant.
+  const isDate = schedule && 'everyMs' in schedule && schedule.timeZone !== undefined
+  return isDate ? slot.toISOString().slice(0, 10) : fullTime(+slot)
+}
