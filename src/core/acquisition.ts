@@ -101,8 +101,9 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
     const { signal, waitMs } = this.#request
     if (signal) this.#stopListening = onAbort(signal, this.#onAbort.bind(this))
     if (waitMs > 0) this.#localPosition = this.localKey.enter(this)
-    if (this.#localPosition) this.#limitLocalWait()
-    else this.#startAttempt(this.#now())
+    if (!this.#localPosition) return this.#startAttempt(this.#now())
+    this.#limitLocalWait()
+    this.#request.onBehind?.()
   }
 
   #onAbort(): void {
@@ -291,6 +292,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
     if (failure.kind === 'held') {
       this.#retries.subscribe(owner)
       this.#checkForDeadlock()
+      if (!failure.uncertain || this.#attempts >= MAX_UNCERTAIN_ATTEMPTS) this.#request.onBehind?.()
     }
     this.#retries.schedule(failure, this.#attemptedAt, this.#queued)
     if (this.#store.tuning?.handsOver) this.#awaitHandover(failure)

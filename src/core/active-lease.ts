@@ -17,6 +17,7 @@ import { type Deferred, deferred } from '../util/async.js'
 import { type CallContext, LazyAbortController } from '../util/cancellation.js'
 import type { ListNode } from '../util/linked-list.js'
 import type { BatchedTimer, TimerTarget } from '../util/timer-batches.js'
+import type { Warn } from '../util/warnings.js'
 import type { Grant, Owner } from './attempt.js'
 import { checkDetachable, createToken } from './detach.js'
 import { emit, isObserved, type LeaseEvent, PartObservers } from './events.js'
@@ -312,6 +313,10 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   #assertHeld(): void {
     this.checkExpiry()
     if (this.#state !== 'held') throw this.#lost ?? releasedError(this)
+  }
+
+  get warn(): Warn {
+    return this.#options.warn
   }
 
   async renew(): Promise<void> {

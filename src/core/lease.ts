@@ -1,6 +1,7 @@
 import { inspect } from 'node:util'
 import type { LeaseLostError } from '../errors.js'
 import type { KeyRecord, Life } from '../store.js'
+import type { Warn } from '../util/warnings.js'
 import { releasedError } from './messages.js'
 
 /** The internal state behind a `Lease`, implemented by `ActiveLease`. */
@@ -16,6 +17,7 @@ export interface LeaseCore {
   /** Reads the clock and ends the lease if its deadline or maximum hold time has passed. */
   checkExpiry(): void
   readonly lost: LeaseLostError | null
+  readonly warn: Warn
   renew(): Promise<void>
   setLife(life: Life): Promise<void>
   detach(): Promise<string>
@@ -117,7 +119,14 @@ export class Lease implements AsyncDisposable {
    * @throws {LeaseLostError} if the lease was lost or released.
    * @throws {StoreUnavailableError} if the renewal failed. The previous deadline still applies.
    */
-  renew(): Promise<void> {
+  renew(): Promise<void>
+  renew(ignored?: unknown): Promise<void> {
+    if (ignored !== undefined)
+      this.#core.warn(
+        'HOLDFAST_RENEW_ARGUMENT',
+        `renew() ignores its argument, and renews ${JSON.stringify(this.key)} for its TTL of ${this.ttlMs} ms. ` +
+          'Set ttlMs when you acquire the lease.',
+      )
     return this.#core.renew()
   }
 

@@ -56,7 +56,7 @@ import { type Leader, type LeadersOptions, leaders } from './patterns/leaders.js
 import { type ReadWriteLock, type ReadWriteOptions, readWrite } from './patterns/read-write.js'
 import { Semaphore, type SemaphoreOptions } from './patterns/semaphore.js'
 import { type TryRunResult, tryRun } from './patterns/try-run.js'
-import { revokeByForce } from './patterns/writer-revocation.js'
+import { checkRevokedFence, revokeByForce } from './patterns/writer-revocation.js'
 import { EXCLUSIVE_RUNNER, ReentrantRunner } from './reentrancy.js'
 import { Registry } from './registry.js'
 import { pollBounds } from './retry-scheduler.js'
@@ -64,7 +64,7 @@ import type { Work } from './run.js'
 import { callStore } from './store-call.js'
 import { type LeaseTracer, SET_TRACER } from './tracing.js'
 
-export const REVOKE_OPTIONS = ['force']
+export const REVOKE_OPTIONS = ['force', 'fence']
 const MAX_PENDING_ACQUISITIONS = 1_000_000
 
 const toLease = (result: AcquireResult): Lease => new Lease(leaseOrThrow(result))
@@ -520,12 +520,17 @@ export class Leases implements AsyncDisposable {
    * locked until the holder releases it or its TTL and lock delay expire.
    *
    * `force` frees the key immediately, and the slots of a `readWrite()` writer with it. This can break mutual
-   * exclusion, because the holder may still be working.
+   * exclusion, because the holder may still be working. With `fence`, it frees only the lease for which `inspect()`
+   * reports that token. The result is then `absent` for any other lease, and `asked` if the store cannot compare them.
    */
-  async revoke(key: string, options: { readonly force?: boolean | undefined } = {}): Promise<RevokeOutcome> {
+  async revoke(
+    key: string,
+    options: AllowUndefined<{ readonly force?: boolean; readonly fence?: bigint }> = {},
+  ): Promise<RevokeOutcome> {
     check.knownOptions('revoke', options, REVOKE_OPTIONS)
-    const { force = false } = options
+    const { force = false, fence } = options
     check.boolean('force', force)
+    if (fence !== undefined) checkRevokedFence(fence, force)
     const ref = this.#resolveKey(key)
     const revoke = this.#store.revoke?.bind(this.#store)
     if (!revoke) throw new LeaseError('ERR_LEASE_UNSUPPORTED', `${this.#store.name} cannot revoke leases`)
@@ -535,9 +540,13 @@ export class Leases implements AsyncDisposable {
     const revokeGrant = this.#store.revokeGrant?.bind(this.#store)
     const freeGrant =
       revokeGrant &&
-      (({ key: name, fence }: Holding) =>
-        this.#call(`${action} in its writer's slots`, (call) => revokeGrant({ ...ref, name }, fence, call)))
-    return revokeByForce(this.#host, key, { freeKey: revokeKey, freeGrant })
+      (({ key: name, fence }: Pick<Holding, 'key' | 'fence'>) =>
+        this.#call(name === key ? action : `${action} in its writer's slots`, (call) =>
+          revokeGrant({ ...ref, name }, fence, call),
+        ))
+    if (fence === undefined) return revokeByForce(this.#host, key, { freeKey: revokeKey, freeGrant })
+    if (!freeGrant) throw new LeaseError('ERR_LEASE_UNSUPPORTED', `${this.#store.name} cannot revoke by fencing token`)
+    return revokeByForce(this.#host, key, { freeKey: () => freeGrant({ key, fence }), freeGrant, fence })
   }
 
   /** Calls `listener` with every later event. Returns a function that unsubscribes. */

@@ -50,11 +50,14 @@ export function checkTtl({ ttlMs, lockDelayMs }: RequestedTtl, store: Store, hea
   const maxMs = heartbeat && (!isTooLong || totalMs > longestTtlMs(traits)) ? longestTtlMs(traits) : traits.ttlMaxMs
   const setting = totalMs <= MAX_CONFIGURABLE_MS && describeLimitSetting(store, totalMs)
   const raise = setting ? `. To raise the limit, set ${setting}` : ''
+  const expire = heartbeat
+    ? ''
+    : forAudience({ library: ', and maxHoldMs ends a lease that is never released', cli: '' })
   throw new RangeError(
     `${optionName('ttlMs')} (plus ${optionName('lockDelayMs')}) must be between ${optionMs(traits.ttlMinMs)} and ` +
       `${optionMs(maxMs)} on ${name}${isTooLong && fitsWithHeartbeat ? ' without a heartbeat' : ''}, ` +
       `but got ${optionMs(ttlMs)}${lockDelayMs > 0 ? ` + ${optionMs(lockDelayMs)}` : ''}` +
-      (isTooLong ? `. With a heartbeat, the TTL need not cover the job${raise}` : ''),
+      (isTooLong ? `. With a heartbeat, the TTL need not cover the job${expire}${raise}` : ''),
   )
 }
 

@@ -181,6 +181,8 @@ export interface AcquireRequest {
   readonly contextOf?: () => AsyncResource
   /** Called whenever the store reports a holder and the wait goes on. */
   readonly onHeld?: () => void
+  /** Called whenever the wait goes on because a holder, or a waiter of this instance, is ahead. */
+  readonly onBehind?: () => void
 }
 
 export function resolveSettings(store: Store, options: AllowUndefined<LeasesOptions>, observers: Observers): Settings {

@@ -107,7 +107,7 @@ export function mysqlStore(connect: MysqlConnect, options: AllowUndefined<MysqlO
  * await pool.end()
  * ```
  */
-export function mysqlTableStore(pool: MysqlQueryable, options: MysqlTableOptions = {}): Store {
+export function mysqlTableStore(pool: MysqlQueryable, options: AllowUndefined<MysqlTableOptions> = {}): Store {
   const client = adaptClient(pool)
   const settings = resolveTableOptions('mysqlTableStore', options)
   return new TableStore(mysqlTableBackend(client, settings), settings)

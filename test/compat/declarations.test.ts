@@ -116,7 +116,7 @@ for (const [index, [from, to, expected]] of CONTROLS.entries()) {
 
 /** Contracts that users implement, and data that holdfast produces. */
 const NOT_OPTIONS = new RegExp(
-  '^(Store|FaultyStore|CasBackend|Environment|TimerOptions|VirtualClock|Harness|Drivers|Fenced|TaskContext|' +
+  '^(Store|FaultyStore|CasBackend|Environment|TimerOptions|.*Clock|Harness|Drivers|Fenced|TaskContext|' +
     'Setting|Schedule|Outcome|.+Like|.+Error)$',
 )
 

@@ -18,6 +18,8 @@ const hasModifier = (declaration: ts.Declaration | undefined, flag: ts.ModifierF
 const isReadonly = (symbol: ts.Symbol): boolean =>
   hasModifier(symbol.declarations?.[0], ts.ModifierFlags.Readonly) ||
   (symbol.flags & ts.SymbolFlags.Accessor) === ts.SymbolFlags.GetAccessor
+const withoutAlias = (type: ts.Type): ts.Type | undefined =>
+  type.aliasSymbol?.name === 'AllowUndefined' ? type.aliasTypeArguments?.[0] : type
 const closestMatch = (candidates: string[][]): string[] | undefined => candidates.sort((a, b) => a.length - b.length)[0]
 
 export interface ModulePair {
@@ -76,6 +78,9 @@ export class TypeComparison {
   #compare(before: ts.Type | undefined, after: ts.Type | undefined, path: string, direction: Direction): string[] {
     if (before === after) return []
     if (!before || !after) return [`${path}: ${before ? 'removed' : 'added'}`]
+    // An option type keeps its direction when a parameter takes it through this alias.
+    if (after.aliasSymbol?.name === 'AllowUndefined')
+      this.#compare(withoutAlias(before), withoutAlias(after), path, direction)
     const bySuccessor = this.#results.get(before) ?? new Map()
     const results = bySuccessor.get(after) ?? {}
     this.#results.set(before, bySuccessor.set(after, results))

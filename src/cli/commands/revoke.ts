@@ -6,7 +6,7 @@ import type { Holding, RevokeOutcome, Store, StoreTraits } from '../../store.js'
 import { EXIT, usageError } from '../exit.js'
 import { describeHolding, describeLeftovers, mayBeWriters, readerAdvice } from '../output/holdings.js'
 import { print, printable, printError, say } from '../output/output.js'
-import { has, type Parsed } from '../parser/args.js'
+import { getOption, has, type Parsed } from '../parser/args.js'
 import { describeTarget, forceRevokeAdvice, resolveTarget, suggestCommand, type Target } from '../stores/target.js'
 import { storeUrlHint } from '../stores/url-hint.js'
 import { parseKey, withLeases } from './common.js'
@@ -16,6 +16,7 @@ export async function revoke(parsed: Parsed): Promise<number> {
   const key = parseKey(parsed)
   const target = resolveTarget(parsed)
   const force = has(parsed, 'force')
+  const fence = parseFence(parsed)
   let kept: Holding | null = null
   let traits: Partial<StoreTraits> = {}
   const attemptRevoke = async (leases: Leases, store: Store): Promise<RevokeOutcome | 'declined'> => {
@@ -25,8 +26,8 @@ export async function revoke(parsed: Parsed): Promise<number> {
       if (!(await leases.inspect(key))) return { kind: 'absent' }
       throw usageError(`${target.location} cannot revoke a lease without --force; ${forceRevokeAdvice(target, key)}`)
     }
-    if (force && !has(parsed, 'yes') && !(await confirmForce(leases, key))) return 'declined'
-    const outcome = await leases.revoke(key, { force })
+    if (force && !has(parsed, 'yes') && !(await confirmForce(leases, key, fence))) return 'declined'
+    const outcome = await leases.revoke(key, { force, fence })
     if (outcome.kind !== 'refusing') return outcome
     const holding = await leases.inspect(key).catch(() => null)
     if (holding?.state !== 'kept') return outcome
@@ -44,12 +45,32 @@ export async function revoke(parsed: Parsed): Promise<number> {
     say(`nothing was changed; to revoke the lease safely: ${suggestCommand(target, 'revoke', key)}`)
     return EXIT.no
   }
+  const isSpared = fence !== undefined && outcome.kind !== 'freed'
   if (has(parsed, 'json')) {
     const result = { key, outcome: outcome.kind, ...('alsoFreed' in outcome && { alsoFreed: outcome.alsoFreed }) }
     await print(`${JSON.stringify(result)}\n`)
-  } else if (kept) say(`${describeHolding(kept)}; there is no holder to notify; ${forceRevokeAdvice(target, key)}`)
+  } else if (isSpared) say(describeSpared(outcome, key, fence, after?.holding))
+  else if (kept) say(`${describeHolding(kept)}; there is no holder to notify; ${forceRevokeAdvice(target, key)}`)
   else say((after && describeSlots(outcome, key, after, target)) ?? describeOutcome(outcome, key, target, traits))
-  return outcome.kind === 'absent' ? EXIT.no : EXIT.ok
+  return outcome.kind === 'absent' || isSpared ? EXIT.no : EXIT.ok
+}
+
+function parseFence(parsed: Parsed): bigint | undefined {
+  const given = getOption(parsed, 'fence')
+  if (given === undefined) return undefined
+  if (!/^[1-9]\d*$/.test(given) || BigInt(given) >= 2n ** 63n)
+    throw usageError(
+      `--fence must be a fencing token above 0, as holdfast show prints it, but got ${JSON.stringify(given)}`,
+    )
+  if (!has(parsed, 'force')) throw usageError('--fence requires --force')
+  return BigInt(given)
+}
+
+function describeSpared({ kind }: RevokeOutcome, key: string, fence: bigint, holding?: Holding | null): string {
+  const name = JSON.stringify(key)
+  if (kind === 'asked')
+    return `could not compare the fencing token of ${name}; to free the key whoever holds it, leave out --fence`
+  return `nothing was revoked: ${name} does not show fence ${fence}${holding ? `; ${describeHolding(holding)}` : ''}`
 }
 
 /** A writer's session has 64 other locks. `--json` lists them all. */
@@ -80,12 +101,13 @@ function describeSlots(
 }
 
 /** Prompts for confirmation, and prompts again if the key changed holders in the meantime. */
-async function confirmForce(leases: Leases, key: string): Promise<boolean> {
+async function confirmForce(leases: Leases, key: string, fence: bigint | undefined): Promise<boolean> {
   if (!isatty(0) || !isatty(2))
     throw usageError('--force frees the key while its holder may still be running; pass --yes to confirm')
   for (let confirmedFence: bigint | null = null; ; ) {
     const holding = (await leases.inspect(key)) ?? (await inspectWithReaders(leases, key)).leftovers?.[0]
     if (!holding || holding.fence === confirmedFence) return true
+    if (fence !== undefined && holding.fence !== 0n && holding.fence !== fence) return true
     const prefix = confirmedFence === null ? '' : 'the holder has changed: '
     const holder = holding.label === undefined ? 'its holder' : holding.label
     const risk =

@@ -55,7 +55,11 @@ export const EXIT_CODES: readonly ExitCode[] = [
       'the job has no schedule, its hosts sleep too long or, with `--wait`, the run failed or the trigger expired',
   },
   { code: `${EXIT.no}`, commands: ['leader', 'show'], meaning: 'the key is not held' },
-  { code: `${EXIT.no}`, commands: ['revoke'], meaning: 'the key is not held, or `--force` was not confirmed' },
+  {
+    code: `${EXIT.no}`,
+    commands: ['revoke'],
+    meaning: 'the key is not held, `--force` was not confirmed, or `--fence` freed nothing',
+  },
   { code: `${EXIT.no}`, commands: ['tune'], meaning: '`--failover` cannot be met, or the command failed' },
   { code: `${EXIT.no}`, commands: ['simulate', 'torture'], meaning: 'a violation was found' },
   { code: `${EXIT.usage}`, meaning: 'invalid usage, or the store does not support the operation' },

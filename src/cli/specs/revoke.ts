@@ -10,6 +10,7 @@ export const REVOKE: CommandSpec = {
   wraps: false,
   options: [
     { name: 'force', help: 'free the key immediately; unsafe, because the holder may still be running' },
+    { name: 'fence', value: 'N', help: 'with --force: free only the lease with this fencing token' },
     { name: 'yes', help: 'with --force: skip the confirmation prompt' },
     JSON_OPTION,
     ...STORE,

@@ -1,5 +1,6 @@
 import { sleep } from '../../runtime/environment.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
+import { deferred } from '../../util/async.js'
 import { onAbort } from '../../util/cancellation.js'
 import { errorMessage } from '../../util/error-message.js'
 import * as check from '../../util/validate.js'
@@ -41,6 +42,7 @@ export class Election implements AsyncDisposable {
   readonly #failures: FailureStreak
   readonly #stopped = new AbortController()
   readonly #finished: Promise<void>
+  readonly #firstResult = deferred<boolean>()
   #term: Term | undefined
 
   /** Use `Leases.elect`. */
@@ -53,7 +55,8 @@ export class Election implements AsyncDisposable {
     host.assertNotClosing()
     // Waiting for another candidate in this process is not a deadlock.
     const warn: Warn = (code, ...details) => code === 'HOLDFAST_SELF_DEADLOCK' || host.settings.warn(code, ...details)
-    this.#request = { ...request, options: { ...request.options, warn }, signal: this.#stopped.signal }
+    const onBehind = () => this.#firstResult.resolve(false)
+    this.#request = { ...request, options: { ...request.options, warn }, signal: this.#stopped.signal, onBehind }
     this.#host = host
     this.#key = key
     this.#lead = lead
@@ -62,11 +65,20 @@ export class Election implements AsyncDisposable {
     this.#backoff = new ElectionBackoff(host.settings.environment.random)
     this.#failures = new FailureStreak(request.options)
     this.#finished = this.#run(request.signal)
+    void this.#finished.then(() => this.#firstResult.resolve(false))
   }
 
   /** Whether this candidate is the leader. Each access reads the clock, like `Lease.held`. */
   get isLeader(): boolean {
     return this.#term?.isLeading ?? false
+  }
+
+  /**
+   * Resolves with `true` if this candidate wins its first campaign, and with `false` if another one is ahead or the
+   * election stops first. It stays pending while the store is unavailable or not ready. Never rejects.
+   */
+  get firstResult(): Promise<boolean> {
+    return this.#firstResult.promise
   }
 
   /**
@@ -137,6 +149,7 @@ export class Election implements AsyncDisposable {
   async #serveTerm(lease: ActiveLease): Promise<number> {
     const term = new Term(this.#host, lease, this.#drainMs ?? DEFAULT_DRAIN_MS)
     this.#term = term
+    if (term.isLeading) this.#firstResult.resolve(true)
     const end = await term.run(this.#lead, (error) => void this.#report(error))
     this.#term = undefined
     return end === 'returned' ? this.#backoff.next(term.durationMs) : HANDOVER_POLLS * this.#host.poll.capMs

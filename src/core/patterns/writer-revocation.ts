@@ -1,6 +1,9 @@
 /** A forced revocation of a writer's key leaves the lock taken unless it also frees the writer's slots. */
+
 import type { Holding, RevokeOutcome } from '../../store.js'
 import { errorMessage } from '../../util/error-message.js'
+import { optionName } from '../../util/message-style.js'
+import * as check from '../../util/validate.js'
 import type { PatternHost } from '../host.js'
 import { parseSlotKey, slotKeys, WRITER_SLOT } from './shared-keys.js'
 
@@ -11,6 +14,14 @@ export interface Revoker {
   freeKey(): Promise<RevokeOutcome>
   /** Absent if the store cannot free one grant without the risk of freeing the next. */
   readonly freeGrant: ((slot: Holding) => Promise<RevokeOutcome>) | undefined
+  /** Set if `freeKey` frees only the lease with this token. */
+  readonly fence?: bigint
+}
+
+export function checkRevokedFence(fence: unknown, force: boolean): void {
+  check.fence('fence', fence, 2n ** 63n - 1n)
+  if (fence === 0n) throw new RangeError(`${optionName('fence')} is 0, which stands for any lease without a token`)
+  if (!force) throw new TypeError(`${optionName('fence')} requires ${optionName('force')}`)
 }
 
 /**
@@ -20,6 +31,11 @@ export interface Revoker {
 export async function revokeByForce(host: PatternHost, key: string, revoker: Revoker): Promise<RevokeOutcome> {
   const found = await inspectSlots(host, key).catch((error: unknown) => ({ error }))
   const outcome = await revoker.freeKey()
+  if (revoker.fence !== undefined && outcome.kind !== 'freed') {
+    if (outcome.kind === 'absent') await warnOfEstimate(host, key, revoker.fence)
+    // The slots may belong to a writer that still has the key.
+    return outcome
+  }
   const warn = (reason: string) =>
     host.settings.warn(
       'HOLDFAST_WRITER_SLOTS',
@@ -44,6 +60,15 @@ export async function revokeByForce(host: PatternHost, key: string, revoker: Rev
   else if (outcomes.length < slots.length) warn(`${host.storeName} has no revokeGrant()`)
   else if (outcomes.some(({ kind }) => kind === 'asked')) warn('its process did not respond, or runs an older release')
   return outcomes.some(({ kind }) => kind === 'freed') ? { ...outcome, kind: 'freed' } : outcome
+}
+
+async function warnOfEstimate(host: PatternHost, key: string, fence: bigint): Promise<void> {
+  const holding = await host.inspect(key).catch(() => null)
+  if (!holding?.fenceIsEstimate) return
+  const message =
+    `${JSON.stringify(key)} was not revoked, because ${host.storeName} estimates its fencing token as ` +
+    `${holding.fence}, not ${fence}. It may be the same lease: inspect the key, and name the token that is shown.`
+  host.settings.warn('HOLDFAST_NOT_REVOKED', message)
 }
 
 async function inspectSlots(host: PatternHost, key: string): Promise<Holding[]> {

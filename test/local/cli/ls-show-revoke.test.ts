@@ -126,6 +126,19 @@ describe('held keys', () => {
   })
 })
 
+test('revoke --fence frees only the lease with that token', async () => {
+  await cli.run(['acquire', '--ttl', '5m', 'named'])
+  const { fence } = JSON.parse((await cli.run(['show', '--json', 'named'])).stdout)
+  const revoke = (...flags: string[]) => cli.run(['revoke', ...flags, 'named'])
+  assert.equal((await revoke('--fence', fence)).code, 64)
+  assert.equal((await revoke('--force', '--yes', '--fence', '')).code, 64)
+  const other = await revoke('--force', '--yes', '--fence', `${BigInt(fence) + 1n}`)
+  assert.equal(other.code, 1)
+  assert.match(other.stderr, /nothing was revoked: .* is held/)
+  assert.equal((await revoke('--force', '--yes', '--fence', fence)).code, 0)
+  assert.equal((await cli.run(['show', 'named'])).code, 1)
+})
+
 describe('a free key', () => {
   test('show and revoke exit with 1, show --json prints null, and ls reports no keys', async () => {
     const shown = await cli.run(['show', 'free'])

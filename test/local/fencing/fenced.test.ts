@@ -91,6 +91,7 @@ describe('fileGuard', () => {
     await guard.write(lease(5n), 'first')
     await guard.write(lease(6n), Buffer.from('second'))
     await assert.rejects(guard.write(lease(5n), 'late'), StaleFenceError)
+    await assert.rejects(fileGuard(database, path, { resource: undefined }).write(lease(5n), 'late'), StaleFenceError)
     await assert.rejects(guard.write(lease(9n, 'eu'), 'foreign'), FenceScopeError)
     assert.equal(readFileSync(path, 'utf8'), 'second')
     assert.deepEqual(left(), [])

@@ -117,6 +117,7 @@ export const EXCLUDED: Record<string, string> = {
   jitterMs: 'It needs a window of minutes. The simulation of job health draws it.',
   idlePollMs: 'It needs minutes between runs. The simulation of job health draws it.',
   maxRunningJobs: 'It needs several jobs in one client. The random test in unit/jobs/limits has them.',
+  fence: 'It needs a token from the same run. The random test in unit/core/switching has them.',
   futureSlots: 'It needs a clock that is minutes ahead. The tests of clearHistory() have one.',
 }
 
