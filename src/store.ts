@@ -265,6 +265,8 @@ export interface Probe {
   /** Changes when the server restarts or loses its data. */
   readonly incarnation: string
   readonly serverTimeMs?: number
+  /** The servers among which the keys are divided. A quorum checks the identity and the clock of each. */
+  readonly shards?: readonly { readonly id: string; readonly location: string; readonly serverTimeMs: number }[]
   readonly version?: string
   /** The capabilities of this particular server. `Store.traits` describes the worst case. */
   readonly traits: StoreTraits

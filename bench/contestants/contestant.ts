@@ -19,6 +19,8 @@ export interface Setup {
   readonly ports: readonly [number, ...number[]]
   /** Whether the ports belong to a Redis Cluster instead. */
   readonly isCluster?: boolean
+  /** Whether each port is a seed node of a separate Cluster. Only holdfast supports this. */
+  readonly isClusterQuorum?: boolean
   readonly ttlMs: number
 }
 

@@ -35,8 +35,10 @@ export const holdfastNodeRedis: Entry = {
   },
 }
 
-const openWithIoredis = async ({ ports, isCluster, ttlMs }: Setup): Promise<Leases> =>
-  openLeases(isCluster ? [await connectCluster(ports)] : await connectAll(ports), ttlMs)
+async function openWithIoredis({ ports, isCluster, isClusterQuorum, ttlMs }: Setup): Promise<Leases> {
+  if (isClusterQuorum) return openLeases(await Promise.all(ports.map((port) => connectCluster([port]))), ttlMs)
+  return openLeases(isCluster ? [await connectCluster(ports)] : await connectAll(ports), ttlMs)
+}
 
 function openLeases(clients: readonly RedisClientLike[], ttlMs: number): Leases {
   // The server is new and has never held a lease, so the restart grace period is unnecessary.

@@ -176,6 +176,7 @@ export function unavailableFaults(
     if (name in PROCESS_FAULTS) return undefined
     if (deployment.isFile) return 'there is no server'
     if (isReplicationFault(name)) return deployment.replication ? undefined : NO_REPLICAS
+    if (name === 'reshard') return deployment.faults.reshard ?? 'only with --launch redlock-cluster'
     return name in NETWORK_FAULTS ? undefined : (deployment.faults[name as ServerFaultName] ?? 'only with --launch')
   }
   return Object.fromEntries(faults.map((name) => [name, reason(name)]).filter(([, why]) => typeof why === 'string'))

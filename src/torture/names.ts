@@ -16,6 +16,8 @@ export const KINDS = [
   'mongodb',
   'dynamodb',
 ] as const
+/** Also the deployments that combine two kinds. */
+export const LAUNCH_KINDS = [...KINDS, 'redlock-cluster'] as const
 /** These always wait for a majority of their members. */
 export const CONSENSUS_KINDS = ['etcd', 'zookeeper', 'mongodb'] as const
 export const WORKLOADS = ['lease', 'election', 'once', 'semaphore'] as const
@@ -41,12 +43,13 @@ export const FAULTS = [
 export const LASTING_FAULTS = ['silence', 'minority-down', 'open-transaction', 'read-only'] as const
 /** Faults between servers. They run only when they are named, because the servers must be launched behind relays. */
 export const REPLICATION_FAULTS = ['isolate-primary', 'lagging-replica', 'stalled-replica'] as const
-export const ALL_FAULTS = [...FAULTS, ...LASTING_FAULTS, ...REPLICATION_FAULTS] as const
+export const ALL_FAULTS = [...FAULTS, ...LASTING_FAULTS, ...REPLICATION_FAULTS, 'reshard'] as const
 export const REPLICATION_MODES = ['async', 'sync'] as const
 export const WORKLOAD_CHOICES = [...ALL_WORKLOADS, 'service'] as const
 export const HEARTBEATS = ['event-loop', 'thread'] as const
 
 export type Kind = (typeof KINDS)[number]
+export type LaunchKind = (typeof LAUNCH_KINDS)[number]
 export type Workload = (typeof ALL_WORKLOADS)[number]
 export type FaultName = (typeof ALL_FAULTS)[number]
 export type ReplicationFaultName = (typeof REPLICATION_FAULTS)[number]

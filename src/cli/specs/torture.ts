@@ -5,8 +5,8 @@ import {
   EXTRA_WORKLOADS,
   type FaultName,
   HEARTBEATS,
-  KINDS,
   LASTING_FAULTS,
+  LAUNCH_KINDS,
   REPLICATION_FAULTS,
   REPLICATION_MODES,
   WORKLOAD_CHOICES,
@@ -28,9 +28,9 @@ export const TORTURE_FLAGS = {
   launch: {
     name: 'launch',
     value: 'KIND',
-    choice: KINDS,
-    parse: oneOf(KINDS),
-    help: `start temporary servers: ${KINDS.join(', ')}`,
+    choice: LAUNCH_KINDS,
+    parse: oneOf(LAUNCH_KINDS),
+    help: `start temporary servers: ${LAUNCH_KINDS.join(', ')}`,
   },
   store: {
     name: 'store',

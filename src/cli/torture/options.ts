@@ -8,7 +8,7 @@ import {
   CONSENSUS_KINDS,
   type FaultName,
   isReplicationFault,
-  type Kind,
+  type LaunchKind,
   REPLICATION_FAULTS,
   type ReplicationMode,
 } from '../../torture/names.js'
@@ -69,7 +69,7 @@ export function parseOptions(parsed: Parsed) {
 /** Returns `undefined` if no fault needs relays between the servers. */
 function chooseReplication(
   given: ReplicationMode | undefined,
-  source: Kind | Target,
+  source: LaunchKind | Target,
   faults: readonly FaultName[],
 ): ReplicationMode | undefined {
   const isNeeded = faults.some(isReplicationFault)

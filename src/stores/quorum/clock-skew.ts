@@ -1,3 +1,4 @@
+import type { Probe } from '../../store.js'
 import type { Member } from './member.js'
 
 /** A member whose clock is further than this from the median is excluded. NTP keeps hosts within milliseconds. */
@@ -9,9 +10,11 @@ interface Offset {
   readonly high: number
 }
 
+type NamedOffset = Offset & { readonly name: string }
+
 /**
  * Excludes the members whose clock is certainly far from the median: a slow probe widens a member's bounds, and does
- * not move them. The local clock is included if the count is even.
+ * not move them. The local clock is included if the count is even. One skewed shard excludes its whole member.
  * @returns An offset that the fastest remaining clock has reached, or `null` if no member reports its time.
  */
 export function compareClocks(members: readonly Member[], localAheadMs: number): number | null {
@@ -29,19 +32,30 @@ export function compareClocks(members: readonly Member[], localAheadMs: number):
   let fastest: number | null = null
   for (const member of members) {
     const offset = offsets.get(member)
-    member.exclusionReason = offset && all.length > 2 ? describeSkew(offset, middle) : null
-    if (offset && member.exclusionReason === null) fastest = Math.max(fastest ?? offset.low, offset.low)
+    const clocks = offset && member.server ? clocksOf(member.server, offset) : []
+    const skews = all.length > 2 ? clocks.map((clock) => describeSkew(clock, middle)) : []
+    member.exclusionReason = skews.find(Boolean) ?? null
+    if (member.exclusionReason === null) for (const { low } of clocks) fastest = Math.max(fastest ?? low, low)
   }
   // Wide bounds can leave a skewed member undetected until the next probe.
   return fastest !== null && all.length > 2 ? Math.min(fastest, middle.low + MAX_SKEW_MS) : fastest
 }
 
-function describeSkew(offset: Offset, middle: Offset): string | null {
+/** Every shard read its clock during the same probe, so its bounds are as wide as the member's. */
+function clocksOf({ shards, serverTimeMs = 0 }: Probe, { low, high }: Offset): NamedOffset[] {
+  if (!shards?.length) return [{ name: 'its clock', low, high }]
+  return shards.map((shard) => {
+    const aheadMs = shard.serverTimeMs - serverTimeMs
+    return { name: `the clock of ${shard.location}`, low: low + aheadMs, high: high + aheadMs }
+  })
+}
+
+function describeSkew(offset: NamedOffset, middle: Offset): string | null {
   const [aheadMs, behindMs] = [offset.low - middle.high, middle.low - offset.high]
   const skewMs = Math.max(aheadMs, behindMs)
   if (skewMs <= MAX_SKEW_MS) return null
   const skew = `${(skewMs / 1000).toFixed(1)} s ${aheadMs > behindMs ? 'ahead of' : 'behind'}`
-  return `its clock is ${skew} the other members, so it has no vote; synchronize its clock`
+  return `${offset.name} is ${skew} the other members, so it has no vote; synchronize its clock`
 }
 
 const median = (values: number[]): number => values.sort((a, b) => a - b)[values.length >> 1] ?? 0

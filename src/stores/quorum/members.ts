@@ -154,7 +154,7 @@ export class Members {
   #onProbed(index: number, previous: ServerInfo | null): void {
     const member = this.all[index] as Member
     const { clock } = this.#environment
-    if (member.id !== previous?.id) this.#rank()
+    if (member.id !== previous?.id || member.server?.shards) this.#rank()
     this.mismatch.onProbed(member.server as ServerInfo)
     this.#aheadMs = compareClocks(this.all, clock.wall() - clock.now())
     // A slow probe, such as one that opens the connection, could hide a skewed clock. Measure once more.
@@ -166,9 +166,9 @@ export class Members {
     const known = new Map<string, Member>()
     this.#duplicateMessage = null
     for (const member of this.all) {
-      const id = member.server?.id
-      if (id === undefined) continue
-      const duplicate = known.get(id)
+      if (!member.server) continue
+      const ids = [member.server, ...(member.server.shards ?? [])].map(({ id }) => id)
+      const duplicate = ids.map((id) => known.get(id)).find(Boolean)
       if (duplicate) {
         const problem =
           duplicate.location === member.location
@@ -183,7 +183,7 @@ export class Members {
           'so the quorum cannot verify that its members are distinct servers, and a vote could count twice; ' +
           'use members whose INFO reply has a run_id, or use this server without a quorum'
       }
-      known.set(id, member)
+      for (const id of ids) known.set(id, member)
     }
     this.#ranked = [...this.all].sort((a, b) => (a.id < b.id ? -1 : 1))
   }

@@ -8,7 +8,14 @@ import type { Replication } from './replication.js'
 
 export type ServerFaultName = Extract<
   FaultName,
-  'restart' | 'restart-empty' | 'failover' | 'clock-step' | 'minority-down' | 'open-transaction' | 'read-only'
+  | 'restart'
+  | 'restart-empty'
+  | 'failover'
+  | 'clock-step'
+  | 'minority-down'
+  | 'open-transaction'
+  | 'read-only'
+  | 'reshard'
 >
 
 /** Restores what a fault has left broken. */

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { sqliteAdapter } from '../../connect/sqlite.js'
-import type { Kind, ReplicationMode } from '../names.js'
+import type { LaunchKind, ReplicationMode } from '../names.js'
 import { faketimeClock } from '../servers/clock.js'
 import { Network } from '../servers/network.js'
 import { remove, temporaryDirectory } from '../servers/process.js'
@@ -11,7 +11,7 @@ import type { Deployment } from './deployment.js'
 import { launchDynamodb } from './dynamodb.js'
 import { launchKubernetes } from './kubernetes.js'
 import { launchMongodb } from './mongodb.js'
-import { launchCluster, launchRedis, launchSentinel } from './redis.js'
+import { launchCluster, launchClusterQuorum, launchRedis, launchSentinel } from './redis.js'
 import type { Relayed } from './replication.js'
 import { launchMysql, launchPostgres } from './sql.js'
 
@@ -23,12 +23,13 @@ async function launchSqlite(ttlMs: number): Promise<Deployment> {
 
 type Launcher = (ttlMs: number, clockFor: typeof faketimeClock, relayed?: Relayed) => Promise<Deployment>
 
-const LAUNCHERS: Record<Kind, Launcher> = {
+const LAUNCHERS: Record<LaunchKind, Launcher> = {
   sqlite: launchSqlite,
   redis: (ttlMs, clockFor) => launchRedis(ttlMs, 1, DURABLE_ARGS, clockFor),
   sentinel: launchSentinel,
   cluster: launchCluster,
   redlock: (ttlMs, clockFor) => launchRedis(ttlMs, 5, DURABLE_ARGS, clockFor),
+  'redlock-cluster': launchClusterQuorum,
   postgres: (ttlMs, ...rest) => launchPostgres(ttlMs, 'session', ...rest),
   'postgres-table': (ttlMs, ...rest) => launchPostgres(ttlMs, 'table', ...rest),
   mysql: (ttlMs, ...rest) => launchMysql(ttlMs, 'session', ...rest),
@@ -45,7 +46,7 @@ const LAUNCHERS: Record<Kind, Launcher> = {
  * call `shutDown()`.
  */
 export async function launchDeployment(
-  kind: Kind,
+  kind: LaunchKind,
   ttlMs = kind === 'etcd' ? 2_000 : 1_000,
   clockFor = faketimeClock,
   replication?: ReplicationMode,

@@ -1,4 +1,4 @@
-/** Redis as a single server, a quorum, a Sentinel group and a Cluster. */
+/** Redis as a single server, a quorum, a Sentinel group, a Cluster and a quorum of Clusters. */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { SeededRandom } from '../../simulation/random.js'
@@ -7,7 +7,7 @@ import { BUCKET_SLOTS, bucketOf } from '../../stores/redis/cluster/slots.js'
 import { faketimeClock } from '../servers/clock.js'
 import { remove } from '../servers/process.js'
 import { DURABLE_ARGS, findRedis, type RedisServer, redisServer, type StartOptions } from '../servers/redis.js'
-import { redisCluster } from '../servers/redis-cluster.js'
+import { type RedisCluster, redisCluster } from '../servers/redis-cluster.js'
 import { MASTER, type Sentinel, sentinelSet } from '../servers/redis-sentinel.js'
 import { delay, until } from '../time.js'
 import {
@@ -83,6 +83,20 @@ function commonFaults(ttlMs: number, { servers, choose, isDurable, start, settle
   }
 }
 
+const some = <T>(all: readonly T[], size: number, random: SeededRandom): T[] =>
+  [...all, ...all].slice(random.below(all.length)).slice(0, size)
+
+const slotOf = (key: Key): number => BUCKET_SLOTS[bucketOf(key)] ?? 0
+
+/** Kills servers that nothing replaces. */
+const outage = (choose: Topology['choose'], settle?: Topology['settle']): ServerFault => ({
+  async inject(key, random) {
+    const chosen = await choose(key, random)
+    await Promise.all(chosen.map((server) => server.kill()))
+    return () => Promise.all(chosen.map((server) => server.start())).then(settle)
+  },
+})
+
 /** A Cluster node keeps its identity. */
 function deleteData({ directory }: RedisServer): void {
   for (const name of readdirSync(directory)) if (name !== 'nodes.conf') remove(join(directory, name))
@@ -106,16 +120,8 @@ export async function launchRedis(
     Array.from({ length: count }, () => redisServer({ args, clock: () => clockFor(findRedis()) })),
   )
   const minority = Math.floor((count - 1) / 2)
-  const some = (size: number, random: SeededRandom) =>
-    [...servers, ...servers].slice(random.below(count)).slice(0, size)
-  const failover: ServerFault = {
-    async inject(_key, random) {
-      const chosen = some(minority, random)
-      await Promise.all(chosen.map((server) => server.kill()))
-      return () => Promise.all(chosen.map((server) => server.start()))
-    },
-  }
-  const choose: Topology['choose'] = async (_key, random) => some(count - minority, random)
+  const failover = outage(async (_key, random) => some(servers, minority, random))
+  const choose: Topology['choose'] = async (_key, random) => some(servers, count - minority, random)
   const readOnly = readOnlyPeriod(() => startReplica(servers[0] as RedisServer, args))
   return {
     servers,
@@ -203,7 +209,6 @@ export async function launchCluster(ttlMs: number, clockFor = faketimeClock, rel
     network: relayed?.network,
   })
   const { servers } = cluster
-  const slotOf = (key: Key) => BUCKET_SLOTS[bucketOf(key)] ?? 0
   const settle = () => cluster.waitUntilSettled()
   const failover: ServerFault = {
     waives: FAILOVER_WAIVES,
@@ -238,4 +243,45 @@ export async function launchCluster(ttlMs: number, clockFor = faketimeClock, rel
     epoch: async () => `${/cluster_current_epoch:\d+/.exec(`${await servers[0]?.send('CLUSTER', 'INFO')}`)}`,
     end: () => cluster.end(),
   }
+}
+
+/** Launches a quorum of three Clusters without replicas. Faults hit the key's masters, as in `launchRedis`. */
+export async function launchClusterQuorum(ttlMs: number, clockFor = faketimeClock): Promise<Deployment> {
+  const clock = () => clockFor(findRedis())
+  const options = { nodeTimeoutMs: DOWN_AFTER_MS, replicas: false, args: DURABLE_ARGS, clock }
+  const clusters = await Promise.all(Array.from({ length: 3 }, () => redisCluster(options)))
+  const servers = clusters.flatMap((cluster) => cluster.servers)
+  const masters = (count: number) => (key: Key, random: SeededRandom) =>
+    Promise.all(some(clusters, count, random).map((cluster) => cluster.masterOf(slotOf(key))))
+  const settle = async () => {
+    for (const cluster of clusters) await cluster.waitUntilSettled()
+  }
+  const failover = outage(masters(1), settle)
+  return {
+    urls: clusters.map((cluster) => `redis+cluster://${hostList(cluster.servers)}?${maxTtl(ttlMs)}`),
+    ttlMs,
+    faults: {
+      ...commonFaults(ttlMs, { servers, choose: masters(2), settle }),
+      failover,
+      'minority-down': failover,
+      reshard: {
+        async inject(key, random) {
+          await Promise.all(clusters.map((cluster) => moveSlot(cluster, slotOf(key), random)))
+          return settle
+        },
+      },
+    },
+    end: () => Promise.all(clusters.map((cluster) => cluster.end())),
+  }
+}
+
+/** Moves one key first, so that clients find the slot divided between two masters. */
+async function moveSlot(cluster: RedisCluster, slot: number, random: SeededRandom): Promise<void> {
+  const from = await cluster.masterOf(slot)
+  const others = cluster.servers.filter((server) => server !== from)
+  const migration = await cluster.migration(slot, others[random.below(others.length)] as RedisServer)
+  await migration.move(1)
+  await delay(random.below(200))
+  await until('the slot is empty', async () => (await migration.move()).length === 0)
+  await migration.finish()
 }

@@ -1,14 +1,15 @@
-/** Starts a local Redis Cluster of three masters and their replicas, configured for fast failover. */
+/** Starts a local Redis Cluster, configured for fast failover. */
 import { until } from '../time.js'
 import { freePort } from './ports.js'
 import { type RedisServer, type RedisServerOptions, redisServer } from './redis.js'
 import type { Reply } from './resp.js'
 
 const SLOTS = 16_384
-const MASTERS = 3
 const NODE_TIMEOUT_MS = 800
 
 export interface RedisClusterOptions extends Pick<RedisServerOptions, 'args' | 'password' | 'clock' | 'network'> {
+  /** Default 3. */
+  readonly masters?: number
   /** How many replicas each master has. `true`, the default, means one. */
   readonly replicas?: boolean | number
   /** Default: short enough for a quick failover. Raise it if a stalled node must not count as failed. */
@@ -184,16 +185,16 @@ export interface Migration {
 
 /** Resolves when the cluster is ready. The caller must call `end()`. */
 export async function redisCluster(options: RedisClusterOptions = {}): Promise<RedisCluster> {
-  const { replicas = true, nodeTimeoutMs = NODE_TIMEOUT_MS, ...serverOptions } = options
+  const { masters = 3, replicas = true, nodeTimeoutMs = NODE_TIMEOUT_MS, ...serverOptions } = options
   const servers: RedisServer[] = []
   try {
-    const launched = Array.from({ length: (1 + Number(replicas)) * MASTERS }, () =>
+    const launched = Array.from({ length: (1 + Number(replicas)) * masters }, () =>
       clusterNode(serverOptions, nodeTimeoutMs),
     )
     for (const each of await Promise.allSettled(launched))
       if (each.status === 'fulfilled') servers.push(each.value.server)
     const buses = (await Promise.all(launched)).map(({ bus }) => bus)
-    await join(servers, buses)
+    await join(servers, buses, masters)
     const cluster = new RedisCluster(servers)
     await cluster.waitUntilSettled()
     return cluster
@@ -221,10 +222,10 @@ async function clusterNode(options: RedisServerOptions, nodeTimeoutMs: number) {
   return { server, bus: announced }
 }
 
-async function join(servers: readonly RedisServer[], buses: readonly number[]): Promise<void> {
+async function join(servers: readonly RedisServer[], buses: readonly number[], masters: number): Promise<void> {
   await Promise.all(servers.map((server, i) => server.send('CLUSTER', 'SET-CONFIG-EPOCH', i + 1)))
-  for (const [i, server] of servers.slice(0, MASTERS).entries()) {
-    const [first, last] = [Math.ceil((i * SLOTS) / MASTERS), Math.ceil(((i + 1) * SLOTS) / MASTERS) - 1]
+  for (const [i, server] of servers.slice(0, masters).entries()) {
+    const [first, last] = [Math.ceil((i * SLOTS) / masters), Math.ceil(((i + 1) * SLOTS) / masters) - 1]
     await server.send('CLUSTER', 'ADDSLOTSRANGE', first, last)
   }
   const meet = (by: RedisServer) =>
@@ -235,6 +236,6 @@ async function join(servers: readonly RedisServer[], buses: readonly number[]): 
       const known = parseNodes(await server.send('CLUSTER', 'NODES'))
       return known.filter(({ flags }) => !flags.includes('handshake')).length === servers.length
     })
-  for (const [i, replica] of servers.slice(MASTERS).entries())
-    await replica.send('CLUSTER', 'REPLICATE', `${await servers[i % MASTERS]?.send('CLUSTER', 'MYID')}`)
+  for (const [i, replica] of servers.slice(masters).entries())
+    await replica.send('CLUSTER', 'REPLICATE', `${await servers[i % masters]?.send('CLUSTER', 'MYID')}`)
 }

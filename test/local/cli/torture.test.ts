@@ -78,6 +78,7 @@ test("no fault changes a user's own server", () => {
     ...['restart', 'restart-empty', 'failover', 'clock-step'],
     ...['minority-down', 'open-transaction', 'read-only'],
     ...['isolate-primary', 'lagging-replica', 'stalled-replica'],
+    'reshard',
   ])
 })
 

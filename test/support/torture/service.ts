@@ -4,14 +4,14 @@ import { test } from 'node:test'
 import { workChart } from '../../../src/cli/torture/service-summary.js'
 import { DEFAULTS } from '../../../src/index.js'
 import { launchDeployment } from '../../../src/torture/deployments/launch.js'
-import type { FaultName, Kind } from '../../../src/torture/names.js'
+import type { FaultName, LaunchKind } from '../../../src/torture/names.js'
 import { judge } from '../../../src/torture/result.js'
 import { runTorture } from '../../../src/torture/run.js'
 
 const LATENCY_MS = 60
 
 /** The tables get the full load, because their batching depends on it. A lighter one saves CPU time on the others. */
-export function testService(kind: Kind, fault: FaultName): void {
+export function testService(kind: LaunchKind, fault: FaultName): void {
   test(`${kind}: the service works at ${LATENCY_MS} ms, before and after ${fault}`, async (t) => {
     const deployment = await launchDeployment(kind, DEFAULTS.ttlMs, () => undefined)
     t.after(() => deployment.end())

@@ -1,4 +1,3 @@
-import { createHash } from 'node:crypto'
 import type { Clock } from '../../../runtime/environment.js'
 import type {
   AcquireOutcome,
@@ -6,12 +5,12 @@ import type {
   CallOptions,
   Claim,
   ClaimRef,
-  Finding,
   HeldRef,
   Holding,
   Key,
   KeyRecord,
   Probe,
+  ProbeOptions,
   ReadRecordOutcome,
   RecordFilter,
   ReleaseOptions,
@@ -24,7 +23,6 @@ import type {
   Watch,
   WriteRecordOutcome,
 } from '../../../store.js'
-import { formatAddress } from '../../../util/address.js'
 import { cancellationOf, NEVER_CANCELLED, unlessAborted } from '../../../util/cancellation.js'
 import { MAX_TTL_ADVICE } from '../../shared/options.js'
 import { resultWithin } from '../../shared/within.js'
@@ -36,6 +34,7 @@ import type { Settings } from '../options.js'
 import { createTraits } from '../options.js'
 import { RedisStore, tuningFor } from '../store.js'
 import type { ClusterSource } from './drivers.js'
+import { probeCluster } from './probe.js'
 import { BucketRouter, BucketSubscriber } from './router.js'
 import { bucketOf, TAGS } from './slots.js'
 import { ClusterTopology } from './topology.js'
@@ -179,39 +178,14 @@ export class ClusterStore implements Store {
     await Promise.all(scans)
   }
 
-  async probe(call: CallOptions): Promise<Probe> {
-    const signal = cancellationOf(call)
-    const masters = await this.#topology.masters(signal)
-    const inspections = masters.map(async ({ connections }) => (await connections.use(signal)).inspect())
-    const [servers] = await unlessAborted(Promise.all([Promise.all(inspections), this.#mismatch.refresh()]), signal)
-    const [first] = servers
-    const runIds = servers.map(({ runId }) => runId).sort()
-    const versions = new Set(servers.map(({ version }) => version))
-    return {
-      id: `redis cluster ${this.#topology.id}`,
-      ...(runIds.includes(null) && { anonymous: true }),
-      incarnation: createHash('sha1').update(runIds.join(' ')).digest('hex'),
-      ...(first && { serverTimeMs: first.serverTimeMs }),
-      version: [...versions].sort().join(', '),
-      traits: { ...this.traits, fencing: 'volatile' },
-      findings: [
-        ...servers.flatMap(({ findings }) => findings),
-        ...this.#mismatch.findings,
-        this.#failoverWarning(masters.map(({ address }) => formatAddress(address))),
-      ],
-    }
+  async probe(call: ProbeOptions): Promise<Probe> {
+    const probe = await probeCluster(this.#topology, this.#mismatch, call)
+    return { ...probe, traits: { ...this.traits, fencing: 'volatile' } }
   }
 
   async close(): Promise<void> {
     for (const bucket of this.#buckets) void bucket.close()
     this.#topology.close()
-  }
-
-  #failoverWarning(masters: readonly string[]): Finding {
-    const message =
-      `${this.location}: ${masters.length} masters (${masters.join(', ')}). ` +
-      'A failover can lose recent leases; use the fencing token to protect writes'
-    return { level: 'warning', message }
   }
 
   #bucketFor(key: Key): RedisStore {

@@ -134,6 +134,15 @@ export class ClusterTopology {
     return this.#id ?? 'unknown'
   }
 
+  /** Like `id`, but ignores nodes that have left the slot map, as a new process does. */
+  get currentId(): string {
+    return this.#map?.ids[0] ?? this.id
+  }
+
+  get hasReplicas(): boolean {
+    return (this.#map?.replicas.length ?? 0) > 0
+  }
+
   close(): void {
     this.#closed = true
     this.subscriber.close()

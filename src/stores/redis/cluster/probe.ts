@@ -1,0 +1,88 @@
+/** Describes a Cluster by inspecting each of its masters. */
+import { createHash } from 'node:crypto'
+import type { Cancellation, Finding, Probe, ProbeOptions } from '../../../store.js'
+import { formatAddress } from '../../../util/address.js'
+import { cancellationOf, unlessAborted } from '../../../util/cancellation.js'
+import { errorMessage } from '../../../util/error-message.js'
+import { resultWithin } from '../../shared/within.js'
+import type { MismatchCheck } from '../mismatch.js'
+import type { ServerInfo } from '../server-info.js'
+import type { ClusterNode, ClusterTopology } from './topology.js'
+
+/** Once one master has replied to a brief probe, the others get `ms` plus `times` the time that it took. */
+const STRAGGLER_GRACE = { ms: 200, times: 3 }
+
+class Inspection {
+  readonly location: string
+  readonly done: Promise<void>
+  server: ServerInfo | undefined
+  problem = 'no response'
+
+  constructor(node: ClusterNode, signal: Cancellation) {
+    this.location = formatAddress(node.address)
+    this.done = this.#run(node, signal)
+  }
+
+  async #run({ connections }: ClusterNode, signal: Cancellation): Promise<void> {
+    try {
+      this.server = await (await connections.use(signal)).inspect()
+    } catch (error) {
+      this.problem = errorMessage(error)
+      throw error
+    }
+  }
+}
+
+/** A brief probe needs only one master, so that a failed one costs a quorum the votes for its own keys only. */
+export async function probeCluster(
+  topology: ClusterTopology,
+  mismatch: MismatchCheck,
+  call: ProbeOptions,
+): Promise<Omit<Probe, 'traits'>> {
+  const { clock, location } = topology
+  const signal = cancellationOf(call)
+  const masters = (await topology.masters(signal)).map((node) => new Inspection(node, signal))
+  const replies = masters.map(({ done }) => done)
+  const work = [...replies, mismatch.refresh()]
+  const awaitPromptReplies = async () => {
+    const startedAt = clock.now()
+    await Promise.any(replies).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
+    const graceMs = STRAGGLER_GRACE.ms + STRAGGLER_GRACE.times * (clock.now() - startedAt)
+    await resultWithin(clock, graceMs, Promise.allSettled(work))
+  }
+  await unlessAborted<unknown>(call.brief ? awaitPromptReplies() : Promise.all(work), signal)
+
+  const servers = masters.flatMap((master) => (master.server ? [{ ...master.server, address: master.location }] : []))
+  const [first] = servers
+  const runIds = servers.map(({ runId }) => runId).sort()
+  const summary = `${location}: ${masters.length} masters (${masters.map((master) => master.location).join(', ')})`
+  return {
+    // A quorum orders its members by ID, so old and new processes must see the same one.
+    id: `redis cluster ${call.brief ? topology.currentId : topology.id}`,
+    ...(runIds.includes(null) && { anonymous: true }),
+    incarnation: createHash('sha1').update(runIds.join(' ')).digest('hex'),
+    ...(first && { serverTimeMs: first.serverTimeMs }),
+    shards: servers.map(({ runId, address, serverTimeMs }) => ({
+      id: `redis ${runId ?? address}`,
+      location: address,
+      serverTimeMs,
+    })),
+    version: [...new Set(servers.map(({ version }) => version))].sort().join(', '),
+    findings: [
+      ...masters.flatMap((master) => master.server?.findings ?? describeMissing(location, master)),
+      ...mismatch.findings,
+      // Members of a quorum should have no replicas. Elsewhere, assume that a provider hides them.
+      call.brief && !topology.hasReplicas
+        ? { level: 'info', message: summary }
+        : {
+            level: 'warning',
+            message: `${summary}. A failover can lose recent leases; use the fencing token to protect writes`,
+          },
+    ],
+  }
+}
+
+const describeMissing = (cluster: string, { location, problem }: Inspection): Finding => ({
+  level: 'warning',
+  message: `${cluster}: the master ${location} is unavailable (${problem}), so its keys get no vote from this Cluster`,
+})
