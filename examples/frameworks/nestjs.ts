@@ -1,36 +1,26 @@
 /** A NestJS job that runs once per planned time across all replicas, and finishes before a replica shuts down. */
 import { setTimeout } from 'node:timers/promises'
-import { Inject, Injectable, Module, type OnApplicationBootstrap, type OnModuleDestroy } from '@nestjs/common'
+import { Injectable, Module } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
-import { Leases } from 'holdfast'
-import { connect } from 'holdfast/connect'
-import { schedule } from 'holdfast/cron'
+import { type CronRun, CurrentRun, DistributedCron, HoldfastModule } from 'holdfast/nestjs'
 
 @Injectable()
-class Reports implements OnApplicationBootstrap, OnModuleDestroy {
-  @Inject(Leases) private readonly leases!: Leases
-
-  // For a nightly job, pass { cron: '30 2 * * *', timeZone: 'Europe/Berlin' }.
-  onApplicationBootstrap(): void {
-    schedule(this.leases, 'report', { cron: '* * * * * *' }, async ({ fence, signal }) => {
-      console.log(`start ${fence}`)
-      await setTimeout(500, undefined, { signal }) // The job goes here.
-      console.log(`end ${fence}`)
-    })
-  }
-
-  // This is the first shutdown hook, so modules that close their connections in a later one are still usable.
-  async onModuleDestroy(): Promise<void> {
-    // Stops the schedule, and waits for a running job.
-    await this.leases.close({ drainMs: 25_000 })
+class Reports {
+  // For a nightly job, pass '30 2 * * *'.
+  @DistributedCron('*/2 * * * * *', { name: 'report', timeZone: 'UTC' })
+  async send(@CurrentRun() { lease, plannedAt }: CronRun): Promise<void> {
+    console.log(`start ${plannedAt.toISOString()}`)
+    await setTimeout(1_000, undefined, { signal: lease.signal }) // The job goes here.
+    console.log(`end ${plannedAt.toISOString()}`)
   }
 }
 
-@Module({
-  providers: [Reports, { provide: Leases, useFactory: () => connect(process.env.LOCK_URL) }],
-})
+@Module({ imports: [HoldfastModule.forRoot({ url: process.env.LOCK_URL })], providers: [Reports] })
 class AppModule {}
 
-const app = await NestFactory.createApplicationContext(AppModule, { logger: ['error', 'warn'] })
-app.enableShutdownHooks()
-console.log('ready')
+async function bootstrap(): Promise<void> {
+  const app = await NestFactory.createApplicationContext(AppModule)
+  app.enableShutdownHooks() // SIGTERM and SIGINT now wait for a running job.
+  console.log('ready')
+}
+void bootstrap()

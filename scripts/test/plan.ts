@@ -41,7 +41,7 @@ export const isSampled = matcher([
   /^integration\/all-stores\/(?:distant-patterns|docs|heartbeat-thread|jobs|listing)\./,
   /^integration\/(?:dynamodb|etcd)\/conformance\./,
   /^matrix\/mysql\./,
-  /^package\/(?:bundled-application|tarball)\./,
+  /^package\/(?:bundled-application|nestjs|nextjs|tarball)\./,
   /^simulation\/(?:job-health|mutants|schedules)\./,
 ])
 

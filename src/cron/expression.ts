@@ -119,10 +119,20 @@ export function otherMeaning(cron: string): string | undefined {
   if (hasSeconds && day === '?' && /(?:^|[,-])\d/.test(weekday))
     return 'Weekdays count from Monday as 1 here, but from Sunday as 1 in Quartz. Write names, such as FRI'
   const days = [day, weekday]
-  if (days.some((field) => field.startsWith('*/')) && !days.some((field) => /^(?:[*?]$|\+)/.test(field)))
+  if (days.some((field) => field.startsWith('*/')) && !days.some(isUnrestrictedOrRequired))
     return (
       "A day must match either day field here, but both in Debian's cron, because one begins with a star. " +
       'To require both, put + before the day of the week. To keep either, write the step with a range, as in 1-31/2'
     )
   return undefined
 }
+
+/** Whether one day field lists all of its values, and so overrides the other, as in `0 0 1 * 0-6`. */
+export function listsEveryDay(cron: string): boolean {
+  const [, , , dayField = '*', , weekdayField = '*'] = fieldsOf(cron)
+  if ([dayField, weekdayField].some(isUnrestrictedOrRequired)) return false
+  const { day, dayOfWeek } = new CronPattern(toCronerPattern(cron))
+  return day.every(Boolean) !== dayOfWeek.every(Boolean)
+}
+
+const isUnrestrictedOrRequired = (dayField: string): boolean => /^(?:[*?]$|\+)/.test(dayField)

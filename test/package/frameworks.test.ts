@@ -72,25 +72,6 @@ test('node-cron: an inline task waits for the store, and a background task does 
   assert.equal(await leases.inspect('cron:background'), null)
 })
 
-test('NestJS: a job finishes after SIGTERM, and the next replica continues', async () => {
-  const start = () => cli.spawn(process.execPath, ['nestjs.js'], { env: { LOCK_URL: redis.url() } })
-  const fences = await Promise.all(
-    [start(), start()].map(async (replica) => {
-      const [, fence] = await replica.waitForOutput(/start (\d+)/)
-      replica.process.kill('SIGTERM')
-      const { stdout, stderr } = await replica.ended
-      assert.match(stdout, /^ready\n(?:start (\d+)\nend \1\n)+$/)
-      // A busy machine can miss a planned time, which causes a warning.
-      assert.equal(stderr.replace(/^.*(HOLDFAST_SCHEDULE_MISSED|--trace-warnings).*\n/gm, ''), '')
-      return fence
-    }),
-  )
-  assert.notEqual(fences[0], fences[1])
-  await using leases = await connect(redis.url())
-  assert.equal(await leases.inspect('report'), null)
-  assert.ok((await leases.history('report'))?.lastSuccessAt)
-})
-
 test('BullMQ: the key stays held in the queue, and a second delivery is refused', async (t) => {
   const { enqueueExport, exportWorker } = await example('bullmq')
   const { Queue } = createRequire(join(app, 'package.json'))('bullmq')

@@ -15,8 +15,9 @@ import { redisServer } from '../support/servers/redis.js'
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-package-'))
 const app = writeFiles(join(directory, 'app'), { 'package.json': '{}' })
 const installed = join(app, 'node_modules/holdfast')
+/** `holdfast/nestjs` cannot load without NestJS, and has its own tests. */
 const specifiers = Object.keys(manifest.exports)
-  .filter((path) => path !== './package.json')
+  .filter((path) => path !== './package.json' && path !== './nestjs')
   .map((path) => path.replace('.', 'holdfast'))
 let packed: Awaited<ReturnType<typeof pack>>
 

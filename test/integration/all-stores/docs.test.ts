@@ -101,7 +101,7 @@ before(() => {
   ]) {
     symlinkSync(join(root, 'node_modules', name), join(directory, 'node_modules', name))
   }
-  for (const name of ['redlock', 'redis-semaphore', 'postgres']) {
+  for (const name of ['@nestjs', 'redlock', 'redis-semaphore', 'postgres']) {
     symlinkSync(join(root, 'tools/consumers/node_modules', name), join(directory, 'node_modules', name))
   }
 })
@@ -175,6 +175,7 @@ function compile(programs: readonly CodeBlock[]): { outputOf(block: CodeBlock): 
     allowJs: true,
     strict: true,
     exactOptionalPropertyTypes: true,
+    experimentalDecorators: true,
     outDir: 'out',
   }
   writeFileSync(join(project, 'tsconfig.json'), JSON.stringify({ compilerOptions: options }))

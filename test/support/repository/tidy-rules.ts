@@ -35,6 +35,7 @@ const DIRECTIONS: Record<string, { readonly values: readonly string[]; readonly 
   display: { values: ['base', 'core', 'connect', 'cron', 'display'] },
   // It reaches the store only through the public methods of `Leases`.
   dashboard: { values: ['base', 'display', 'dashboard'], types: ['core'] },
+  nestjs: { values: ['base', 'core', 'connect', 'cron', 'nestjs'] },
   torture: { values: BELOW_CLI },
   cli: { values: [...BELOW_CLI, 'display', 'dashboard', 'cli'] },
 }
@@ -69,6 +70,7 @@ function foreignImport(part: string, { specifier, kind }: Import): string | null
   if (specifier?.startsWith('node:') && specifier !== 'node:sqlite') return null
   if (part === 'cli' && specifier === 'string-width') return null // Bundled into the CLI.
   if (part === 'cron' && specifier === 'croner') return null
+  if (part === 'nestjs' && specifier?.startsWith('@nestjs/')) return null
   if (kind === 'dynamic' && ['stores', 'cli', 'torture'].includes(part)) return null
   return `imports ${specifier ?? 'a module whose name is computed'}; allowed: node's own modules and our files`
 }
