@@ -38,6 +38,15 @@ export class CliError extends Error {
   }
 }
 
+/** Several mistakes, which are printed one to a line. */
+export class UsageErrors extends CliError {
+  readonly lines: readonly string[]
+  constructor(lines: readonly string[]) {
+    super(lines.join('; '), { exitCode: EXIT.usage })
+    this.lines = lines
+  }
+}
+
 export const usageError = (message: string, options: ErrorOptions = {}): CliError =>
   new CliError(message, { ...options, exitCode: EXIT.usage })
 

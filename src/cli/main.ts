@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { executable } from '../runtime/executable.js'
 import { errorMessage } from '../util/error-message.js'
 import { setMessageStyle } from '../util/message-style.js'
-import { EXIT, exitCodeOf, isMissingCwdError } from './exit.js'
+import { EXIT, exitCodeOf, isMissingCwdError, UsageErrors } from './exit.js'
 import { CLI_STYLE } from './output/cli-style.js'
 import { flushMessages, print, printError, say } from './output/output.js'
 import { has, type Parsed, parse } from './parser/args.js'
@@ -72,11 +72,12 @@ function version(): string {
 
 const MISSING_CWD_MESSAGE = 'the working directory no longer exists; change to another directory, or use absolute paths'
 
-/** Prints an error on one line and returns its exit code. */
+/** Prints an error and returns its exit code. */
 function reportError(error: unknown): number {
   const exitCode = exitCodeOf(error)
   const text = isMissingCwdError(error) ? MISSING_CWD_MESSAGE : errorMessage(error)
-  say(exitCode === null ? `unexpected error: ${text}; rerun with HOLDFAST_DEBUG=1 and report the output` : text)
+  if (error instanceof UsageErrors) for (const line of error.lines) say(line)
+  else say(exitCode === null ? `unexpected error: ${text}; rerun with HOLDFAST_DEBUG=1 and report the output` : text)
   if (debug && error instanceof Error) for (const line of (error.stack ?? '').split('\n')) say(line)
   return exitCode ?? EXIT.software
 }

@@ -49,7 +49,7 @@ export class Calendar {
     this.#croner = new Cron(toCronerPattern(expression), { ...CRONER_OPTIONS, timezone: this.timeZone })
     dropYearTable(this.#croner)
     if (!this.#croner.nextRun(new Date(wallMs)))
-      throw new RangeError(`the cron expression "${this.cron}" never matches: its month has no such day of month`)
+      throw new NoSuchDateError(`the cron expression "${this.cron}" never matches: its month has no such day of month`)
   }
 
   /** Returns the first planned time after `time`. */
@@ -128,3 +128,6 @@ function checkNamedZone(zone: string, option: unknown): void {
     throw new RangeError(`${subject}, which is not an IANA name such as Europe/Berlin`)
   }
 }
+
+/** The expression names only dates that do not exist. */
+export class NoSuchDateError extends RangeError {}

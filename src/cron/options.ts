@@ -54,7 +54,7 @@ export interface ScheduledRun {
 const OPTIONS = ['cron', 'timeZone', 'catchUpMs', 'retries', 'jitterMs', 'idlePollMs', 'onError', 'onAlert', 'signal']
 const LEASE_OPTIONS = ['ttlMs', 'label', 'minHoldMs', 'maxHoldMs', 'life']
 export const SCHEDULE_OPTIONS = [...OPTIONS, ...LEASE_OPTIONS]
-const DEFAULT_CATCH_UP_MS = 3_600_000
+export const DEFAULT_CATCH_UP_MS = 3_600_000
 /** A punctual run also needs some time to take its lease. */
 export const MIN_CATCH_UP_MS = 1_000
 export const MAX_RETRIES = 1_000

@@ -17,6 +17,12 @@ export const JOB_METRICS = {
     help: 'Deliveries of alerts about jobs, by outcome.',
     label: { name: 'outcome', values: ['delivered', 'failed', 'dropped'] },
   },
+  duration: {
+    name: 'holdfast_job_duration_seconds',
+    type: 'histogram',
+    help: 'Time that a run of a job took, whatever its outcome.',
+    buckets: [0.1, 1, 5, 15, 60, 300, 900, 3600, 14400, 86400],
+  },
   lastSuccess: {
     name: 'holdfast_job_last_success_timestamp_seconds',
     type: 'gauge',
@@ -32,7 +38,7 @@ export const JOB_METRICS = {
     type: 'gauge',
     help: 'Whether a job is paused.',
   },
-  // Only `holdfast jobs --metrics` reports this, because a replica does not see how a run ends on another.
+  // Only the CLI reports this, because it takes requests to the store.
   failed: {
     name: 'holdfast_job_failed',
     type: 'gauge',

@@ -13,6 +13,7 @@ export class RegistryMetrics {
   readonly #histograms: Readonly<Record<'heartbeat' | 'ttlRatio' | 'wait' | 'hold', Histogram>>
   readonly #held: Gauge
   readonly #jobRuns: Counter
+  readonly #jobDuration: Histogram
   readonly #jobAlerts: Counter
   /** Weak references, because a registry lasts as long as the process and must not retain discarded `Leases`. */
   readonly #attached = new Map<WeakRef<Leases>, KeyLabel>()
@@ -46,6 +47,7 @@ export class RegistryMetrics {
       hold: histogram(hold),
     }
     this.#jobRuns = counter(JOB_METRICS.runs)
+    this.#jobDuration = histogram(JOB_METRICS.duration)
     this.#jobAlerts = counter(JOB_METRICS.alerts)
     for (const id of JOB_GAUGES) {
       const collect = () => {
@@ -66,9 +68,11 @@ export class RegistryMetrics {
     if (attached) return attached
     const ref = new WeakRef(leases)
     const stopListening = leases.observe((event) => this.#add(event, keyLabel))
-    const stopCountingJobs = leases.observeJobs?.(({ key, outcome, count = 1 }) =>
-      this.#jobRuns.inc({ ...keyLabels(key, keyLabel), outcome }, count),
-    )
+    const stopCountingJobs = leases.observeJobs?.(({ key, outcome, count = 1, durationMs }) => {
+      const labels = keyLabels(key, keyLabel)
+      this.#jobRuns.inc({ ...labels, outcome }, count)
+      if (durationMs !== undefined) this.#jobDuration.observe(labels, durationMs / 1000)
+    })
     const stopCountingAlerts = observeAlerts(leases, ({ key, outcome }) =>
       this.#jobAlerts.inc({ ...keyLabels(key, keyLabel), outcome }, 1),
     )

@@ -28,9 +28,11 @@ export function reportMetrics(api: Api, leases: Leases, given: Meter | undefined
     const [current, attributes] = [bind(), keyLabels(event.key, keyLabel)]
     for (const sample of samplesOf(event)) current.record(sample, attributes)
   })
-  const stopCountingJobs = leases.observeJobs(({ key, outcome, count = 1 }) =>
-    bind().countJobs(count, { ...keyLabels(key, keyLabel), outcome }),
-  )
+  const stopCountingJobs = leases.observeJobs(({ key, outcome, count = 1, durationMs }) => {
+    const [current, attributes] = [bind(), keyLabels(key, keyLabel)]
+    current.countJobs(count, { ...attributes, outcome })
+    if (durationMs !== undefined) current.timeJob(durationMs / 1000, attributes)
+  })
   const stopCountingAlerts = observeAlerts(leases, ({ key, outcome }) =>
     bind().countAlerts(1, { ...keyLabels(key, keyLabel), outcome }),
   )
@@ -49,6 +51,7 @@ class Instruments {
   /** Weak references, because a meter lasts as long as the process. */
   readonly sources = new Map<WeakRef<Leases>, KeyLabel>()
   readonly countJobs: Recorder
+  readonly timeJob: Recorder
   readonly countAlerts: Recorder
   readonly #recorders = new Map<string, Recorder>()
   /** By `key` attribute. Entries stay at 0, because the SDK repeats the last value of a series that is not observed. */
@@ -61,6 +64,7 @@ class Instruments {
     if (!hasKeyLabel) this.#held.set(undefined, 0)
     meter.createObservableGauge(held.name, { description: held.help }).addCallback((result) => this.#countHeld(result))
     this.countJobs = createRecorder(meter, JOB_METRICS.runs, hasKeyLabel)
+    this.timeJob = createRecorder(meter, JOB_METRICS.duration, hasKeyLabel)
     this.countAlerts = createRecorder(meter, JOB_METRICS.alerts, hasKeyLabel)
     for (const id of JOB_GAUGES) {
       meter.createObservableGauge(JOB_METRICS[id].name, { description: JOB_METRICS[id].help }).addCallback((result) => {

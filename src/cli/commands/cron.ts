@@ -13,6 +13,7 @@ import { IdleReport } from '../cron/scheduled-command.js'
 import { Scheduler } from '../cron/scheduler.js'
 import { runAtStartup } from '../cron/startup-jobs.js'
 import { asUsage, EXIT, usageError } from '../exit.js'
+import type { MetricsServer } from '../metrics/metrics-server.js'
 import { print } from '../output/output.js'
 import type { Parsed } from '../parser/args.js'
 import { readFlags } from '../parser/flags.js'
@@ -41,7 +42,8 @@ export const cron = (parsed: Parsed): Promise<number> =>
       ...scripts
     } = readFlags(parsed, CRON_PROCESS_FLAGS)
     const wall = () => systemEnvironment().clock.wall()
-    const source = path === undefined ? undefined : { path, isSystem, timeZone, directory }
+    const capturesOutput = prefixesOutput || Boolean(scripts.onFailure ?? scripts.onSuccess)
+    const source = path === undefined ? undefined : { path, isSystem, timeZone, directory, leftovers, capturesOutput }
     if (source) checkFileArguments(parsed, timeZone)
     const reloader = source && !isDryRun ? new Reloader(source) : undefined
     if (isWatching) await reloader?.watch()
@@ -53,7 +55,7 @@ export const cron = (parsed: Parsed): Promise<number> =>
       await print(formatDryRun([...startupJobs, ...list.jobs], wall()))
       return EXIT.ok
     }
-    const run = (session: CommandSession) => {
+    const run = (session: CommandSession, metrics?: MetricsServer) => {
       // Otherwise this host would use up the first planned time, which may be weeks away.
       if (!source) assertExecutable(parsed.command[0] ?? '')
       checkStoreDefault(parsed, session)
@@ -68,7 +70,8 @@ export const cron = (parsed: Parsed): Promise<number> =>
         hooks,
         prefixesOutput,
       })
-      if (!scheduler.isEnding) for (const job of startupJobs) void runAtStartup(job, session.request.quiet)
+      metrics?.addJobs(() => scheduler.keys, options.idlePollMs)
+      if (!scheduler.isEnding) for (const job of startupJobs) void runAtStartup(job, session)
       scheduler.setJobs(list.jobs)
       reloader?.attach(scheduler, session)
       return scheduler.run()

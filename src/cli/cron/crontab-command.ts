@@ -1,5 +1,6 @@
 /** Reads the command of a line in a crontab. */
 import { createHash } from 'node:crypto'
+import type { Leftovers } from '../run/leftovers.js'
 
 /**
  * Divides the text at the first `%` without a backslash. Later ones end the lines of the input. As in Debian's cron,
@@ -27,25 +28,31 @@ export function deriveKey(command: string, times = ''): string {
   return `${name.slice(0, MAX_NAME_LENGTH)}-${hash.slice(0, 8)}`
 }
 
+/** The options that decide which warnings apply to a command. */
+export interface Supervision {
+  readonly leftovers?: Leftovers | undefined
+  /** Whether the command has its own pipes, as with `--prefix-output` or a hook. */
+  readonly capturesOutput?: boolean
+}
+
 /** Names what a command probably does not do as its author expects. */
-export function commandWarnings(command: string): string[] {
+export function commandWarnings(command: string, { leftovers, capturesOutput }: Supervision): string[] {
   const { script, input } = splitInput(command)
   const unquoted = script.replace(/\\.|'[^']*'|"(?:\\.|[^"\\])*"|`[^`]*`/gs, '_')
   const isOpen = /["'`]|[({][^)}]*$/.test(unquoted)
   const warnings: string[] = []
-  if (input !== '' && (isOpen || (/\s\S+$/.test(script) && /^\S/.test(input))))
+  if (input !== '' && (isOpen || script.endsWith('+') || (/\s\S+$/.test(script) && /^\S/.test(input))))
     warnings.push(
       'the command ends at the first %, as in cron. For a percent sign, write \\%; for input, put a blank before it',
     )
   if (/^-[nqs]\s/.test(script)) warnings.push('options before the command, as in cronie, make it fail. Remove them')
   if (input !== '' && /\/dev\/stdin|\/fd\/0/.test(script))
     warnings.push('the input after % is a socket, which Linux cannot open by a path. Put "cat |" before the command')
-  if (/\/dev\/std(?:out|err)\b|\/(?:dev|self)\/fd\/[12]\b/.test(script))
-    warnings.push(
-      "without --prefix-output, this reopens holdfast's output, which can fail or truncate a log. Use >&1 or >&2",
-    )
-  if (/(?:^|[\s;&|(/])(?:setsid|start-stop-daemon|daemonize)\s/.test(unquoted)) warnings.push(DAEMON_WARNING)
+  if (!capturesOutput && /\/dev\/std(?:out|err)\b|\/(?:dev|self)\/fd\/[12]\b/.test(script))
+    warnings.push("this reopens holdfast's output, which can fail or truncate a log. Use >&1 or >&2")
+  if (leftovers !== 'leave' && /(?:^|[\s;&|(/])(?:setsid|start-stop-daemon|daemonize)\s/.test(unquoted))
+    warnings.push('a daemon is ended with the run that started it, unless the job has leftovers=leave')
+  if (/\s#\s*(?:holdfast|name):/.test(unquoted))
+    warnings.push('a name or settings after the command are ignored. Put the comment on a line before it')
   return warnings
 }
-
-export const DAEMON_WARNING = 'a daemon is ended with the run that started it, unless the job has leftovers=leave'

@@ -6,6 +6,7 @@ import { join, resolve } from 'node:path'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { usageError } from '../exit.js'
 import { AT_STARTUP, type CrontabEntry, parseCrontab, type Variables } from './crontab.js'
+import type { Supervision } from './crontab-command.js'
 import type { Job, JobList } from './job.js'
 import { isDirectory } from './run-job.js'
 
@@ -13,7 +14,7 @@ export const MAX_FILE_BYTES = 1_048_576
 /** Fails the run, with the shell's message, if the directory is missing by then. */
 const IN_DIRECTORY = ['/bin/sh', '-c', 'cd "$1" && shift && exec "$@"', 'sh']
 
-export interface CrontabSource {
+export interface CrontabSource extends Supervision {
   readonly path: string
   readonly isSystem: boolean
   /** From `--time-zone`. */
@@ -24,16 +25,16 @@ export interface CrontabSource {
 
 /** @throws CliError (exit 64) if the file cannot be read, or has a wrong line. */
 export async function loadCrontab(source: CrontabSource, isReload = false): Promise<JobList> {
-  const { path, isSystem, timeZone } = source
-  if (source.directory && !isDirectory(source.directory))
+  const { path, timeZone } = source
+  // A deploy may be replacing the directory, and nothing would repeat a reload that was refused.
+  if (!isReload && source.directory && !isDirectory(source.directory))
     throw usageError(`--chdir: ${source.directory} is not a directory that this user can enter`)
   const text = await readText(path, isReload)
   const account = currentAccount()
   const passwd = await readFile('/etc/passwd', 'utf8').catch(() => '')
   const users = new Set(['root', 'www-data', account.username, ...(passwd.match(/^[^:\n]+/gm) ?? [])])
   const { entries, warnings } = parseCrontab(text, {
-    path,
-    isSystem,
+    ...source,
     user: account.username,
     isUserName: (word, variables) => users.has(word) && !isProgram(word, variables),
     wallMs: systemEnvironment().clock.wall(),

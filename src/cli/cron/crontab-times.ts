@@ -9,7 +9,7 @@ const RANGES = [
 
 export function followDebian(given: readonly string[], warn: (message: string) => void): string {
   const fields = RANGES.map(({ first, size }, index) =>
-    (given[index] ?? '').replace(/(?<=^|,)(?:\*|(\d+)-\d+)\/(\d+)/g, (step, start = first, length) => {
+    (given[index] ?? '').replace(/(?<=^|,)(?:\*|(\w+)-\w+)\/(\d+)/g, (step, start = first, length) => {
       if (Number(length) <= size) return step
       warn(`the step in "${step}" is longer than its field, so it matches only ${start}, as in cron`)
       // A star in the minute or hour decides what happens when the clocks change.

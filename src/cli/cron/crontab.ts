@@ -1,11 +1,11 @@
 /** Parses the text of a crontab, as Debian's crontab(5) describes it. Messages never quote a command or a value. */
 import { dateFormatOf } from '../../core/jobs/slot-plan.js'
-import { Calendar } from '../../cron/calendar.js'
+import { Calendar, NoSuchDateError } from '../../cron/calendar.js'
 import { otherMeaning } from '../../cron/expression.js'
 import { errorMessage } from '../../util/error-message.js'
 import * as check from '../../util/validate.js'
-import { usageError } from '../exit.js'
-import { commandWarnings, DAEMON_WARNING, deriveKey, splitInput } from './crontab-command.js'
+import { UsageErrors } from '../exit.js'
+import { commandWarnings, deriveKey, type Supervision, splitInput } from './crontab-command.js'
 import { type JobSettings, parseSettings } from './crontab-settings.js'
 import { followDebian } from './crontab-times.js'
 
@@ -37,7 +37,7 @@ export interface Crontab {
   readonly warnings: readonly string[]
 }
 
-export interface CrontabOptions {
+export interface CrontabOptions extends Supervision {
   /** Names the file in messages. */
   readonly path: string
   /** Whether lines have a user column. */
@@ -49,7 +49,7 @@ export interface CrontabOptions {
 }
 
 const NAME = /^#[ \t]*name:(.*)$/s
-const SETTINGS = /^#[ \t]*holdfast:(.*)$/s
+const SETTINGS = /^#[ \t]*holdfast:(.*)$/is
 const NICKNAME = '@(?:reboot|yearly|annually|monthly|weekly|daily|midnight|hourly)'
 const DISABLED_JOB = new RegExp(String.raw`^#+[ \t]*(?:${NICKNAME}|(?:[\d*][\d*,/-]*[ \t]+){3}\S+[ \t]+\S+)[ \t]+\S`)
 const VARIABLE = /^(["']?)([A-Za-z_][^\s="']*)\1[ \t]*=[ \t]*(.*)$/s
@@ -83,7 +83,7 @@ export function parseCrontab(text: string, options: CrontabOptions): Crontab {
       break
     }
   }
-  if (errors.length > 0) throw usageError(errors.join('; '))
+  if (errors.length > 0) throw new UsageErrors(errors)
   return parser.finish()
 }
 
@@ -159,7 +159,7 @@ class Parser {
     const timeZone = variables.CRON_TZ || undefined
     const { name, settings } = this.#takeComments()
     const { cron, year, rest } = this.#readTimes(text, line)
-    const command = this.#skipUser(rest, line)
+    const command = this.#skipUser(rest, line, year !== '')
     const { script, input } = splitInput(command)
     if (script.trim() === '') throw new Error('the command is missing')
     if (cron === undefined) return this.#warnOfLine(line, 'the job is left out, because its month has no such day')
@@ -176,22 +176,27 @@ class Parser {
         `line ${other.line} has the same ${name ? 'name' : 'command and times, and so the same key'}. ` +
           'Give each job its own name, in a comment such as "# name: backup" before it',
       )
-    if (!name && !isStartup)
-      this.#warn(
-        'unnamed',
-        line,
-        `a job without a name gets its key from its command, here ${JSON.stringify(key)}, so editing the command ` +
-          'starts a new job. To keep the key, put a comment such as "# name: backup" before the line',
-      )
+    if (!name && !isStartup) this.#warnOfDerivedKey(key, twin, line)
     if (variables.TZ && !variables.CRON_TZ)
       this.#warn('TZ', line, 'TZ applies only to the command, as in cron. For the times, set CRON_TZ')
     this.#entries.set(key, { line, key, cron, timeZone, script, input, variables, ...(settings && { settings }) })
   }
 
+  #warnOfDerivedKey(key: string, twin: CrontabEntry | undefined, line: number): void {
+    this.#warn(
+      'unnamed',
+      line,
+      `a job without a name gets its key from its command, here ${JSON.stringify(key)}, so editing the command ` +
+        'starts a new job. To keep the key, put a comment such as "# name: backup" before the line',
+    )
+    if (!twin) return
+    const risk = 'so removing or reordering these lines changes their keys, and a time can then run twice. Name them'
+    this.#warn(`twin ${twin.line}`, line, `line ${twin.line} has the same command, ${risk}`)
+  }
+
   #checkCommand(command: string, isStartup: boolean, settings: JobSettings | undefined, line: number): void {
-    const keepsDaemons = isStartup || settings?.leftovers === 'leave'
-    for (const message of commandWarnings(command))
-      if (message !== DAEMON_WARNING || !keepsDaemons) this.#warnOfLine(line, message)
+    const supervision: Supervision = isStartup ? { leftovers: 'leave' } : { ...this.#options, ...settings }
+    for (const message of commandWarnings(command, supervision)) this.#warnOfLine(line, message)
     if (isStartup) this.#warn('boot', line, '@reboot runs on each host whenever holdfast starts, not only after a boot')
     if (isStartup && Object.keys(settings ?? {}).some((setting) => setting !== 'directory'))
       this.#warnOfLine(line, 'of the settings, only chdir applies to @reboot')
@@ -226,19 +231,20 @@ class Parser {
       if (meaning) throw new Error(`"${cron}" is ambiguous. ${meaning}`)
       return cron
     } catch (error) {
-      if (errorMessage(error).includes('never matches')) return undefined
+      if (error instanceof NoSuchDateError) return undefined
       throw error
     }
   }
 
-  #skipUser(text: string, line: number): string {
+  #skipUser(text: string, line: number, hasYear: boolean): string {
     const { isSystem, user, isUserName } = this.#options
     const [word = ''] = text.split(/[ \t]/, 1)
     const rest = text.slice(word.length).trimStart()
     if (!isSystem) {
       if (rest === '' || !isUserName(word, this.#variables)) return text
       const message = `"${word}" is a user, and not a program. Pass --system for a file with a user column`
-      if ([user, 'root', 'www-data'].includes(word)) throw new Error(message)
+      // 0.4.0 accepted any word after a year.
+      if (!hasYear && [user, 'root', 'www-data'].includes(word)) throw new Error(message)
       // Others, such as backup and mail, may be programs that only this host lacks.
       this.#warnOfLine(line, message)
       return text

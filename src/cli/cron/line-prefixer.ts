@@ -12,7 +12,13 @@ export class LinePrefixer {
 
   push(chunk: Buffer): Buffer {
     const lines = (this.#pending + chunk.toString('latin1')).split('\n')
-    this.#pending = (lines.at(-1) ?? '').length < MAX_PENDING_BYTES ? (lines.pop() ?? '') : ''
+    this.#pending = lines.pop() ?? ''
+    if (this.#pending.length >= MAX_PENDING_BYTES) {
+      // The last character stays, because its UTF-8 may be incomplete, and a line must not end twice.
+      const kept = /[\xc0-\xff][\x80-\xbf]*$/.exec(this.#pending.slice(-4))?.[0].length ?? 1
+      lines.push(this.#pending.slice(0, -kept))
+      this.#pending = this.#pending.slice(-kept)
+    }
     return Buffer.from(lines.map((line) => `${this.#prefix}${line}\n`).join(''), 'latin1')
   }
 

@@ -1,4 +1,4 @@
-import { execFile } from 'node:child_process'
+import { execFile, spawn } from 'node:child_process'
 import { closeSync, constants, fstatSync, mkdtempSync, openSync, rmSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -8,6 +8,7 @@ import { promisify } from 'node:util'
 import { within } from '../../core/jobs/history/within.js'
 import { ENGINE } from '../../runtime/engine.js'
 import { systemEnvironment } from '../../runtime/environment.js'
+import { errorMessage } from '../../util/error-message.js'
 import { flushMessages, relay, say } from '../output/output.js'
 import { LinePrefixer } from './line-prefixer.js'
 
@@ -24,9 +25,34 @@ const FLUSH_TIMEOUT_MS = 10_000
 /** The unwritten output of runs that have ended. */
 let leftBytes = 0
 let isDropping = false
+let hasWarnedOfSockets = false
+/** The pipes of processes that were left running on purpose, and where each leads. */
+const leftOpen = new Map<Readable, 1 | 2>()
+
+/** Once holdfast has exited, the next write to a pipe without a reader would kill the writer. */
+function handOverPipes(): void {
+  for (const [stream, fd] of leftOpen) {
+    const warn = () => say('could not start cat, so a process that was left running gets SIGPIPE when it writes')
+    try {
+      spawn('cat', { stdio: [stream, fd, 'ignore'], cwd: '/', detached: true })
+        .on('error', warn)
+        .unref()
+      stream.destroy()
+    } catch {
+      warn()
+    }
+  }
+}
+
+function warnOfSockets(error: unknown): void {
+  if (hasWarnedOfSockets) return
+  hasWarnedOfSockets = true
+  say(`commands cannot open /dev/stdout without mkfifo and a writable TMPDIR (${errorMessage(error)})`)
+}
 
 /** Gives a slow reader time for output that a command without a capture would have waited to write. */
 export async function flushOutput(): Promise<void> {
+  handOverPipes()
   if (leftBytes > 0) await flushMessages(FLUSH_TIMEOUT_MS)
   if (leftBytes > 0) say(`nothing reads the output of the commands; exiting with ${leftBytes} bytes unwritten`)
 }
@@ -40,7 +66,7 @@ function isOutputJoined(): boolean {
 /** Passes a command's stdout and stderr on, and keeps the end of both. */
 export class OutputCapture {
   stdio: readonly [number | 'pipe', number | 'pipe'] = ['pipe', 'pipe']
-  readonly #streams = new Map<Readable, Promise<unknown>>()
+  readonly #streams = new Map<Readable, { readonly fd: 1 | 2; readonly closed: Promise<unknown> }>()
   readonly #flushes: (() => void)[] = []
   #prefix: string | undefined
   #tail = Buffer.alloc(0)
@@ -53,7 +79,7 @@ export class OutputCapture {
     const capture = new OutputCapture()
     capture.#prefix = prefix
     // Other runtimes do not read from a socket that was created from a descriptor.
-    if (ENGINE === 'node') await capture.#openNamedPipes().catch(() => {})
+    if (ENGINE === 'node') await capture.#openNamedPipes().catch(warnOfSockets)
     return capture
   }
 
@@ -83,7 +109,10 @@ export class OutputCapture {
       this.#backlog += bytes
       if (this.#isFinished) leftBytes += bytes
     }
-    this.#streams.set(stream, new Promise((resolve) => stream.on('error', resolve).on('close', resolve)))
+    this.#streams.set(stream, {
+      fd,
+      closed: new Promise((resolve) => stream.on('error', resolve).on('close', resolve)),
+    })
     const write = (chunk: Buffer) => {
       if (chunk.length === 0) return
       const wasDropping = isDropping
@@ -107,11 +136,15 @@ export class OutputCapture {
   }
 
   /** Call this once, when the command has ended. Resolves with the end of its output. */
-  async finish(): Promise<Buffer> {
+  async finish(leavesProcesses = false): Promise<Buffer> {
     for (const fd of new Set(this.stdio)) if (fd !== 'pipe') closeSync(fd)
     this.#maxBacklog = BACKLOG_BYTES.ended
     for (const stream of this.#streams.keys()) stream.resume()
-    await within(systemEnvironment().clock, CLOSE_TIMEOUT_MS, Promise.all(this.#streams.values()))
+    const closings = [...this.#streams].map(([stream, { fd, closed }]) => {
+      if (leavesProcesses) leftOpen.set(stream, fd)
+      return closed.then(() => leftOpen.delete(stream))
+    })
+    await within(systemEnvironment().clock, CLOSE_TIMEOUT_MS, Promise.all(closings))
     for (const flush of this.#flushes) flush()
     this.#isFinished = true
     leftBytes += this.#backlog

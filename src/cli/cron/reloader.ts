@@ -3,6 +3,7 @@ import { tryParse } from '../../core/jobs/history/format.js'
 import { JOBS } from '../../core/jobs/history/jobs.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
+import { UsageErrors } from '../exit.js'
 import { say } from '../output/output.js'
 import type { CommandSession } from '../run/session.js'
 import { suggestCommand } from '../stores/target.js'
@@ -69,7 +70,8 @@ export class Reloader {
     this.#isQueued = false
     const list = await loadCrontab(this.#source, true).catch((error) => {
       session.report.reload('reload-failed', { message: errorMessage(error) })
-      say(`did not reload, and keeps the previous jobs: ${errorMessage(error)}`)
+      const [first, ...more] = error instanceof UsageErrors ? error.lines : [errorMessage(error)]
+      for (const line of [`did not reload, and keeps the previous jobs: ${first}`, ...more]) say(line)
     })
     if (!list || scheduler.isEnding) return
     for (const warning of listWarnings(list, systemEnvironment().clock.wall())) session.warn(warning)

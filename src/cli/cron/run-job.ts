@@ -22,11 +22,11 @@ export async function runJob(
   const { plannedAt, attempt } = started
   const env = { ...job.variables, HOLDFAST_PLANNED_AT: plannedAt.toISOString(), HOLDFAST_ATTEMPT: String(attempt) }
   const prefix = session.request.isCrontab ? `${JSON.stringify(job.key)}: ` : ''
+  const leftovers = leftoverPolicy(session, job)
   let exitCode: number = EXIT.software
   let output: Buffer | undefined
   try {
     const launch = launchOptions(job, capture)
-    const leftovers = leftoverPolicy(session, job)
     exitCode = await runGranted(session, 'cron', started, {
       env,
       launch,
@@ -38,7 +38,7 @@ export async function runJob(
     throw error
   } finally {
     session.report.conclude(exitCode)
-    output = await capture?.finish()
+    output = await capture?.finish(leftovers.action === 'leave')
   }
   return { exitCode, output }
 }

@@ -4,8 +4,9 @@ import type { LeaseEvent } from '../../core/events.js'
 import type { JobEvent } from '../../core/jobs/history/events.js'
 import { JOBS } from '../../core/jobs/history/jobs.js'
 import { coreOf, releaseUnused } from '../../core/lease.js'
+import { Calendar } from '../../cron/calendar.js'
 import { type DueRun, ScheduledJob } from '../../cron/job.js'
-import type { ScheduledRun, ScheduleOptions } from '../../cron/options.js'
+import { DEFAULT_CATCH_UP_MS, type ScheduledRun, type ScheduleOptions } from '../../cron/options.js'
 import { fullTime } from '../../display/wall-time.js'
 import { AcquireTimeoutError } from '../../errors.js'
 import { systemEnvironment } from '../../runtime/environment.js'
@@ -191,7 +192,7 @@ export class ScheduledCommand {
     const retries = triggered ? 0 : (job.schedule?.retries ?? options.retries)
     const subject = `${describeRun(job.key, started)}${retries > 0 ? ` (attempt ${attempt} of ${retries + 1})` : ''}`
     if (!request.quiet) say(`starting ${subject}`)
-    const startedAt = this.#clock.now()
+    const [startedAt, startedAtWall] = [this.#clock.now(), this.#clock.wall()]
     const { exitCode, output } = await runJob(session, job, started, capture)
     if (signals.interrupted.aborted) this.lastExitCode = exitCode
     const hasSucceeded = started.run?.hasSucceeded
@@ -199,7 +200,7 @@ export class ScheduledCommand {
       exitCode === EXIT.lost && coreOf(started.lease).lost ? 'lost its lease' : `failed with exit code ${exitCode}`
     const next =
       hasSucceeded || started.run?.isComplete || attempt > retries
-        ? this.#announceNext()
+        ? this.#announceNext(triggered ? startedAtWall : +plannedAt)
         : '; it is retried if the catch-up window allows'
     const duration = formatDuration(this.#clock.now() - startedAt)
     if (!request.quiet || !hasSucceeded)
@@ -209,12 +210,23 @@ export class ScheduledCommand {
     return undefined
   }
 
-  /** Logs the next planned time, and returns the end of a message about it. */
-  #announceNext(): string {
-    const next = this.#schedule?.nextRun
-    if (!next) return ''
-    this.#context.idle.schedule('scheduled', this.#job.key, next)
-    return `; the next run is at ${fullTime(+next)}, in ${formatDuration(+next - this.#clock.wall())}`
+  /** Logs the next planned time, and returns the end of a message about it. One since `after` may be due already. */
+  #announceNext(after?: number): string {
+    const upcoming = this.#schedule?.nextRun
+    if (!upcoming) return ''
+    const due = after === undefined ? undefined : this.#dueSince(after)
+    const next = due ?? +upcoming
+    this.#context.idle.schedule('scheduled', this.#job.key, new Date(next))
+    const when = due === undefined ? `in ${formatDuration(next - this.#clock.wall())}` : 'which is already due'
+    return `; the next run is at ${fullTime(next)}, ${when}`
+  }
+
+  #dueSince(after: number): number | undefined {
+    const { cron, timeZone, schedule } = this.#job
+    const { catchUpMs = DEFAULT_CATCH_UP_MS } = { ...this.#context.options, ...schedule }
+    const wall = this.#clock.wall()
+    const latest = Calendar.of(cron, timeZone, wall).latest(wall)
+    return latest > after && wall <= latest + catchUpMs ? latest : undefined
   }
 
   #reportDelay(due: DueRun, error: unknown): void {

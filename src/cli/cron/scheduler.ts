@@ -40,6 +40,10 @@ export class Scheduler {
     return this.#ending.signal.aborted
   }
 
+  get keys(): string[] {
+    return [...this.#jobs.keys()]
+  }
+
   has(key: string): boolean {
     return this.#jobs.has(key)
   }
@@ -48,7 +52,7 @@ export class Scheduler {
   setJobs(jobs: readonly Job[]): Record<'added' | 'changed' | 'removed', string[]> {
     const before = this.#jobs
     this.#jobs = new Map(jobs.map((job) => [job.key, job]))
-    const keys = [...this.#jobs.keys()]
+    const { keys } = this
     const added = keys.filter((key) => !before.has(key))
     const changed = keys.filter((key) => before.has(key) && !isDeepStrictEqual(before.get(key), this.#jobs.get(key)))
     const removed = [...before.keys()].filter((key) => !this.has(key))

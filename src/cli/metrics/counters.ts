@@ -12,7 +12,7 @@ export class Counters {
 
   add(sample: Sample): void {
     const metric = METRICS[sample.metric]
-    if ('value' in sample) this.#measure(metric, sample.value)
+    if ('value' in sample) this.measure(metric, sample.value)
     else this.count(metric, 'label' in sample ? sample.label : undefined)
   }
 
@@ -20,7 +20,7 @@ export class Counters {
     this.#add(this.#series(metric, label), count)
   }
 
-  #measure(metric: Metric, value: number): void {
+  measure(metric: Metric, value: number): void {
     const { buckets, sum, count } = this.#histogram(metric)
     for (const [bound, series] of buckets) if (value <= bound) this.#add(series, 1)
     this.#add(sum, value)

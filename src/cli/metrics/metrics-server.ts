@@ -1,71 +1,59 @@
-import { once } from 'node:events'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
-import type { AddressInfo } from 'node:net'
-import { redactUrl } from '../../connect/redact.js'
-import type { Observe } from '../../core/events.js'
-import { JOBS, type Jobs } from '../../core/jobs/history/jobs.js'
+import { JOBS } from '../../core/jobs/history/jobs.js'
 import type { Leases } from '../../core/leases.js'
 import { JOB_METRICS, observeAlerts } from '../../metrics/job-table.js'
 import { METRICS, type Metric, samplesOf } from '../../metrics/table.js'
-import { type Address, formatAddress } from '../../util/address.js'
-import { usageError } from '../exit.js'
+import { formatAddress } from '../../util/address.js'
+import { listen, parseListenAddress } from '../listen.js'
 import { say } from '../output/output.js'
+import type { CommandSession } from '../run/session.js'
 import { Counters } from './counters.js'
+import { FailureGauge } from './failure-gauge.js'
 import { jobGauges } from './job-metrics.js'
+import { watchReadiness } from './readiness.js'
 import { type Family, formatSeries, formatTextfile } from './textfile.js'
 
+const FLAG = '--metrics-listen'
 /** Idle clients must not use up the file descriptors that the lease depends on. */
 const MAX_CONNECTIONS = 64
 const IDLE_TIMEOUT_MS = 10_000
 
-const REMEDIES: Record<string, string> = {
-  EADDRINUSE: 'the port is in use; give each process its own',
-  EACCES: 'permission denied; use a port above 1023',
+export interface MetricsServer {
+  /** Also serves the metrics of the scheduled jobs with these keys. */
+  addJobs(keys: () => readonly string[], idlePollMs: number | undefined): void
 }
 
-export interface MetricsServer {
-  readonly observe: Observe
-  /** Also serves the metrics of the scheduled jobs of `leases`. */
-  addJobs(leases: Leases): void
-  close(): void
-}
+type Route = () => Promise<readonly [status: number, text: string]>
 
 /**
- * Serves the lease metrics for `--metrics-listen`, labelled with `key`, or with each event's if that is empty. It does
- * not keep the process running.
+ * Serves the metrics and probes of `--metrics-listen` until the process exits, without keeping it running.
  * @throws CliError (exit 64) if the address is invalid or cannot be bound.
  */
-export async function openMetricsServer(given: string, key: string): Promise<MetricsServer> {
-  const address = parseListenAddress(given)
-  const { render, ...metrics } = liveMetrics(key)
-  const server = createServer((request, response) => respond(request, response, render))
+export async function openMetricsServer(
+  given: string,
+  { request, leases, store }: CommandSession,
+): Promise<MetricsServer> {
+  const address = parseListenAddress(given, FLAG)
+  const { render, ...metrics } = liveMetrics(leases, request.key)
+  const isReady = watchReadiness(leases, store)
+  const routes = new Map<string, Route>([
+    ['/metrics', async () => [200, await render()]],
+    ['/healthz', async () => [200, 'ok\n']],
+    ['/readyz', async () => ((await isReady()) ? [200, 'ok\n'] : [503, 'The store has not accepted this process.\n'])],
+  ])
+  const server = createServer((message, response) => void respond(message, response, routes))
   server.maxConnections = MAX_CONNECTIONS
   server.timeout = IDLE_TIMEOUT_MS
   server.on('connection', (socket) => socket.unref())
-  try {
-    await once(server.listen(address), 'listening')
-  } catch (cause) {
-    const { code = 'unknown error' } = cause as NodeJS.ErrnoException
-    const remedy = REMEDIES[code] ?? 'the host must be an address of this machine'
-    throw usageError(`--metrics-listen could not listen on ${formatAddress(address)} (${code}): ${remedy}`, { cause })
-  }
+  const bound = await listen(server, address, FLAG)
   // A failure to accept a connection must not stop the command.
   server.on('error', () => {}).unref()
-  const { port } = server.address() as AddressInfo
-  if (address.port === 0) say(`serving metrics at http://${formatAddress({ ...address, port })}/metrics`)
-  return { ...metrics, close: () => server.close().closeAllConnections() }
+  if (address.port === 0) say(`serving metrics at http://${formatAddress(bound)}/metrics`)
+  return metrics
 }
 
-export function parseListenAddress(text: string): Address {
-  const [, ipv6, name, port] = /^(?:(?:\[([\w:.%]+)\]|([\w.-]+))?:)?(\d{1,5})$/.exec(text) ?? []
-  if (port !== undefined && Number(port) <= 65_535) return { host: ipv6 ?? name ?? '127.0.0.1', port: Number(port) }
-  throw usageError(
-    '--metrics-listen must be PORT or HOST:PORT, such as 9464, 0.0.0.0:9464 or [::1]:9464, ' +
-      `but got ${JSON.stringify(redactUrl(text))}`,
-  )
-}
-
-function liveMetrics(ownKey: string): Omit<MetricsServer, 'close'> & { render: () => string } {
+/** Labels the metrics with `ownKey`, or with each event's key if that is empty. */
+function liveMetrics(leases: Leases, ownKey: string): MetricsServer & { render: () => Promise<string> } {
   const byKey = new Map<string, { readonly counters: Counters; held: number }>()
   const stateOf = (eventKey: string) => {
     const key = ownKey || eventKey
@@ -78,37 +66,52 @@ function liveMetrics(ownKey: string): Omit<MetricsServer, 'close'> & { render: (
     values: new Map([...byKey.values()].flatMap(({ counters }) => [...counters.family(metric, new Map()).values])),
   })
   const { held, ...counted } = METRICS
-  let jobs: Jobs | undefined
+  const { runs, alerts, duration } = JOB_METRICS
+  let failures: FailureGauge | undefined
   if (ownKey) stateOf(ownKey)
+  leases.observe((event) => {
+    const state = stateOf(event.key)
+    for (const sample of samplesOf(event)) {
+      state.counters.add(sample)
+      if (sample.metric === 'acquired') state.held++
+      if (sample.metric === 'hold') state.held--
+    }
+  })
   return {
-    addJobs(leases) {
-      leases.observeJobs(({ key, outcome, count }) => stateOf(key).counters.count(JOB_METRICS.runs, outcome, count))
-      observeAlerts(leases, ({ key, outcome }) => stateOf(key).counters.count(JOB_METRICS.alerts, outcome))
-      jobs = leases[JOBS]
+    addJobs(keys, idlePollMs) {
+      leases.observeJobs(({ key, outcome, count, durationMs }) => {
+        const { counters } = stateOf(key)
+        counters.count(runs, outcome, count)
+        if (durationMs !== undefined) counters.measure(duration, durationMs / 1000)
+      })
+      observeAlerts(leases, ({ key, outcome }) => stateOf(key).counters.count(alerts, outcome))
+      failures = new FailureGauge(leases, keys, idlePollMs)
     },
-    observe(event) {
-      const state = stateOf(event.key)
-      for (const sample of samplesOf(event)) {
-        state.counters.add(sample)
-        if (sample.metric === 'acquired') state.held++
-        if (sample.metric === 'hold') state.held--
-      }
-    },
-    render() {
-      const health = jobs?.health()
-      for (const { key } of health ?? []) stateOf(key)
+    async render() {
+      // Its reads also bring the other gauges up to date.
+      const failed = await failures?.collect()
+      const health = leases[JOBS].health()
+      for (const { key } of health) stateOf(key)
       const values = new Map([...byKey].map(([key, state]) => [formatSeries(held.name, { key }), state.held]))
       return formatTextfile([
         { metric: held, values },
         ...Object.values(counted).map(familyOf),
-        ...(health ? [familyOf(JOB_METRICS.runs), familyOf(JOB_METRICS.alerts), ...jobGauges(health)] : []),
+        ...(failed ? [...[runs, alerts, duration].map(familyOf), ...jobGauges(health), failed] : []),
       ])
     },
   }
 }
 
-function respond({ method, url = '' }: IncomingMessage, response: ServerResponse, render: () => string): void {
-  if (url.split('?')[0] !== '/metrics') response.writeHead(404).end('Not found. Metrics are at /metrics.\n')
+async function respond(
+  { method, url = '' }: IncomingMessage,
+  response: ServerResponse,
+  routes: ReadonlyMap<string, Route>,
+): Promise<void> {
+  const route = routes.get(url.split('?')[0] ?? '')
+  if (!route) response.writeHead(404).end('Not found. Metrics are at /metrics.\n')
   else if (method !== 'GET' && method !== 'HEAD') response.writeHead(405, { allow: 'GET, HEAD' }).end()
-  else response.writeHead(200, { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' }).end(render())
+  else {
+    const [status, text] = await route()
+    response.writeHead(status, { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' }).end(text)
+  }
 }

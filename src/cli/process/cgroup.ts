@@ -3,6 +3,8 @@ import { accessSync, constants, mkdirSync, readdirSync, readFileSync, rmdirSync,
 import { join } from 'node:path'
 import { CliError, EXIT, usageError } from '../exit.js'
 
+const RELEASE_PASSES = 5
+
 /**
  * A control group for one command. Descendants inherit the group and cannot leave it without write access to another
  * one, so the kernel can kill them all at once.
@@ -51,6 +53,18 @@ export class Cgroup {
     }
   }
 
+  /** Moves the remaining processes to holdfast's own group. They may fork meanwhile. */
+  releaseProcesses(): void {
+    for (let pass = 0; pass < RELEASE_PASSES; pass++)
+      for (const pid of listPids(this.directory)) {
+        try {
+          moveTo(this.#parent, pid)
+        } catch {
+          // The process has exited.
+        }
+      }
+  }
+
   remove(): void {
     removeGroup(this.directory)
   }
@@ -86,7 +100,7 @@ export function killGroup(directory: string): void {
   }
 }
 
-const moveTo = (directory: string): void => writeFileSync(join(directory, 'cgroup.procs'), '0')
+const moveTo = (directory: string, pid = 0): void => writeFileSync(join(directory, 'cgroup.procs'), String(pid))
 
 /** Returns this process's directory in the cgroup v2 hierarchy. */
 function findOwnDirectory(): string {

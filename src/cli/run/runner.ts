@@ -5,6 +5,7 @@ import { systemEnvironment } from '../../runtime/environment.js'
 import type { Store } from '../../store.js'
 import { closeWithTimeout } from '../commands/common.js'
 import { EXIT, exitCodeOf } from '../exit.js'
+import type { MetricsServer } from '../metrics/metrics-server.js'
 import { say } from '../output/output.js'
 import type { Parsed } from '../parser/args.js'
 import { readFlag } from '../parser/flags.js'
@@ -66,7 +67,7 @@ export async function withSession(
   parsed: Parsed,
   report: Report,
   mode: RunMode,
-  work: (session: CommandSession) => Promise<number>,
+  work: (session: CommandSession, metrics?: MetricsServer) => Promise<number>,
   additions: Partial<Request> = {},
 ): Promise<number> {
   assertSupportedPlatform()
@@ -80,14 +81,10 @@ export async function withSession(
   })
   checkInitProcess(session.warn)
   const address = readFlag(parsed, RUN_FLAGS.metricsListen)
-  if (address !== undefined) {
-    // The server lasts until the process exits.
-    const server = await (await import('../metrics/metrics-server.js')).openMetricsServer(address, request.key)
-    session.leases.observe(server.observe)
-    if (mode === 'cron') server.addJobs(session.leases)
-  }
   try {
-    return await work(session)
+    if (address === undefined) return await work(session)
+    const { openMetricsServer } = await import('../metrics/metrics-server.js')
+    return await work(session, await openMetricsServer(address, session))
   } finally {
     await closeWithTimeout(session.leases)
   }
@@ -146,6 +143,7 @@ export async function runGranted(
       expiry: store.traits.expiry,
     })
   } finally {
+    if (more.leftovers?.action === 'leave') cgroup?.releaseProcesses()
     cgroup?.remove()
   }
 }

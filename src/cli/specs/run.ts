@@ -174,7 +174,7 @@ export const RUN_FLAGS = {
   metricsListen: {
     name: 'metrics-listen',
     value: 'ADDRESS',
-    help: 'serve Prometheus metrics at /metrics on PORT (of 127.0.0.1) or HOST:PORT',
+    help: 'serve /metrics for Prometheus, /healthz and /readyz on PORT (of 127.0.0.1) or HOST:PORT',
   },
   quiet: { name: 'quiet', short: 'q', help: 'print only errors and warnings' },
   jsonLog: {

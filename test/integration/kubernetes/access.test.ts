@@ -20,16 +20,20 @@ const EXAMPLE = exampleText('kubernetes-deployment.yaml')
 const VERBS = ['get', 'create', 'update', 'list', 'delete']
 const claim = plainClaim('owner', { ttlMs: 120_000 })
 
+async function apply(text: string, namespace: string) {
+  for (const document of text.split(/^---$/m)) {
+    const [, version = '', kind = ''] = /^apiVersion: (.*)\nkind: (.*)$/m.exec(document) ?? []
+    const path = `/${version === 'v1' ? 'api' : 'apis'}/${version}/namespaces/${namespace}/${kind.toLowerCase()}s`
+    await server.request('POST', `${path}?fieldValidation=Strict`, document, 'application/yaml')
+  }
+}
+
 /** Applies the example to a new namespace, and returns the options of its service account. */
 async function applyExample(without?: string) {
   const namespace = await fixture.namespace()
   const verbs = VERBS.filter((verb) => verb !== without)
   const text = without ? EXAMPLE.replace(`[${VERBS.join(', ')}]`, `[${verbs.join(', ')}]`) : EXAMPLE
-  for (const document of text.split(/^---$/m)) {
-    const [, version = '', kind = ''] = /^apiVersion: (.*)\nkind: (.*)$/m.exec(document) ?? []
-    const path = `/${version === 'v1' ? 'api' : 'apis'}/${version}/namespaces/${namespace.name}/${kind.toLowerCase()}s`
-    await server.request('POST', `${path}?fieldValidation=Strict`, document, 'application/yaml')
-  }
+  await apply(text, namespace.name)
   const options = { ...namespace.options, tokenFile: await fixture.tokenFile(namespace.name, 'relay') }
   const store = kubernetesStore({ ...server.options, ...options })
   const isAllowed = () => (without === 'get' ? listAll(store) : store.inspect(claim.key, call)).then(() => true)
@@ -42,6 +46,10 @@ async function listAll(store: ReturnType<typeof kubernetesStore>) {
   for await (const { key } of store.list?.('default', '', call) ?? []) keys.push(key)
   return keys
 }
+
+test('the API server accepts the example of a crontab', async () => {
+  await assert.doesNotReject(apply(exampleText('kubernetes-crontab.yaml'), (await fixture.namespace()).name))
+})
 
 describe('permissions', () => {
   test("the example's Role allows everything", async (t) => {

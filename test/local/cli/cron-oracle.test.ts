@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { isolatedTest } from '../../support/cli/fixture.js'
+import { isolatedTest, MAIN } from '../../support/cli/fixture.js'
 import { crontabDueNow } from '../../support/cli/jobs.js'
 import { until } from '../../support/waiting/until.js'
 
@@ -28,30 +28,49 @@ const CRON = `for path in /run /var/spool/cron /etc/cron.d; do mount -t tmpfs -o
 mount --bind system-tab /etc/crontab; exec /usr/sbin/cron -f`
 const canRun = existsSync('/usr/sbin/cron') && spawnSync('unshare', [...UNSHARE, 'true']).status === 0
 
-isolatedTest(
-  "commands have the effects that they have under Debian's cron",
-  async (cli) => {
-    const jobs = Object.entries(COMMANDS).map(([key, command]) => [key, command.replace('OUT', key)])
-    const head = (home: string) => {
-      mkdirSync(join(cli.directory, home))
-      return `MAILTO=""\nHOME=${join(cli.directory, home)}\nA=" a"\nC="c "\nB = $A ~ # b\n`
-    }
-    const effects = async (home: string) => {
-      const read = (key: string) => readFileSync(join(cli.directory, home, key), { encoding: 'utf8', flag: 'a+' })
-      await until(`${home} has run every job`, async () => jobs.every(([key]) => read(key).endsWith('END\n')), 60_000)
-      return Object.fromEntries(jobs.map(([key]) => [key, read(key)]))
-    }
-    const lines = jobs.map(([, command]) => `@reboot root ${command}\n`)
-    writeFileSync(join(cli.directory, 'system-tab'), head('cron') + lines.join(''), { mode: 0o644 })
-    const cron = cli.spawn('unshare', [...UNSHARE, 'sh', '-ec', CRON])
-    const expected = await effects('cron').finally(() => cron.process.kill('SIGKILL'))
-    await crontabDueNow(cli, Object.fromEntries(jobs), head('holdfast'))
-    const replica = cli.start(['cron', '--file=tab', '--prefix-output'])
-    // The reference lists these differences.
-    assert.equal(expected.blank, '[c]\nEND\n')
-    assert.equal(expected.path, 'text\nEND\n')
-    assert.deepEqual(await effects('holdfast'), { ...expected, blank: '[c ]\nEND\n', path: 'END\n' })
-    assert.match(replica.stderr(), /keeps its final blanks.*the input after % is a socket/s)
-  },
-  { skip: !canRun && "needs Debian's cron, and the right to create a mount namespace" },
-)
+const SETUPS = [
+  { name: 'by default, into a pipe', shell: '"$@" 2>&1 | cat >&2' },
+  { name: 'by default, into a socket', shell: 'exec "$@"', differences: { output: '2\nEND\n' } },
+  { name: 'with --prefix-output', shell: 'exec "$@" --prefix-output' },
+]
+
+for (const { name, shell, differences } of SETUPS)
+  isolatedTest(
+    `commands have the effects that they have under Debian's cron, ${name}`,
+    async (cli) => {
+      const jobs = Object.entries(COMMANDS).map(([key, command]) => [key, command.replace('OUT', key)])
+      const head = (home: string) => {
+        mkdirSync(join(cli.directory, home))
+        return `MAILTO=""\nHOME=${join(cli.directory, home)}\nA=" a"\nC="c "\nB = $A ~ # b\n`
+      }
+      const effects = async (home: string) => {
+        const read = (key: string) => readFileSync(join(cli.directory, home, key), { encoding: 'utf8', flag: 'a+' })
+        await until(`${home} has run every job`, async () => jobs.every(([key]) => read(key).endsWith('END\n')), 60_000)
+        return Object.fromEntries(jobs.map(([key]) => [key, read(key)]))
+      }
+      const lines = jobs.map(([, command]) => `@reboot root ${command}\n`)
+      writeFileSync(join(cli.directory, 'system-tab'), head('cron') + lines.join(''), { mode: 0o644 })
+      const cron = cli.spawn('unshare', [...UNSHARE, 'sh', '-ec', CRON])
+      const expected = await effects('cron').finally(() => cron.process.kill('SIGKILL'))
+      await crontabDueNow(cli, Object.fromEntries(jobs), head('holdfast'))
+      const replica = cli.spawn('unshare', [
+        ...UNSHARE,
+        '--mount-proc',
+        'sh',
+        '-c',
+        shell,
+        'sh',
+        process.execPath,
+        MAIN,
+        'cron',
+        '--file=tab',
+      ])
+      // The reference lists these differences.
+      assert.equal(expected.blank, '[c]\nEND\n')
+      assert.equal(expected.path, 'text\nEND\n')
+      assert.deepEqual(await effects('holdfast'), { ...expected, blank: '[c ]\nEND\n', path: 'END\n', ...differences })
+      assert.equal(/reopens holdfast's output/.test(replica.stderr()), !shell.includes('--prefix-output'))
+      assert.match(replica.stderr(), /keeps its final blanks.*the input after % is a socket/s)
+    },
+    { skip: !canRun && "needs Debian's cron, and the right to create a mount namespace" },
+  )

@@ -1,19 +1,20 @@
 import assert from 'node:assert/strict'
-import { mkdirSync, readFileSync, renameSync, symlinkSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, renameSync, rmdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { isolatedTest } from '../../support/cli/fixture.js'
+import { alive, eventually, isolatedTest } from '../../support/cli/fixture.js'
 import { crontabDueNow } from '../../support/cli/jobs.js'
 
+function addSettings({ directory }, settings: Record<string, string>) {
+  const tab = join(directory, 'tab')
+  const withSettings = (line, key) => `${line}\n# holdfast: ${settings[key] ?? ''}`
+  writeFileSync(tab, readFileSync(tab, 'utf8').replace(/# name: (\w+)/g, withSettings))
+}
+
 isolatedTest('settings apply to one job, and output comes in whole lines', async (cli) => {
-  const tab = join(cli.directory, 'tab')
   mkdirSync(join(cli.directory, 'app/sub'), { recursive: true })
   const plain = 'printf "in "; sleep 2; pwd; printf last; exit 3'
   await crontabDueNow(cli, { retried: 'pwd; [ $HOLDFAST_ATTEMPT = 2 ]', limited: 'sleep 300', astray: 'true', plain })
-  const settings = { retried: 'retries=1 chdir=sub', limited: 'max-hold=1s', astray: 'chdir=missing', plain: '' }
-  writeFileSync(
-    tab,
-    readFileSync(tab, 'utf8').replace(/# name: (\w+)/g, (line, key) => `${line}\n# holdfast: ${settings[key]}`),
-  )
+  addSettings(cli, { retried: 'retries=1 chdir=sub', limited: 'max-hold=1s', astray: 'chdir=missing' })
   const replica = cli.start(['cron', '--file=tab', '--chdir=app', '--prefix-output'])
   for (const pattern of [
     /"retried" .*attempt 2 of 2\) succeeded/,
@@ -46,4 +47,63 @@ isolatedTest("--watch follows a ConfigMap's links, and @reboot runs only at star
   replica.process.kill('SIGTERM')
   assert.equal((await replica.ended).code, 0)
   assert.equal(replica.stdout(), 'booted\n')
+})
+
+isolatedTest('catch-up, jitter and leftovers apply to one job, and a reload changes settings', async (cli) => {
+  // One draw in 130 is below the five minutes that have passed, so there are several.
+  const spread = (text: string) => ({ spread1: text, spread2: text, spread3: text })
+  const jobs = { late: 'echo late', ...spread('false'), killed: 'sleep 300 & echo pid $!', plain: 'echo plain' }
+  const { write } = await crontabDueNow(cli, jobs)
+  addSettings(cli, { late: 'catch-up=1m', ...spread('catch-up=forever jitter=12h'), killed: 'leftovers=kill' })
+  mkdirSync(join(cli.directory, 'app'))
+  const replica = cli.start(['cron', '--file=tab', '--chdir=app'])
+  for (const pattern of [/missed the run of "late"/, /"killed" .* succeeded/, /"plain" .* succeeded/])
+    await replica.waitForOutput(pattern)
+  assert.equal(alive(Number((await replica.waitForOutput(/pid (\d+)/))[1])), false)
+  write(jobs)
+  addSettings(cli, { late: 'catch-up=1m', ...spread('retries=1'), plain: 'retries=1 chdir=/' })
+  rmdirSync(join(cli.directory, 'app'))
+  replica.process.kill('SIGHUP')
+  await replica.waitForOutput(/0 added, 5 changed.*"spread\d" [^\n]*attempt 1 of 2.*attempt 2 of 2\) failed/s)
+  assert.deepEqual(replica.stdout().match(/late|plain/g), ['plain'])
+})
+
+isolatedTest('the daemons of @reboot and leftovers=leave can still write after holdfast has exited', async (cli) => {
+  const daemon = (name: string) =>
+    `timeout 60 sh -c 'until [ -e go ]; do sleep 0.1; done; echo ${name} $HOLDFAST_STORE; touch ${name}' &`
+  await crontabDueNow(cli, { left: daemon('left') })
+  addSettings(cli, { left: 'leftovers=leave' })
+  writeFileSync(join(cli.directory, 'tab'), `@reboot ${daemon('booted')}`, { flag: 'a' })
+  const replica = cli.start(['cron', '--file=tab', '--prefix-output', '--no-inherit-store'])
+  await replica.waitForOutput(/"left" .* succeeded/)
+  replica.process.kill('SIGTERM')
+  assert.equal(await replica.exited, 0)
+  writeFileSync(join(cli.directory, 'go'), '')
+  assert.deepEqual((await replica.ended).stdout.trim().split('\n').sort(), ['booted refuse:', 'left refuse:'])
+  await eventually('the daemon has survived its write', () => existsSync(join(cli.directory, 'left')))
+})
+
+isolatedTest('each error has its own line, and warnings depend on the options', async (cli) => {
+  const check = async (text: string, ...flags: string[]) => {
+    writeFileSync(join(cli.directory, 'tab'), text)
+    return (await cli.run(['cron', '--file=tab', '--dry-run', ...flags])).stderr
+  }
+  assert.match(await check('a\nb'), /^holdfast: tab, line 1: .*\nholdfast: tab, line 2: .*\n$/)
+  const text = '# name: a\n@daily setsid x >/dev/stdout\n@reboot setsid x >/dev/stdout'
+  const warned = async (...flags: string[]) => (await check(text, ...flags)).match(/\d: (this reopens|a daemon)/g)
+  assert.deepEqual(await warned('--prefix-output'), ['2: a daemon', '3: this reopens'])
+  assert.deepEqual(await warned('--on-failure=true', '--leftovers=leave'), ['3: this reopens'])
+})
+
+isolatedTest('output is prefixed without a temporary directory, with a warning', async (cli) => {
+  const replica = cli.start(['cron', '--prefix-output', 'k', '* * * * * *', '--', 'echo', 'hi'], {
+    env: { TMPDIR: join(cli.directory, 'missing') },
+  })
+  await replica.waitForOutput(/(\[k\] hi\n){2}/)
+  assert.equal(replica.stderr().match(/cannot open \/dev\/stdout/g)?.length, 1)
+})
+
+isolatedTest('after an overrun, the time that is due is announced as the next', async (cli) => {
+  const replica = cli.start(['cron', 'k', '* * * * * *', '--', 'sleep', '1.2'])
+  await replica.waitForOutput(/the next run is at (.*), which is already due\n(?:.*\n)*?.*starting .* for \1/)
 })

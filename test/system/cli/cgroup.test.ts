@@ -115,3 +115,15 @@ test('the command does not run if control groups are unavailable', needsCgroups,
   assert.deepEqual([code, stdout], [64, ''])
   assert.match(stderr, /^holdfast: --cgroup is not available: .+omit the option\n$/)
 })
+
+test('leftovers=leave removes the group and keeps its processes', needsCgroups, async () => {
+  const script = 'mkdir once || exit 0; cat /proc/self/cgroup; sleep 300 >/dev/null 2>&1 & echo pid $!'
+  const replica = cli.start(['cron', '--cgroup', '--leftovers=leave', 'leave', '* * * * * *', '-c', script])
+  const [, group, pid] = await replica.waitForOutput(/^0::(.*holdfast-.*)\npid (\d+)/m)
+  await replica.waitForOutput(/succeeded/)
+  replica.process.kill('SIGTERM')
+  await replica.ended
+  const seen = [alive(Number(pid)), existsSync(groupDirectory(group))]
+  process.kill(Number(pid), 'SIGKILL')
+  assert.deepEqual(seen, [true, false], group)
+})

@@ -6,7 +6,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { openMetricsServer, parseListenAddress } from '../../../src/cli/metrics/metrics-server.js'
+import { parseListenAddress } from '../../../src/cli/listen.js'
 import { byLabel, lint, scrape, withPromtool } from '../../support/checks/promtool.js'
 import { example } from '../../support/cli/example-host.js'
 import { cliFixture } from '../../support/cli/fixture.js'
@@ -79,15 +79,17 @@ test('every dashboard query returns data after a change of leader', withPromtool
   const [{ address }] = candidates
   assert.equal(lint(await (await fetch(`http://${address}/metrics`)).text()), '')
   assert.equal((await fetch(`http://${address}/`)).status, 404)
-  await assert.rejects(openMetricsServer(address, 'k'), { exitCode: 64, message: /the port is in use/ })
+  const second = await cli.run(['run', '--metrics-listen', address, 'k', '--', 'true'])
+  assert.equal(second.code, 64)
+  assert.match(second.stderr, /the port is in use/)
   for (const candidate of [...candidates, cron]) candidate.process.kill()
   await Promise.all([...candidates, cron].map(({ ended }) => ended))
   cli.kill()
 })
 
 test('--metrics-listen uses loopback unless a host is given', () => {
-  const hosts = ['9464', ':9464', '0.0.0.0:9464', '[::]:9464'].map((text) => parseListenAddress(text).host)
+  const hosts = ['9464', ':9464', '0.0.0.0:9464', '[::]:9464'].map((text) => parseListenAddress(text, '--listen').host)
   assert.deepEqual(hosts, ['127.0.0.1', '127.0.0.1', '0.0.0.0', '::'])
   for (const text of ['', 'localhost', '65536', '::1:80', 'http://localhost:80'])
-    assert.throws(() => parseListenAddress(text), /must be PORT or HOST:PORT/)
+    assert.throws(() => parseListenAddress(text, '--listen'), /must be PORT or HOST:PORT/)
 })

@@ -17,6 +17,7 @@ const CONTRACT = [
   ['holdfast_heartbeat_latency_seconds', 'histogram', 'le'],
   ['holdfast_heartbeat_ttl_ratio', 'histogram', 'le'],
   ['holdfast_job_alerts_total', 'counter', 'outcome'],
+  ['holdfast_job_duration_seconds', 'histogram', 'le'],
   ['holdfast_job_last_success_timestamp_seconds', 'gauge', ''],
   ['holdfast_job_overdue', 'gauge', ''],
   ['holdfast_job_paused', 'gauge', ''],

@@ -3,11 +3,18 @@ import { test } from 'node:test'
 import { MAX_JOBS, MAX_LINE_LENGTH, parseCrontab } from '../../../src/cli/cron/crontab.js'
 import { deriveKey, splitInput } from '../../../src/cli/cron/crontab-command.js'
 import { formatDryRun } from '../../../src/cli/cron/dry-run.js'
+import { LinePrefixer } from '../../../src/cli/cron/line-prefixer.js'
 import { SeededRandom } from '../../../src/simulation/random.js'
 
 const wallMs = Date.UTC(2026, 2, 27, 12)
 const parse = (text: string, isSystem = false) =>
-  parseCrontab(text, { path: 'tab', isSystem, user: 'app', isUserName: (word) => word === 'root', wallMs })
+  parseCrontab(text, {
+    path: 'tab',
+    isSystem,
+    user: 'app',
+    isUserName: (word) => ['root', 'backup'].includes(word),
+    wallMs,
+  })
 const jobsOf = (text: string, isSystem = false) => parse(text, isSystem).entries.map(({ line: _, ...job }) => job)
 
 test('a variable applies to later lines, and nothing in it is expanded', () => {
@@ -87,6 +94,14 @@ test('what cron accepts is read as cron reads it, with a warning', () => {
     ['0 3 1 * */2 x', '0 3 1 * +*/2', /both day fields/],
     ['*/90 * * * * x', '*/60 * * * *', /only 0/],
     ['0 0 */40 * 1 x', '0 0 1 * +1', /only 1/],
+    ['0 0 *,5 * 1 x', '0 0 *,5 * +1', /both day fields/],
+    ['0 0 * * mon-fri/9 x', '0 0 * * mon', /only mon/],
+    ['@daily backup x', '@daily', /"backup" is a user.*--system/],
+    ['* * * * * * * root x', '* * * * * *', /"root" is a user/],
+    ['@daily date +% F', '@daily', /first %/],
+    ['@daily x # holdfast: retries=1', '@daily', /on a line before/],
+    ['# Holdfast: retries=x\n@daily x', '@daily', /"retries" is ignored/],
+    ['@daily x\n@hourly x', '@daily', /2: line 1 has the same command/],
     ['0 0 31 2 * x', undefined, /left out/],
     ['@reboot x', '@reboot', /each host/],
     ['@daily echo $(date +"%F")', '@daily', /first %/],
@@ -253,4 +268,14 @@ test('damage to a job line is refused with its number, or leaves the number of j
     seen.accepted++
   }
   assert.ok(seen.refused > 20 && seen.accepted > 20, JSON.stringify(seen))
+})
+
+test('a long line of output is divided between characters', () => {
+  const text = '😀'.repeat(20_000)
+  const bytes = Buffer.from(`${text}\n`)
+  for (const cut of [70_000, 70_001, 70_002, 70_003, 80_000]) {
+    const lines = new LinePrefixer('> ')
+    const output = `${lines.push(bytes.subarray(0, cut))}${lines.push(bytes.subarray(cut))}`
+    assert.ok(/^> (.+)\n> (.+)\n$/.exec(output)?.slice(1).join('') === text, `cut at ${cut}`)
+  }
 })
