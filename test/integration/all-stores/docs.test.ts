@@ -12,6 +12,7 @@
  * - `<!-- prints: pattern -->`: a line of stdout must match this regular expression.
  * - `<!-- stays up: pattern -->`: the same for a program that runs until it is stopped. Its cron expression is replaced
  *   by one that matches every second. When the line appears, the program gets SIGTERM and must exit with 0.
+ *   A `ts` or `js` block must do the same on SIGINT.
  */
 import assert from 'node:assert/strict'
 import { spawn, spawnSync } from 'node:child_process'
@@ -108,7 +109,12 @@ before(() => {
 after(() => rmSync(directory, { recursive: true, force: true }))
 
 /** Runs a command in a new directory. Returns a description of the failure, or null. */
-async function problemRunning(block: CodeBlock, command: string, args: string[]): Promise<string | null> {
+async function problemRunning(
+  block: CodeBlock,
+  command: string,
+  args: string[],
+  stop = 'SIGTERM',
+): Promise<string | null> {
   const cwd = mkdtempSync(join(directory, 'run-'))
   const env: NodeJS.ProcessEnv = {
     PATH: `${join(directory, 'bin')}${delimiter}${process.env.PATH}`,
@@ -128,7 +134,7 @@ async function problemRunning(block: CodeBlock, command: string, args: string[])
   let stderr = ''
   child.stdout.setEncoding('utf8').on('data', (text) => {
     stdout += text
-    if (staysUp && !child.killed && output.test(stdout)) child.kill('SIGTERM')
+    if (staysUp && !child.killed && output.test(stdout)) child.kill(stop)
   })
   child.stderr.setEncoding('utf8').on('data', (text) => {
     stderr += text
@@ -224,7 +230,8 @@ describe('every block of code in the documentation', () => {
     test('type-checks', () => assert.deepEqual(compiled.errors, []))
     for (const block of blocks.filter((each) => isProgram(each) && isRun(each))) {
       test(`${block.page}:${block.line} runs`, async () => {
-        assert.equal(await problemRunning(block, process.execPath, [compiled.outputOf(block)]), null)
+        for (const stop of block.marks.has('stays up') ? ['SIGTERM', 'SIGINT'] : ['SIGTERM'])
+          assert.equal(await problemRunning(block, process.execPath, [compiled.outputOf(block)], stop), null)
       })
     }
   })
