@@ -1,7 +1,9 @@
 /** Encrypts the connections of a MySQL URL that does not mention TLS, if the server offers it. */
+
 import type { Socket } from 'node:net'
 import { sleep, systemEnvironment } from '../runtime/environment.js'
 import { errnoOf } from '../stores/mysql/errors.js'
+import { silenceError } from '../util/timeout-error.js'
 
 /** The settings of one mysql2 connection. The driver reads `ssl` when the server's greeting arrives. */
 export interface ConnectionSettings {
@@ -38,7 +40,7 @@ export class PreferredTls {
       settings.ssl = UNVERIFIED
       this.#attempts++
       void sleep(systemEnvironment().clock, this.#loginTimeoutMs).then(
-        () => this.#loggedIn.has(settings) || socket.destroy(new Error('the login over TLS timed out')),
+        () => this.#loggedIn.has(settings) || socket.destroy(silenceError('the login over TLS timed out')),
       )
     })
   }

@@ -1,8 +1,10 @@
 /** Builds the errors that the core reports to its callers. */
+
 import { AcquireTimeoutError, LeaseError, LeaseLostError, StoreError, StoreUnavailableError } from '../errors.js'
 import type { LossReason, Store } from '../store.js'
 import { errorMessage, stripLocation } from '../util/error-message.js'
 import { forAudience, formatMs, optionName } from '../util/message-style.js'
+import { silenceError } from '../util/timeout-error.js'
 
 /** A loss that is detected less than this long after the deadline is ordinary timer jitter. */
 const MIN_REPORTED_DELAY_MS = 20
@@ -65,7 +67,8 @@ export function heldError(details: WaitDetails, isHeldByCaller: boolean): Acquir
 export function backlogError(store: Store, details: WaitDetails, isResponding: boolean): LeaseError {
   const action = `acquire ${JSON.stringify(details.key)}`
   const waited = formatMs(details.waitedMs)
-  if (!isResponding) return unavailableError(store, action, new Error(`no response to earlier requests in ${waited}`))
+  if (!isResponding)
+    return unavailableError(store, action, silenceError(`no response to earlier requests in ${waited}`))
   return new AcquireTimeoutError(
     `could not ${action}: after ${waited}, the request was still queued behind others in this process. ` +
       `Increase ${optionName('waitMs')} or start fewer acquisitions at once`,

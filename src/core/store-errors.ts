@@ -3,12 +3,13 @@
 import { inspect } from 'node:util'
 import { StoreError, StoreUnsafeError } from '../errors.js'
 import { formatMs } from '../util/message-style.js'
-import { StoreTimeoutError } from '../util/timeout-error.js'
+import { markSilence, StoreTimeoutError } from '../util/timeout-error.js'
 
 /** A store call timed out. The store may have executed the request, or may still execute it. */
 export class CallTimeoutError extends StoreTimeoutError {
   constructor(ms: number, explanation?: string) {
     super(`timed out: no response within ${formatMs(ms)}${explanation ? `; ${explanation}` : ''}`, 'unknown')
+    markSilence(this, explanation ? 'explained' : 'unexplained')
   }
 }
 

@@ -2,19 +2,23 @@
  * Waits for a store that is slow to accept its first connection, such as a serverless database that has been paused.
  * Only probes are sent meanwhile, so no TTL is running and no call is repeated.
  */
+
 import { type Clock, sleep } from '../runtime/environment.js'
 import type { Store } from '../store.js'
 import { CallContext, type LazyAbortController } from '../util/cancellation.js'
 import { errorMessage } from '../util/error-message.js'
 import { optionName } from '../util/message-style.js'
+import { type Silence, silenceOf } from '../util/timeout-error.js'
 
 /** A store that this process has not used for this long may have gone to sleep. */
 export const IDLE_MS = 60_000
 const RETRY_PAUSE_MS = 100
 
-/** Drivers and stores with several servers have time limits of their own, and share only the wording of the errors. */
-const isSilence = (error: unknown): boolean =>
-  /no response|did not respond|timed out|ETIMEDOUT|connection timeout|timeout exceeded/.test(errorMessage(error))
+/** The timeouts of some drivers, such as `pg`, and of custom stores have neither a type nor a code. */
+const FOREIGN_TIMEOUT = /no response|did not respond|timed out|ETIMEDOUT|connection timeout|timeout exceeded/
+
+const classify = (error: unknown): Silence | undefined =>
+  silenceOf(error) ?? (FOREIGN_TIMEOUT.test(errorMessage(error)) ? 'unexplained' : undefined)
 
 /** Says how to give a store that has never responded more time. */
 export function slowStartAdvice(
@@ -23,9 +27,7 @@ export function slowStartAdvice(
   canWait: boolean,
 ): string {
   const { option, ms } = store.tuning?.connectTimeout ?? {}
-  if (wasReached || store.traits.scope !== 'network' || !isSilence(error)) return ''
-  if (errorMessage(error).includes('pool is exhausted')) return ''
-  if (option && errorMessage(error).includes(optionName(option))) return ''
+  if (wasReached || store.traits.scope !== 'network' || classify(error) !== 'unexplained') return ''
   const wait = canWait && `set ${optionName('waitForStore')} and ${optionName('waitMs')}`
   const remedy = option ? `${ms === undefined ? 'set' : 'raise'} the store's ${optionName(option)}` : wait
   return remedy ? `; if the server needs time to wake up, ${remedy}` : ''
@@ -61,7 +63,7 @@ export async function wakeUp(
     const onError = (error: unknown) => {
       if (call.aborted) return
       lastError = error
-      if (isSilence(error)) cancel()
+      if (classify(error)) cancel()
       else ended.abort()
     }
     ended.addEventListener('abort', cancel)

@@ -11,3 +11,22 @@ export function explainTimeout(store: { explainTimeout?(): string | undefined })
     return undefined
   }
 }
+
+/** `explained` means that the message already names a cause or a remedy, such as a full pool. */
+export type Silence = 'explained' | 'unexplained'
+
+/** Marks a missing response. A plain field survives the passage between threads, and between copies of this package. */
+export const markSilence = <E extends Error>(error: E, silence: Silence = 'unexplained'): E =>
+  Object.assign(error, { silence })
+
+export const silenceError = (message: string, silence?: Silence): Error => markSilence(new Error(message), silence)
+
+/** Finds the mark on an error, its causes or the errors of its servers. The depth is limited in case of a cycle. */
+export function silenceOf(error: unknown, depth = 8): Silence | undefined {
+  if (depth === 0 || typeof error !== 'object' || error === null) return undefined
+  const { silence, code, cause, errors } = error as { silence?: Silence } & Record<string, unknown>
+  if (silence) return silence
+  if (code === 'ETIMEDOUT') return 'unexplained'
+  const found = [cause, errors].flat().map((each) => silenceOf(each, depth - 1))
+  return found.includes('explained') ? 'explained' : found.find(Boolean)
+}

@@ -62,7 +62,7 @@ export async function listOnMembers<T>(
   const reportOf = (member: Member) =>
     unlessAborted(read(member), listing).then(
       () => [member, 'listed'] as const,
-      (error) => [member, listing.aborted ? 'no response' : error] as const,
+      (error) => [member, listing.aborted ? member.explain('no response') : error] as const,
     )
   const reports = await Promise.all(all.map(reportOf))
   stop()

@@ -2,7 +2,7 @@ import { StoreError } from '../../errors.js'
 import type { Clock } from '../../runtime/environment.js'
 import type { CallOptions, ClaimRef, HeldRef, Probe, ReadOptions, Store, Watch } from '../../store.js'
 import { CallContext, cancellationOf } from '../../util/cancellation.js'
-import { explainTimeout } from '../../util/timeout-error.js'
+import { explainTimeout, markSilence } from '../../util/timeout-error.js'
 import { Prober, type ServerInfo } from './prober.js'
 
 /** A request can take this many round trips: SQL members need several, and a busy server adds to each. */
@@ -89,9 +89,10 @@ export class Member {
   }
 
   /** Adds the store's explanation, such as a full pool, to the report of a missing response. */
-  explain(silence: string): string {
+  explain(silence: string): StoreError {
     const explanation = explainTimeout(this.store)
-    return explanation ? `${silence} (${explanation})` : silence
+    const error = new StoreError(explanation ? `${silence} (${explanation})` : silence, 'none')
+    return markSilence(error, explanation ? 'explained' : 'unexplained')
   }
 
   /** The promise form of `send`. */
@@ -104,7 +105,7 @@ export class Member {
    * its server, and a server that refuses subscriptions can still vote.
    */
   async watch(ref: ClaimRef | HeldRef, onHint: () => void, call: CallOptions): Promise<Watch> {
-    if (this.#isBackedUp) throw new StoreError(BACKED_UP, 'none')
+    if (this.#isBackedUp) throw markSilence(new StoreError(BACKED_UP, 'none'))
     return this.store.watch?.(ref, onHint, call) ?? unsupported('watch')
   }
 
@@ -116,7 +117,7 @@ export class Member {
   send<T>(request: MemberRequest<T>): void {
     if (!this.#isBackedUp) return this.#execute(request)
     void this.probe()
-    const error = new StoreError(BACKED_UP, 'none')
+    const error = markSilence(new StoreError(BACKED_UP, 'none'))
     void Promise.resolve().then(() => request.onError(this, error))
   }
 

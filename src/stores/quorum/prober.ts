@@ -2,6 +2,7 @@ import { StoreError } from '../../errors.js'
 import type { Clock } from '../../runtime/environment.js'
 import type { CallOptions, Probe } from '../../store.js'
 import { CallContext } from '../../util/cancellation.js'
+import { markSilence } from '../../util/timeout-error.js'
 
 /** The result of the latest probe of a member's server. */
 export interface ServerInfo extends Probe {
@@ -41,7 +42,7 @@ export class Prober {
   probe(): Promise<ServerInfo> {
     const now = this.#clock.now()
     if (this.#pending && now - this.#pending.startedAt >= PATIENCE_MS.limit) {
-      this.#pending.reject(new StoreError('no response', 'none'))
+      this.#pending.reject(markSilence(new StoreError('no response', 'none')))
       this.#pending.call.abort()
       this.#pending = undefined
     }

@@ -194,7 +194,11 @@ export function explainDefeat(
 const isReady = ({ kind }: Vote): boolean => kind === 'granted' || kind === 'held'
 
 function reportVote([member, vote]: VoteEntry): MemberReport {
-  if (vote === null) return [member, member.explain(member.isUnresponsive ? 'no response' : 'response still pending')]
+  if (vote === null)
+    return [
+      member,
+      member.isUnresponsive ? member.explain('no response') : member.explain('response still pending').message,
+    ]
   switch (vote.kind) {
     case 'failed':
       return [member, vote.error]

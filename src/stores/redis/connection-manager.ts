@@ -3,6 +3,7 @@ import type { Cancellation } from '../../store.js'
 import { cancelledError, unlessAborted } from '../../util/cancellation.js'
 import { errorMessage } from '../../util/error-message.js'
 import { formatMs } from '../../util/message-style.js'
+import { silenceError } from '../../util/timeout-error.js'
 import { closedError } from '../shared/outcomes.js'
 import { Connection, StaleConnectionError } from './connection.js'
 import type { RedisClient } from './drivers/driver.js'
@@ -163,7 +164,7 @@ export class ConnectionManager implements ConnectionProvider {
     this.#open.add(connection)
     const { connectTimeoutMs } = this.#settings
     let failure = `timed out: could not connect and authenticate within ${formatMs(connectTimeoutMs)}`
-    const timer = clock.timer(connectTimeoutMs, () => connection.end(new Error(failure)), { afterIo: true })
+    const timer = clock.timer(connectTimeoutMs, () => connection.end(silenceError(failure)), { afterIo: true })
     try {
       await connection.ready()
       failure = `timed out: no response within ${formatMs(connectTimeoutMs)} of connecting`

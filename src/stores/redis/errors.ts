@@ -2,6 +2,7 @@
 
 import { StoreError } from '../../errors.js'
 import { errorMessage } from '../../util/error-message.js'
+import { markSilence, silenceOf } from '../../util/timeout-error.js'
 import { escapeGlob } from './keys.js'
 import { shardsObstacle } from './obstacles.js'
 import { describeTlsError } from './tls.js'
@@ -54,6 +55,8 @@ export function redactError(error: unknown): Error {
   if (error instanceof StoreError) return error
   const name = error instanceof Error ? error.name : 'Error'
   const redacted = Object.assign(new Error(redactedMessage(error)), { name })
+  const silence = silenceOf(error)
+  if (silence) markSilence(redacted, silence)
   const code = typeof error === 'object' && error !== null && 'code' in error ? error.code : undefined
   return code === undefined ? redacted : Object.assign(redacted, { code })
 }

@@ -3,6 +3,7 @@ import type { Clock } from '../../runtime/environment.js'
 import type { Cancellation, Claim } from '../../store.js'
 import { cancelledError, unlessAborted } from '../../util/cancellation.js'
 import { formatMs, optionName } from '../../util/message-style.js'
+import { silenceError } from '../../util/timeout-error.js'
 import { closedError } from '../shared/outcomes.js'
 import type { Backend } from './backend.js'
 import type { DriverConnection } from './driver.js'
@@ -107,7 +108,7 @@ export class SessionManager {
     const timedOut =
       `connection timed out after ${formatMs(connectTimeoutMs)}; ` +
       `check that the address is a ${product} server, or raise ${optionName('connectTimeoutMs')}`
-    const timer = this.#clock.timer(connectTimeoutMs, () => abandon(new Error(timedOut)), {
+    const timer = this.#clock.timer(connectTimeoutMs, () => abandon(silenceError(timedOut, 'explained')), {
       keepAlive: true,
       afterIo: true,
     })

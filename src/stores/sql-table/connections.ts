@@ -1,6 +1,7 @@
 import { type Clock, type Environment, sleep, type Timer } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
-import { formatMs } from '../../util/message-style.js'
+import { formatMs, optionName } from '../../util/message-style.js'
+import { markSilence, silenceError } from '../../util/timeout-error.js'
 import { type ConnectionPool, onReturn, type PooledConnection, type Query } from './client.js'
 import { isWrongServer, type TableBackend, type TableDialect } from './dialect.js'
 import { ExtraConnection } from './extra-connection.js'
@@ -57,6 +58,7 @@ export class Connections<Reply = unknown> {
   readonly #backend: TableBackend<Reply>
   readonly #slots: Slots
   readonly #health: PoolHealth
+  #hasReplied = false
   #overdue = 0
   /** The number of jobs in the pool's queue, and of those that have one of its connections. */
   #waiting = 0
@@ -107,7 +109,9 @@ export class Connections<Reply = unknown> {
     const isExhausted = isPoolExhausted()
     if (isExhausted) return `the connection pool is exhausted. ${POOL_REMEDY}`
     if (isExhausted === false) return undefined
-    return `if the server is responding, the client's connection pool may be exhausted. ${POOL_REMEDY}`
+    const guess = `if the server is responding, the client's connection pool may be exhausted. ${POOL_REMEDY}`
+    if (this.#hasReplied) return guess
+    return `${guess}; if the server needs time to wake up, raise the store's ${optionName('connectTimeoutMs')}`
   }
 
   async run<T>(job: Job<T>): Promise<T> {
@@ -193,7 +197,10 @@ export class Connections<Reply = unknown> {
       // An error of the server or the network has a code, by which the dialect recognises it.
       const { code = 'POOL_' } = cause as { code?: string }
       if (!wasFull || !pool.isFull() || !String(code).startsWith('POOL_')) throw cause
-      throw new Error(`${errorMessage(cause).replace(/\.$/, '')}; ${describeFull(pool)}`, { cause })
+      throw markSilence(
+        new Error(`${errorMessage(cause).replace(/\.$/, '')}; ${describeFull(pool)}`, { cause }),
+        'explained',
+      )
     } finally {
       this.#waiting--
     }
@@ -215,7 +222,7 @@ export class Connections<Reply = unknown> {
           new Promise((resolve, reject) => {
             const abandon = (waitedMs: number) => {
               isUsable = false
-              reject(new Error(`the server did not respond within ${formatMs(waitedMs)}`))
+              reject(silenceError(`the server did not respond within ${formatMs(waitedMs)}`))
             }
             if (!isUsable) return reject(new Error('the connection was closed'))
             this.#send(connection.query(text, values), job, abandon, connection).then(resolve, reject)
@@ -249,6 +256,7 @@ export class Connections<Reply = unknown> {
       if (now - sentAt >= LONG_LOCK_WAIT.minMs && this.#backend.isLockWait(error)) this.#lockedAt = now
       throw error
     })
+    this.#hasReplied = true
     this.#health.onReply(sentAt, connection)
     return result
   }

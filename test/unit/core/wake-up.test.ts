@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import { createLeases, StoreError, sleep } from '../../../src/index.js'
 import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
+import { silenceError } from '../../../src/util/timeout-error.js'
 
 const EXPLICIT = { option: 'connectTimeoutMs', ms: 30_000 }
 
@@ -86,4 +87,13 @@ test('without an explicit timeout, nothing is probed and the error names the rem
     await assert.rejects(env.runUntil(leases.acquire('k')), remedy)
     assert.ok(!server.calls.includes('probe'))
   }
+})
+
+test('a timeout and its explanation are recognised in any wording', async () => {
+  const { env, leases, store } = sleepingStore(0)
+  store.probe = () => Promise.reject(new StoreError('nothing came', 'none', { cause: silenceError('quiet') }))
+  await assert.rejects(env.runUntil(leases.acquire('k')), /nothing came.*raise the store's connectTimeoutMs/)
+  const explained = sleepingStore(1e6)
+  explained.store.explainTimeout = () => 'all lines are busy'
+  await assert.rejects(explained.env.runUntil(explained.leases.acquire('k')), /all lines are busy$/)
 })

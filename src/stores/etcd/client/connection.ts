@@ -5,6 +5,7 @@ import { type Address, formatAddress } from '../../../util/address.js'
 import { deferred, shareWhilePending } from '../../../util/async.js'
 import { cancelledError, LazyAbortController, NEVER_CANCELLED, unlessAborted } from '../../../util/cancellation.js'
 import { formatMs } from '../../../util/message-style.js'
+import { silenceError, silenceOf } from '../../../util/timeout-error.js'
 import { Responsiveness } from '../../shared/responsiveness.js'
 import { resultWithin } from '../../shared/within.js'
 import type { Servers } from '../options.js'
@@ -78,7 +79,7 @@ export class Connection {
       },
     })
     const giveUp = () => {
-      this.#failure = new Error(`connection timed out: no response within ${formatMs(CONNECT_MS)}`)
+      this.#failure = silenceError(`connection timed out: no response within ${formatMs(CONNECT_MS)}`)
       this.end()
     }
     this.#timer = clock.timer(CONNECT_MS, giveUp, { afterIo: true })
@@ -172,7 +173,8 @@ export class Connection {
   ): Promise<Responses> {
     return new Promise((resolve, reject) => {
       if (signal.aborted) return reject(cancelledError(signal))
-      if (this.#failure) return reject(new StoreError(`${this.location}: ${this.#failure.message}`, 'none'))
+      if (this.#failure)
+        return reject(new StoreError(`${this.location}: ${this.#failure.message}`, 'none', { cause: this.#failure }))
       const sentAt = this.#clock.now()
       const receivedCount = this.#channel.receivedCount
       let isCancelled = false
@@ -186,7 +188,7 @@ export class Connection {
         const reason = (this.#failure ?? error)?.message
         reject(
           new StoreError(`${this.location}: connection lost before the response: ${reason}`, 'unknown', {
-            cause: error,
+            cause: silenceOf(this.#failure) ? this.#failure : error,
           }),
         )
       })
@@ -214,7 +216,7 @@ export class Connection {
     if (!this.#isMonitored) return
     if (idleMs >= STALLED_MS[this.#login ? 'login' : 'request']) this.#stalled = true
     if (idleMs >= LATE_MS) {
-      this.#failure = new Error(`timed out: no response within ${formatMs(LATE_MS)}`)
+      this.#failure = silenceError(`timed out: no response within ${formatMs(LATE_MS)}`)
       return this.end()
     }
     const { receivedCount } = this.#channel

@@ -4,6 +4,7 @@ import type { Cancellation } from '../../../store.js'
 import { type Address, formatAddress } from '../../../util/address.js'
 import { unlessAborted } from '../../../util/cancellation.js'
 import { formatMs } from '../../../util/message-style.js'
+import { silenceError } from '../../../util/timeout-error.js'
 import { closedError } from '../../shared/outcomes.js'
 import { ConnectionManager } from '../connection-manager.js'
 import type { RedisClient, ReplyHandler } from '../drivers/driver.js'
@@ -233,7 +234,7 @@ export class ClusterTopology {
     const timeout = new AbortController()
     const timer = this.clock.timer(
       timeoutMs,
-      () => timeout.abort(new Error(`no response within ${formatMs(timeoutMs)}`)),
+      () => timeout.abort(silenceError(`no response within ${formatMs(timeoutMs)}`)),
       { afterIo: true },
     )
     try {

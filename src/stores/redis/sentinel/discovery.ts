@@ -1,8 +1,10 @@
 /** Finds the current master by querying all configured sentinels in parallel. */
+
 import type { Clock, Timer } from '../../../runtime/environment.js'
 import type { Finding } from '../../../store.js'
 import { type Address, formatAddress } from '../../../util/address.js'
 import { formatMs } from '../../../util/message-style.js'
+import { silenceError, silenceOf } from '../../../util/timeout-error.js'
 import type { StoreWarnings } from '../../../util/warnings.js'
 import { resultWithin } from '../../shared/within.js'
 import { describeDisconnect } from '../errors.js'
@@ -125,7 +127,7 @@ export class MasterDiscovery {
       const giveUp = (ms: number) => {
         results.forEach((each, i) => {
           if (each !== 'waiting') return
-          results[i] = new Error(`no response within ${formatMs(ms)}`)
+          results[i] = silenceError(`no response within ${formatMs(ms)}`)
           this.#connections[i]?.end(results[i])
         })
         settle()
@@ -202,16 +204,19 @@ export function selectMaster(
   master: string,
 ): Address {
   const reports = results.filter(isReport)
+  const cause = results.find((each) => silenceOf(each))
   const details = () => sentinels.map((each, i) => `${formatAddress(each)}: ${describeResult(results[i])}`).join('; ')
   if (reports.length === 0 && results.every((each) => each instanceof UnknownMasterError))
     throw new Error(
       `unknown master ${JSON.stringify(master)}. Use the name from the "sentinel monitor" configuration line`,
     )
-  if (reports.length === 0) throw new Error(`could not get the master address from any sentinel (${details()})`)
+  if (reports.length === 0)
+    throw new Error(`could not get the master address from any sentinel (${details()})`, { cause })
   if (reports.length < requiredReports(sentinels.length))
     throw new Error(
       `could not confirm the master: fewer than half of the sentinels reported it (${details()}). ` +
         'Check that the configured sentinels are running and reachable',
+      { cause },
     )
   const epoch = Math.max(...reports.map((each) => each.epoch))
   const latest = reports.filter((each) => each.epoch === epoch)

@@ -1,7 +1,9 @@
 /** Asks one sentinel for the master, and for its peers if some of them are not configured. */
+
 import type { Clock } from '../../../runtime/environment.js'
 import { type Address, formatAddress } from '../../../util/address.js'
 import { formatMs } from '../../../util/message-style.js'
+import { silenceError } from '../../../util/timeout-error.js'
 import { Responsiveness } from '../../shared/responsiveness.js'
 import type { DriverConnection } from '../drivers/driver.js'
 import { redactError, replyToList, replyToText, serverErrorCode } from '../errors.js'
@@ -41,7 +43,7 @@ export class SentinelConnection {
   master(name: string, clock: Clock): Promise<MasterReport | null> {
     const timer = clock.timer(
       REQUEST_TIMEOUT_MS,
-      () => this.end(new Error(`no response within ${formatMs(REQUEST_TIMEOUT_MS)}`)),
+      () => this.end(silenceError(`no response within ${formatMs(REQUEST_TIMEOUT_MS)}`)),
       { afterIo: true },
     )
     return this.#queryMaster(name, clock).finally(() => {

@@ -5,6 +5,7 @@ import type { Address } from '../../../util/address.js'
 import { shareWhilePending } from '../../../util/async.js'
 import { errorMessage } from '../../../util/error-message.js'
 import { formatMs } from '../../../util/message-style.js'
+import { silenceError } from '../../../util/timeout-error.js'
 import { describeCertificateError } from '../../shared/certificates.js'
 import { Responsiveness } from '../../shared/responsiveness.js'
 import { resultWithin } from '../../shared/within.js'
@@ -116,15 +117,19 @@ export class Connection {
     this.#socket.ref()
     const reply = new Promise<void>((resolve) => this.#sendPing(resolve))
     await resultWithin(this.#clock, this.#responsiveness.replyDueMs, reply)
-    if (this.needsCheck) this.end('timed out: the idle connection no longer responds')
+    if (this.needsCheck) this.#timeOut('timed out: the idle connection no longer responds')
     else if (this.#pending.size === 0) this.#socket.unref()
   }
 
   /** Starts or resumes a session. */
   async handshake(resumed: SessionIdentity, timeoutMs: number, withinMs: number): Promise<ConnectResponse> {
-    const timer = this.#clock.timer(withinMs, () => this.end(`timed out: no response within ${formatMs(withinMs)}`), {
-      afterIo: true,
-    })
+    const timer = this.#clock.timer(
+      withinMs,
+      () => this.#timeOut(`timed out: no response within ${formatMs(withinMs)}`),
+      {
+        afterIo: true,
+      },
+    )
     try {
       const response = await new Promise<ConnectResponse>((resolve, reject) => {
         this.#rejectHandshake = reject
@@ -154,6 +159,10 @@ export class Connection {
       this.#pending.set(xid, { request, sentAt: this.#clock.now(), resolve, reject })
       this.#write(xid, request.operation, request.body)
     }) as Promise<T>
+  }
+
+  #timeOut(reason: string): void {
+    this.end(reason, silenceError(reason))
   }
 
   /** Closes the connection and rejects all pending requests. Idempotent. */
@@ -211,7 +220,7 @@ export class Connection {
       // After a shorter one the reply may be waiting in the socket.
       const recheck = () => {
         const reason = this.#overdue(now)
-        if (reason) this.end(reason)
+        if (reason) this.#timeOut(reason)
         else this.#ping()
       }
       this.#timer = this.#clock.timer(Math.min(READ_MS, everyMs), recheck, { afterIo: true })

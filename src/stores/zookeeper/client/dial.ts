@@ -1,6 +1,8 @@
 /** Finds a responsive server, without waiting out the handshake timeout of each silent one. */
+
 import { type Clock, sleep, type Timer } from '../../../runtime/environment.js'
 import { type Address, formatAddress } from '../../../util/address.js'
+import { silenceOf } from '../../../util/timeout-error.js'
 import type { Connection } from './connection.js'
 import { DisconnectedError } from './errors.js'
 import type { ConnectResponse } from './messages.js'
@@ -135,5 +137,6 @@ export async function resumeSession(options: DialOptions, promptMs: number): Pro
 
 function unreachableError(failures: ReadonlyMap<Address, unknown>): DisconnectedError {
   const reasons = [...failures].map(([server, error]) => `${formatAddress(server)}: ${(error as Error).message}`)
-  return new DisconnectedError(reasons.join('; '), false)
+  const cause = [...failures.values()].find((error) => silenceOf(error))
+  return new DisconnectedError(reasons.join('; '), false, { cause })
 }
