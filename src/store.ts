@@ -133,7 +133,10 @@ export type AcquireOutcome =
     }
   | {
       readonly kind: 'held'
-      /** Whether the caller is in the wait queue. If so, it must either retry with this owner token or release it. */
+      /**
+       * Whether the caller is in the wait queue. If so, it must either retry with this owner token or release it. A
+       * store that has granted a part of the key sets this even without `Claim.queue`.
+       */
       readonly queued: boolean
       /** The holder's label, if known. */
       readonly holder?: string
@@ -196,6 +199,8 @@ export interface Holding {
   readonly fence: bigint
   /** Set if `fence` may differ from the holder's, because a quorum knows only its members' tokens. */
   readonly fenceIsEstimate?: true
+  /** Set if another client holds the plain key. It has no fencing token, and only a forced revocation frees it. */
+  readonly isForeign?: true
   /** `revoked` means that renewals are rejected. `kept` means released, but locked for a minimum hold or lock delay. */
   readonly state: 'held' | 'revoked' | 'kept'
   readonly label?: string
@@ -436,6 +441,8 @@ export interface Store {
    * none. While another process keeps a copy of it open, the lease survives the exit of this process.
    */
   carrier?(ref: ClaimRef): number | null
+  /** Returns the key of another lock library that a lease on `key` also holds. Such a key has only exclusive leases. */
+  plainKeyOf?(key: Key): string | undefined
   /** Returns what is delaying calls at this moment, if the store knows. The core adds it to a timeout's message. */
   explainTimeout?(): string | undefined
   /** Subscribes to the store's warnings, including earlier ones. Returns a function that unsubscribes. */

@@ -17,6 +17,7 @@ const DEBIAN_PACKAGES: Readonly<Record<string, readonly string[]>> = {
   sqlite3: ['sqlite3'],
   openssl: ['openssl'],
   git: ['git'],
+  'python3-redis': ['/usr/lib/python3/dist-packages/redis'],
   'lua-check': ['luacheck'],
   // better-sqlite3 is compiled if its binary cannot be downloaded.
   make: ['make'],

@@ -40,6 +40,8 @@ interface RedisParameters extends TlsParameters {
   readonly trustRestart?: boolean
   readonly serverChecks?: boolean
   readonly hashTag?: boolean
+  /** A template that contains `{key}`. */
+  readonly plainKey?: string
   readonly family?: number
   readonly socket?: string
   /** The name that every server's certificate must match, instead of its host. */
@@ -84,6 +86,14 @@ export const PARAMETERS: ParameterTable<RedisParameters> = {
   trustRestart: flag('trust-restart'),
   serverChecks: flag('server-checks'),
   hashTag: flag('hash-tag'),
+  plainKey: {
+    name: 'plain-key',
+    parse(url, text) {
+      if (text.includes('{key}')) return text
+      throw invalidUrl(url, 'plain-key must contain {key}, as in plain-key=locks:{key}')
+    },
+    format: String,
+  },
   family: integer('family', /^[046]$/, '4, 6, or 0 for both'),
   socket: file('socket', 'a Unix socket'),
   sentinelUser: nonEmpty('sentinel-user'),

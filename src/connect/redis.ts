@@ -1,3 +1,4 @@
+import { mappingFromTemplate } from '../util/plain-key.js'
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
 import { withWarnings } from './extend-store.js'
 import {
@@ -44,8 +45,9 @@ export const redisAdapter: StoreAdapter<AnyRedis> = {
     const { redisStore } = await import('../stores/redis.js')
     const { family, socket, sentinelUser, sentinelPasswordFile, ca, cert, key, verify, serverName, ...options } =
       description.parameters
+    const plainKey = options.plainKey === undefined ? undefined : mappingFromTemplate(options.plainKey)
     return withWarnings((warn) =>
-      redisStore(createRedisClient(description, warn), { ...options, ...(trustRestart && { trustRestart }) }),
+      redisStore(createRedisClient(description, warn), { ...options, plainKey, ...(trustRestart && { trustRestart }) }),
     )
   },
   quorumMember: (store) => ({

@@ -443,6 +443,7 @@ export class Leases implements AsyncDisposable {
    * ```
    */
   semaphore(key: string, options: SemaphoreOptions): Semaphore {
+    this.#refusePlainKey(key, 'a semaphore')
     return new Semaphore(this.#host, key, options)
   }
 
@@ -464,7 +465,18 @@ export class Leases implements AsyncDisposable {
   /** Returns a read-write lock whose readers have no fencing token. */
   readWrite(key: string): ReadWriteLock
   readWrite(key: string, options?: AllowUndefined<ReadWriteOptions>): ReadWriteLock {
+    this.#refusePlainKey(key, 'a read-write lock')
     return readWrite(this.#host, key, options)
+  }
+
+  #refusePlainKey(key: string, pattern: string): void {
+    const plainKey = this.#store.plainKeyOf?.(this.#resolveKey(key))
+    if (plainKey === undefined) return
+    throw new LeaseError(
+      'ERR_LEASE_UNSUPPORTED',
+      `${JSON.stringify(key)} cannot be ${pattern}, because its plain key ${JSON.stringify(plainKey)} admits only ` +
+        'one holder. Use a store that does not map this key',
+    )
   }
 
   /**

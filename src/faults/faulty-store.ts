@@ -143,6 +143,7 @@ export function faultyStore(store: Store, options: AllowUndefined<FaultOptions> 
     ...(store.location !== undefined && { location: store.location }),
     ...(store.tuning && { tuning: store.tuning }),
     ...(store.ttlAdvice && { ttlAdvice: store.ttlAdvice }),
+    ...(store.plainKeyOf && { plainKeyOf: store.plainKeyOf.bind(store) }),
     ...(store.explainTimeout && { explainTimeout: () => store.explainTimeout?.() }),
     get traits() {
       return store.traits

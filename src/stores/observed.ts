@@ -91,6 +91,7 @@ export function observedStore(
     ...(store.location !== undefined && { location: store.location }),
     ...(store.tuning && { tuning: store.tuning }),
     ...(store.ttlAdvice && { ttlAdvice: store.ttlAdvice }),
+    ...(store.plainKeyOf && { plainKeyOf: store.plainKeyOf.bind(store) }),
     ...(store.explainTimeout && { explainTimeout: () => store.explainTimeout?.() }),
     // A getter, because a store may update its traits when it connects.
     get traits() {

@@ -99,6 +99,7 @@ export function quorumStore(members: readonly Store[], options: AllowUndefined<Q
     },
   }
   const allSupport = (method: keyof Store) => members.every((member) => member[method] !== undefined)
+  if (allSupport('plainKeyOf')) store.plainKeyOf = (key) => members[0]?.plainKeyOf?.(key)
   if (allSupport('revoke')) store.revoke = (key, mode, call) => run(call, () => revoke(context, key, mode, call))
   if (allSupport('revokeGrant'))
     store.revokeGrant = (key, fence, call) => run(call, () => revokeGrant(context, key, fence, call))

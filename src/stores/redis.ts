@@ -6,7 +6,9 @@ import { detectClient } from './redis/drivers/detect.js'
 import type { RedisClientLike } from './redis/drivers/driver.js'
 import { KeySpace, SINGLE_TAG } from './redis/keys.js'
 import { MismatchCheck } from './redis/mismatch.js'
-import { type RedisOptions, validateOptions } from './redis/options.js'
+import { type RedisOptions, type Settings, validateOptions } from './redis/options.js'
+import { plainKeyName } from './redis/plain-key/key.js'
+import { withKeyPrefixWarning } from './redis/plain-key/key-prefix.js'
 import { RedisStore } from './redis/store.js'
 import { Subscriber } from './redis/subscriber.js'
 
@@ -37,6 +39,16 @@ export { type RedisSentinelOptions, redisSentinel } from './redis/sentinel/drive
  */
 export function redisStore(client: RedisClientLike, options: AllowUndefined<RedisOptions> = {}): Store {
   const settings = validateOptions(options)
+  if (!settings.plainKey) return createStore(client, settings)
+  const store = createStore(client, {
+    ...settings,
+    plainKey: withKeyPrefixWarning(settings.plainKey, client, settings),
+  })
+  store.plainKeyOf = (key) => plainKeyName(settings, key)
+  return store
+}
+
+function createStore(client: RedisClientLike, settings: Settings): Store {
   const source = detectClient(client, settings)
   if ('seeds' in source) return new ClusterStore(source, settings)
   const keys = new KeySpace(settings.prefix, settings.hashTag ? SINGLE_TAG : undefined)

@@ -12,6 +12,7 @@ import { type Environment, systemEnvironment, type Timer } from '../runtime/envi
 import type { Store } from '../store.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import { errorMessage } from '../util/error-message.js'
+import { applyMapping, mappingFromTemplate } from '../util/plain-key.js'
 import * as check from '../util/validate.js'
 import { StoreWarnings } from '../util/warnings.js'
 import { BlockMonitor } from './block-monitor.js'
@@ -59,6 +60,9 @@ export async function threadStore(
   let closed: Promise<void> | undefined
   // The other members are added when the worker has described its store.
   const store = { onWarning: warnings.subscribe, close: () => (closed ??= thread.close()) } as Partial<Store> as Store
+  const [first] = config.members
+  const template = first && 'parameters' in first && 'plainKey' in first.parameters && first.parameters.plainKey
+  if (template) store.plainKeyOf = (key) => applyMapping(mappingFromTemplate(template), key)
   const setBacklog = (hasBacklog: boolean) => dispatcherFor(store, environment.clock).setRemoteBacklog(hasBacklog)
   const listener: ThreadListener = {
     onNotice(notice) {

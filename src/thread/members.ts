@@ -3,9 +3,9 @@ import type { CallOptions, Store } from '../store.js'
 
 /**
  * Members that need code of their own. Two synchronous ones are left out: only the CLI uses `carrier`, and
- * `explainTimeout` only adds to a message.
+ * `explainTimeout` only adds to a message. `connect.ts` derives `plainKeyOf` from the URL.
  */
-type Special = 'watch' | 'onWarning' | 'close' | 'carrier' | 'explainTimeout'
+type Special = 'watch' | 'onWarning' | 'close' | 'carrier' | 'explainTimeout' | 'plainKeyOf'
 
 type Callable = (...args: never[]) => unknown
 
@@ -59,6 +59,7 @@ export const MEMBERS: {
   probe: 'call',
   carrier: 'carrier',
   explainTimeout: 'explainTimeout',
+  plainKeyOf: 'plainKeyOf',
   onWarning: 'onWarning',
   close: 'close',
 }

@@ -51,6 +51,7 @@ export const PARAMETERS: Choices<StoreContext> = {
   'trust-restart': ({ losesServer }) => when(!losesServer, 'yes'),
   'server-checks': ({ losesServer }) => when(!losesServer, 'no'),
   'hash-tag': () => ['yes'],
+  'plain-key': () => ['locks:{namespace}:{key}', '{{key}}:{namespace}'],
   family: () => [0, 4],
   database: ({ kind }) => when(kind !== 'cluster', 1, 15),
   fencing: ({ kind }) => when(hasSessionLocks(kind), 'none'),

@@ -95,7 +95,8 @@ export async function drawPlan(seed: number, round: number, site: Site, deployme
       poolSize,
     }
   })
-  const workloads = some(WORKLOADS, COSTLY.includes(kind) ? 0.25 : 0.4)
+  const allowed = WORKLOADS.filter((name) => !parameters['plain-key'] || (name !== 'permits' && name !== 'read-write'))
+  const workloads = some(allowed, COSTLY.includes(kind) ? 0.25 : 0.4)
   const plan: Plan = {
     ...{ seed, round, ...site, spread, clients, parameters, hasThread, workloads, fault, losesServer },
     labels: choose('labels', ['fixed', 'alternating', 'unique'] as const),

@@ -61,6 +61,7 @@ export function holdingToJson(holding: Entry, wall: number): Record<string, unkn
     key,
     fence: formatFence(fence),
     fenceIsEstimate: holding.fenceIsEstimate,
+    isForeign: holding.isForeign,
     state,
     label,
     heldForMs: roundMs(heldForMs),
@@ -176,9 +177,10 @@ export const acquireAdvice = (key: string, target: Target): string =>
 export const readerAdvice = ({ key }: Entry, target: Target): string =>
   `to end a read lease, revoke its slot: ${suggestCommand(target, 'revoke', key)}`
 
-function nextStep({ key, state, remainingMs }: Holding, target: Target): string {
+function nextStep({ key, state, remainingMs, isForeign }: Holding, target: Target): string {
   const force = forceRevokeAdvice(target, key)
   const left = remainingMs === undefined ? 'at the end of its TTL' : `in ${formatDuration(remainingMs)}`
+  if (isForeign) return `wait until that client releases the key, or ${force}`
   if (state === 'revoked') return `wait until the lease is released or expires ${left}, or ${force}`
   if (state === 'kept') return `wait until the key becomes free ${left}, or ${force}`
   return `to ${revokeAdvice(target, key)}`

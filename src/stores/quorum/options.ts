@@ -51,6 +51,12 @@ export function validateOptions(
   validateMembers(members, allowFewer)
   for (const [index, member] of members.entries()) {
     const subject = `member ${index + 1} of the quorum (${member.name})`
+    if (!member.plainKeyOf && members.some(({ plainKeyOf }) => plainKeyOf)) {
+      throw new TypeError(
+        `${subject} has no plain key, so another library could reach a majority too; ` +
+          'set plainKey (plain-key in a URL) on every member',
+      )
+    }
     if (member.traits.scope !== 'network' && !allowLocalMembers) {
       throw new TypeError(
         `${subject} is not a network store, so processes on different hosts could each reach a majority; ` +

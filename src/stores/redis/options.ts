@@ -65,6 +65,12 @@ export interface RedisOptions {
    * first call waits that long for the server. Default 2,000; from 100 to 60,000.
    */
   readonly connectTimeoutMs?: number
+  /**
+   * Returns the key that redlock, redis-semaphore or redis-py sets for the same lock, or `undefined` if there is none.
+   * A lease then also holds that key, and so excludes those libraries. Return the full name, including any `keyPrefix`,
+   * and **use the same mapping in every process**. `semaphore()` and `readWrite()` refuse a mapped key.
+   */
+  readonly plainKey?: ((key: string, namespace: string) => string | undefined) | undefined
   /** Clock and randomness. Default: the system's. */
   readonly environment?: Environment
 }
@@ -86,6 +92,7 @@ const RULES = {
     default: CONNECT_TIMEOUT_MS.default,
     check: duration(CONNECT_TIMEOUT_MS.min, CONNECT_TIMEOUT_MS.max),
   },
+  plainKey: { check: check.callable },
   environment: { default: systemEnvironment },
 } satisfies OptionTable<RedisOptions>
 

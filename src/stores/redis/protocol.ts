@@ -71,12 +71,19 @@ interface GracePeriod {
   readonly why?: string
 }
 
+export type PlainKeyReply =
+  | { readonly kind: 'written' | 'missing' | 'wrong-type' }
+  // `fence` is null for a foreign value, and `remainingMs` is negative without an expiry.
+  | { readonly kind: 'found'; readonly remainingMs: number; readonly digest: string; readonly fence: bigint | null }
+
 export interface Replies {
   readonly acquire: // With `isMinimum`, a request whose floor is above `fence` was granted its floor.
     | { readonly kind: 'granted'; readonly fence: bigint; readonly isMinimum: boolean }
     | { readonly kind: 'held'; readonly outcome: HeldOutcome; readonly missedNotification: boolean }
     | { readonly kind: 'too-late'; readonly serverTimeUs: number }
     | GracePeriod
+  readonly plainKey: PlainKeyReply
+  readonly holdPlainKey: PlainKeyReply
   readonly touch: { readonly kind: 'touched' }
   readonly renew:
     | { readonly kind: 'renewed' }
@@ -139,6 +146,8 @@ const DECODERS: { readonly [O in ScriptName]: (text: string) => Reply<O> } = {
     return decodeUnusable(text)
   },
   check: (text) => ({ kind: text === 'y' ? 'valid' : 'invalid' }),
+  plainKey: decodePlainKey,
+  holdPlainKey: decodePlainKey,
   touch: () => ({ kind: 'touched' }),
   renew: (text) => (text === 'y' ? { kind: 'renewed' } : decodeLost(text)),
   adopt: (text) =>
@@ -168,6 +177,15 @@ const DECODERS: { readonly [O in ScriptName]: (text: string) => Reply<O> } = {
   inspect(text) {
     return text === 'n' ? { kind: 'absent' } : decodeLease(text)
   },
+}
+
+function decodePlainKey(text: string): Reply<'plainKey'> {
+  if (text === 'y') return { kind: 'written' }
+  if (text === 'm') return { kind: 'missing' }
+  if (text === 'x') return { kind: 'wrong-type' }
+  const [, remainingMs, digest, fence] = /^v (-?\d+) (\w+) (?:-|(\d+))$/.exec(text) ?? []
+  if (!digest) return decodeUnusable(text)
+  return { kind: 'found', remainingMs: Number(remainingMs), digest, fence: fence ? BigInt(fence) : null }
 }
 
 function decodeLost(text: string): Exclude<Reply<'renew'>, { kind: 'renewed' }> {

@@ -22,7 +22,7 @@ export function scriptFor(connection: Connection, name: ScriptName, keys: KeySpa
 }
 
 function restartCheckFor(connection: Connection, name: ScriptName, settings: Settings): RestartCheck {
-  if (!settings.serverChecks) return 'none'
+  if (!settings.serverChecks || SCRIPTS[name].isPlain) return 'none'
   if (connection.scriptsSeeRunId) return 'run-id'
   return (SCRIPTS[name].createsHolder || name === 'touch') && !settings.trustRestart ? 'record' : 'none'
 }
@@ -34,7 +34,7 @@ export function buildCommand(
   keys: KeySpace,
   settings: Settings,
 ): string[] {
-  const { secondKey, usesCounter } = SCRIPTS[operation.script]
+  const { secondKey, usesCounter, isPlain } = SCRIPTS[operation.script]
   const usesRecord = script.check === 'record'
   const keyCount = requests.length * (secondKey ? 2 : 1) + (usesCounter ? 1 : 0) + (usesRecord ? 1 : 0)
   // Growing the array would allocate it three times over.
@@ -43,7 +43,7 @@ export function buildCommand(
   command[count++] = sendsSource ? 'EVAL' : 'EVALSHA'
   command[count++] = sendsSource ? script.text : script.sha
   command[count++] = String(keyCount)
-  for (const { path } of requests) command[count++] = keys.prefixes.lease + path
+  for (const { path } of requests) command[count++] = isPlain ? path : keys.prefixes.lease + path
   if (secondKey) for (const { path } of requests) command[count++] = keys.prefixes[secondKey] + path
   if (usesCounter) command[count++] = keys.counter.value
   if (usesRecord) command[count++] = keys.incarnation

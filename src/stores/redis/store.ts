@@ -38,16 +38,19 @@ import type { ScriptName } from './lua/scripts.js'
 import type { MismatchCheck } from './mismatch.js'
 import { createOperations, type Operation } from './operations.js'
 import { createTraits, type Settings } from './options.js'
+import { PlainKey, plainKeyName } from './plain-key/key.js'
+import { holdPlainKeys } from './plain-key/leases.js'
 import { decodeRecord, unusableReplyError } from './protocol.js'
 import type { Notifications } from './subscriber.js'
 import { Waiters } from './waiters.js'
 
 /** With `waitReplicas`, each batch blocks the connection for a round trip to the replicas, so fewer may be pending. */
-export const tuningFor = ({ waitReplicas, connectTuning }: Settings): StoreTuning => ({
+export const tuningFor = ({ waitReplicas, connectTuning, plainKey }: Settings): StoreTuning => ({
   ...connectTuning,
   maxCalls: waitReplicas > 0 ? 512 : 2_048,
   replaysHints: true,
-  handsOver: true,
+  // Other libraries poll, so they need a gap between two holders.
+  handsOver: !plainKey,
 })
 
 type Client = Omit<RedisClient, 'connect'>
@@ -80,6 +83,7 @@ export class RedisStore implements Store {
     connections: ConnectionProvider,
     subscriber: Notifications,
     mismatch: MismatchCheck,
+    routeKey?: (name: string) => ConnectionProvider,
   ) {
     this.location = client.location
     this.traits = createTraits(settings)
@@ -89,7 +93,8 @@ export class RedisStore implements Store {
     this.#settings = settings
     this.#keys = keys
     this.#connections = connections
-    this.#batcher = new Batcher({ location: this.location, keys, settings, connections, mismatch })
+    const context = { location: this.location, keys, settings, connections, mismatch }
+    this.#batcher = new Batcher(context)
     this.#mismatch = mismatch
     this.#subscriber = subscriber
     this.#waiters = new Waiters(subscriber, keys, settings.environment, (path, entry) =>
@@ -105,6 +110,18 @@ export class RedisStore implements Store {
       request: (...args) => this.#batcher.request(...args),
     })
     serveReadsFromGrants(this)
+    if (!settings.plainKey) return
+    holdPlainKeys(this, settings, (key) => {
+      const name = plainKeyName(settings, key)
+      if (name === undefined) return undefined
+      // Keys in different hash slots cannot share a batch.
+      const route = routeKey?.(name) ?? (settings.hashTag && connections)
+      return new PlainKey(
+        name,
+        keys.lease(key),
+        route ? new Batcher({ ...context, connections: route }) : this.#batcher,
+      )
+    })
   }
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {

@@ -27,7 +27,7 @@ not_globals = {
 read_globals = {
   KEYS = { other_fields = true },
   ARGV = { other_fields = true },
-  redis = { fields = { 'call', 'pcall', 'acl_check_cmd' } },
+  redis = { fields = { 'call', 'pcall', 'acl_check_cmd', 'sha1hex' } },
 }
 ignore = { ${SHARED_LOCALS.map((name) => `'211/${name}'`).join(', ')} }
 `

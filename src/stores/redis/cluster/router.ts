@@ -6,7 +6,6 @@ import { BACKGROUND_CALL, type Connection, StaleConnectionError } from '../conne
 import type { ConnectionProvider, RetryCounts } from '../connection-manager.js'
 import { isDemoted, serverErrorCode } from '../errors.js'
 import type { Notifications, Subscriber, Subscription } from '../subscriber.js'
-import { BUCKET_SLOTS } from './slots.js'
 import type { ClusterNode, ClusterTopology } from './topology.js'
 
 /** The maximum number of redirections in one call. */
@@ -17,25 +16,25 @@ const PAUSE_MS = 10
 /** These retries cover brief disagreement between nodes. A failover takes longer than a call can wait. */
 const MAX_CLUSTER_DOWN_RETRIES = 3
 
-/** Routes the requests of one bucket to the node that serves its slot. */
-export class BucketRouter implements ConnectionProvider {
+/** Routes the requests for one slot to the node that serves it. */
+export class SlotRouter implements ConnectionProvider {
   readonly #topology: ClusterTopology
-  readonly #bucket: number
+  readonly #slot: number
 
-  constructor(topology: ClusterTopology, bucket: number) {
+  constructor(topology: ClusterTopology, slot: number) {
     this.#topology = topology
-    this.#bucket = bucket
+    this.#slot = slot
   }
 
   get usable(): Connection | null {
-    this.#topology.refreshIfStale(this.#bucket)
-    return this.#topology.owner(this.#bucket)?.connections.usable ?? null
+    this.#topology.refreshIfStale(this.#slot)
+    return this.#topology.owner(this.#slot)?.connections.usable ?? null
   }
 
   async use(signal: Cancellation): Promise<Connection> {
-    if (!this.#topology.owner(this.#bucket)) await unlessAborted(this.#topology.refresh(), signal)
+    if (!this.#topology.owner(this.#slot)) await unlessAborted(this.#topology.refresh(), signal)
     const node = this.#owner()
-    this.#topology.refreshIfStale(this.#bucket)
+    this.#topology.refreshIfStale(this.#slot)
     try {
       return await node.connections.use(signal)
     } catch (error) {
@@ -56,15 +55,15 @@ export class BucketRouter implements ConnectionProvider {
     if (code === 'TRYAGAIN' && retries.pauses++ < MAX_PAUSES) return this.#useAfter(PAUSE_MS, error, signal)
     if (retries.redirects++ >= MAX_REDIRECTS) throw error
     if (code === 'MOVED' || code === 'ASK') {
-      const node = this.#topology.redirectTarget((error.cause as Error).message, this.#topology.owner(this.#bucket))
+      const node = this.#topology.redirectTarget((error.cause as Error).message, this.#topology.owner(this.#slot))
       if (!node) throw error
       if (code === 'ASK') return node.asking.use(signal)
-      this.#topology.setOwner(this.#bucket, node)
+      this.#topology.setOwner(this.#slot, node)
       return this.use(signal)
     }
     if (error instanceof StaleConnectionError) return this.use(signal)
     if ((code !== 'CLUSTERDOWN' && !isDemoted(error)) || retries.redirects > MAX_CLUSTER_DOWN_RETRIES) throw error
-    await unlessAborted(this.#topology.refresh(this.#topology.owner(this.#bucket)), signal).catch(() => {})
+    await unlessAborted(this.#topology.refresh(this.#topology.owner(this.#slot)), signal).catch(() => {})
     return this.#useAfter(PAUSE_MS, error, signal)
   }
 
@@ -78,10 +77,10 @@ export class BucketRouter implements ConnectionProvider {
   }
 
   #owner(): ClusterNode {
-    const node = this.#topology.owner(this.#bucket)
+    const node = this.#topology.owner(this.#slot)
     if (node) return node
     throw new StoreError(
-      `${this.#topology.location}: no node serves slot ${BUCKET_SLOTS[this.#bucket]}, which stores this lease. ` +
+      `${this.#topology.location}: no node serves slot ${this.#slot}, which stores this lease. ` +
         'Run redis-cli --cluster check',
       'none',
     )
@@ -131,13 +130,13 @@ class BucketWatch implements Watch {
  */
 export class BucketSubscriber implements Notifications {
   readonly #topology: ClusterTopology
-  readonly #bucket: number
+  readonly #slot: number
   readonly #watches = new Set<BucketWatch>()
   #subscriber: Subscriber | undefined
 
-  constructor(topology: ClusterTopology, bucket: number) {
+  constructor(topology: ClusterTopology, slot: number) {
     this.#topology = topology
-    this.#bucket = bucket
+    this.#slot = slot
   }
 
   get broadcasts(): Subscriber {
@@ -183,7 +182,7 @@ export class BucketSubscriber implements Notifications {
   }
 
   #followOwner(): Subscriber | undefined {
-    const subscriber = this.#topology.owner(this.#bucket)?.subscriber
+    const subscriber = this.#topology.owner(this.#slot)?.subscriber
     if (subscriber === this.#subscriber || !subscriber) return this.#subscriber
     const before = this.#subscriber
     this.#subscriber = subscriber

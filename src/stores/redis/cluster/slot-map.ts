@@ -1,13 +1,17 @@
 import { type Address, formatAddress } from '../../../util/address.js'
 import { replyToList, replyToText } from '../errors.js'
-import { BUCKET_SLOTS } from './slots.js'
 
-/** The assignment of buckets to nodes, as reported by one node. */
+interface SlotRange {
+  readonly from: number
+  readonly to: number
+  readonly master: Address
+}
+
+/** The assignment of slots to nodes, as reported by one node. */
 export interface SlotMap {
   /** Increases with failovers and slot migrations, so a higher epoch means a newer map. */
   readonly epoch: number
-  /** The master of each bucket, or `undefined` if its slot is unassigned. */
-  readonly owners: readonly (Address | undefined)[]
+  readonly ranges: readonly SlotRange[]
   /** Masters that serve at least one slot. */
   readonly masters: readonly Address[]
   /** The node IDs of `masters`, in the same order. */
@@ -24,7 +28,7 @@ export function parseSlotMap(
   queried: Address,
   translate: (address: Address) => Address,
 ): SlotMap {
-  const owners: (Address | undefined)[] = BUCKET_SLOTS.map(() => undefined)
+  const ranges: SlotRange[] = []
   const masters = new Map<string, Address>()
   const masterIds = new Map<string, string>()
   const replicas = new Map<string, Address>()
@@ -45,14 +49,11 @@ export function parseSlotMap(
     masters.set(formatAddress(master), master)
     masterIds.set(formatAddress(master), replyToText(replyToList(nodes[0])[2]))
     for (const other of others) replicas.set(formatAddress(other), other)
-    const [from, to] = [Number(replyToText(first)), Number(replyToText(last))]
-    BUCKET_SLOTS.forEach((slot, bucket) => {
-      if (slot >= from && slot <= to) owners[bucket] = master
-    })
+    ranges.push({ from: Number(replyToText(first)), to: Number(replyToText(last)), master })
   }
   return {
     epoch: Number(/cluster_current_epoch:(\d+)/.exec(replyToText(info))?.[1] ?? 0),
-    owners,
+    ranges,
     masters: [...masters.values()],
     masterIds: [...masterIds.values()],
     replicas: [...replicas.values()],

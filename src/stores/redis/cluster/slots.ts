@@ -48,3 +48,6 @@ export const BUCKET_SLOTS: readonly number[] = TAGS.map((tag) => crc16(tag) % SL
 
 /** Returns the index of the bucket that stores a key. */
 export const bucketOf = ({ namespace, name }: Key): number => crc16(name, crc16(':', crc16(namespace))) % BUCKETS
+
+/** Returns the slot of any Redis key. Only its hash tag counts, if it has one that is not empty. */
+export const slotOf = (name: string): number => crc16(/^[^{]*\{([^}]+)\}/.exec(name)?.[1] ?? name) % SLOTS

@@ -35,8 +35,8 @@ import { createTraits } from '../options.js'
 import { RedisStore, tuningFor } from '../store.js'
 import type { ClusterSource } from './drivers.js'
 import { probeCluster } from './probe.js'
-import { BucketRouter, BucketSubscriber } from './router.js'
-import { bucketOf, TAGS } from './slots.js'
+import { BucketSubscriber, SlotRouter } from './router.js'
+import { BUCKET_SLOTS, bucketOf, slotOf, TAGS } from './slots.js'
 import { ClusterTopology } from './topology.js'
 
 /** How long the first read waits for the check of other clients' settings, which may be on another node. */
@@ -69,7 +69,7 @@ export class ClusterStore implements Store {
     this.#topology = topology
     this.#keys = TAGS.map((tag) => new KeySpace(settings.prefix, tag))
     this.#clock = settings.environment.clock
-    const router = new BucketRouter(topology, 0)
+    const router = new SlotRouter(topology, BUCKET_SLOTS[0] as number)
     const placement = { tag: TAGS[0] as string, connect: () => router.use(NEVER_CANCELLED) }
     this.#mismatch = new MismatchCheck(topology.location, settings, placement)
     this.#buckets = this.#keys.map(
@@ -78,9 +78,10 @@ export class ClusterStore implements Store {
           { location: topology.location },
           settings,
           keys,
-          new BucketRouter(topology, bucket),
-          new BucketSubscriber(topology, bucket),
+          new SlotRouter(topology, BUCKET_SLOTS[bucket] as number),
+          new BucketSubscriber(topology, BUCKET_SLOTS[bucket] as number),
           this.#mismatch,
+          (name) => new SlotRouter(topology, slotOf(name)),
         ),
     )
     // Start the grace periods of all buckets together, so that callers do not wait once for each.

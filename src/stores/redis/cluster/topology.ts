@@ -35,7 +35,7 @@ export interface ClusterNode {
   readonly state: NodeState
 }
 
-/** Tracks the nodes of a cluster and which node serves each bucket. */
+/** Tracks the nodes of a cluster and which node serves each slot. */
 export class ClusterTopology {
   readonly location: string
   /** Receives messages that are broadcast to the whole cluster. */
@@ -46,8 +46,8 @@ export class ClusterTopology {
   readonly #witnesses: Witnesses<ClusterNode>
   #map: SlotMap | null = null
   #id: string | undefined
-  /** The node of each bucket, from the slot map and later MOVED replies. */
-  #owners: (Address | undefined)[] = []
+  /** The node of each slot in use, from the slot map and later MOVED replies. */
+  readonly #owners = new Map<number, Address>()
   #acceptedAt = Number.NEGATIVE_INFINITY
   #refreshedAt = Number.NEGATIVE_INFINITY
   #refreshing: { readonly map: Promise<SlotMap>; readonly unreachable: ClusterNode | undefined } | null = null
@@ -80,15 +80,19 @@ export class ClusterTopology {
     return this.#settings.environment.clock
   }
 
-  /** Returns the node that serves a bucket, if it is known. */
-  owner(bucket: number): ClusterNode | undefined {
-    const address = this.#owners[bucket]
+  /** Returns the node that serves a slot, if it is known. */
+  owner(slot: number): ClusterNode | undefined {
+    let address = this.#owners.get(slot)
+    if (!address) {
+      address = this.#map?.ranges.find(({ from, to }) => slot >= from && slot <= to)?.master
+      if (address) this.#owners.set(slot, address)
+    }
     return address && this.#node(address)
   }
 
-  /** Checks a bucket's node in the background. A partitioned master cannot report that it has been replaced. */
-  refreshIfStale(bucket: number): void {
-    const owner = this.owner(bucket)
+  /** Checks a slot's node in the background. A partitioned master cannot report that it has been replaced. */
+  refreshIfStale(slot: number): void {
+    const owner = this.owner(slot)
     if (owner) this.#witnesses.prepare(owner)
     if (this.clock.now() - this.#refreshedAt >= REFRESH_INTERVAL_MS) this.refresh(owner).catch(() => {})
   }
@@ -100,8 +104,8 @@ export class ClusterTopology {
     return address && this.#node(this.#source.translate(address))
   }
 
-  setOwner(bucket: number, node: ClusterNode): void {
-    this.#owners[bucket] = node.address
+  setOwner(slot: number, node: ClusterNode): void {
+    this.#owners.set(slot, node.address)
   }
 
   /**
@@ -266,7 +270,7 @@ export class ClusterTopology {
     // Include the previous ID, because a failed node disappears from the map and may return.
     this.#id = [...map.ids, ...(this.#id ? [this.#id] : [])].sort()[0]
     this.#acceptedAt = this.clock.now()
-    this.#owners = [...map.owners]
+    this.#owners.clear()
     this.#removeDepartedNodes(map)
     return map
   }

@@ -10,10 +10,12 @@
  * The reply is a status line, then one line for each request, or a single line that applies to all. Failures are
  * `e <command> <message>`, or `f`, `c`, `w` or `o` if the lease, counter, queue or record key contains foreign data.
  */
+
 import { createHash } from 'node:crypto'
 import { ACQUIRE, ACQUIRE_UNCONTENDED } from './acquire.js'
 import { INSPECT, REVOKE } from './admin.js'
 import { ADOPT, CHECK, RECORD, RENEW } from './holder.js'
+import { PLAIN_KEY } from './plain-key.js'
 import { OVERDUE, RELEASE, RELEASE_UNCONTENDED } from './release.js'
 import { CHECK_RECORD, checkRunId, type RestartCheck } from './restart-checks.js'
 
@@ -28,6 +30,8 @@ export interface Script {
   /** The key that accompanies each lease key. */
   readonly secondKey?: 'queue' | 'record'
   readonly usesCounter?: boolean
+  /** Whether its keys are plain keys. They have no prefix and, as in other libraries, no restart check. */
+  readonly isPlain?: boolean
   /** Whether it waits for the restart grace period. Adoption does, because a restart can undo an earlier adoption. */
   readonly createsHolder?: boolean
   /** Whether a failover must not lose its effect: `waitReplicas` applies, and a Cluster confirms the master. */
@@ -52,6 +56,8 @@ const DEFINITIONS = {
   overdue: { body: OVERDUE, secondKey: 'queue' },
   revoke: { body: REVOKE, secondKey: 'queue' },
   inspect: { body: INSPECT, secondKey: 'queue' },
+  plainKey: { body: PLAIN_KEY, isPlain: true },
+  holdPlainKey: { body: PLAIN_KEY, isPlain: true, isReplicated: true },
   // Runs only the restart check, which starts the grace period of the incarnation record.
   touch: { body: `local function handle() return 'y' end` },
 } as const
