@@ -58,7 +58,7 @@ groups:
         expr: absent(holdfast_job_failed)
         for: 10m
         annotations:
-          summary: holdfast jobs --metrics reports no job. It is not collected, or cannot read the store.
+          summary: No job is reported. The metrics are not collected, or holdfast cannot read the store.
 
   # Replace "nightly" with the name of your --metrics-file, or remove this group.
   - name: holdfast-cron

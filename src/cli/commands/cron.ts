@@ -2,6 +2,7 @@ import { JOBS } from '../../core/jobs/history/jobs.js'
 import { Calendar } from '../../cron/calendar.js'
 import { splitZone } from '../../cron/expression.js'
 import { StartQueue } from '../../cron/start-queue.js'
+import { ENGINE } from '../../runtime/engine.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { checkStoreDefault, listWarnings } from '../cron/cron-warnings.js'
 import { loadCrontab } from '../cron/crontab-file.js'
@@ -42,7 +43,7 @@ export const cron = (parsed: Parsed): Promise<number> =>
       ...scripts
     } = readFlags(parsed, CRON_PROCESS_FLAGS)
     const wall = () => systemEnvironment().clock.wall()
-    const capturesOutput = prefixesOutput || Boolean(scripts.onFailure ?? scripts.onSuccess)
+    const capturesOutput = ENGINE === 'node' && Boolean(prefixesOutput || scripts.onFailure || scripts.onSuccess)
     const source = path === undefined ? undefined : { path, isSystem, timeZone, directory, leftovers, capturesOutput }
     if (source) checkFileArguments(parsed, timeZone)
     const reloader = source && !isDryRun ? new Reloader(source) : undefined

@@ -135,8 +135,8 @@ describe('cron --file', { concurrency: 2 }, () => {
     assert.match(stderr, /line 1: .*--on-failure.*\n.*line 5: .*new job.*\n.*zone is Europe\/Berlin.*CRON_TZ/)
     assert.doesNotMatch(stdout + stderr, /secret/)
     assert.match((await cli.run(['cron', '--dry-run', '--time-zone=Asia/Tokyo', 'k', '@daily'])).stdout, /^k .*Tokyo/m)
-    for (const [args, pattern] of [
-      [['--file=tab'], /line 3: .*--system/],
+    for (const [args, pattern, shape = ONE_LINE] of [
+      [['--file=tab'], /line 3: .*--system/, /^(holdfast: .+\n){2}$/],
       [['--file=/dev/zero'], /larger than 1 MiB/],
       [['--file=tab', 'k'], /give no key/],
       [['--dry-run'], /needs a key/],
@@ -144,7 +144,7 @@ describe('cron --file', { concurrency: 2 }, () => {
       const result = await cli.run(['cron', ...args])
       assert.equal(result.code, 64, result.stderr)
       assert.match(result.stderr, pattern)
-      assert.match(result.stderr, ONE_LINE)
+      assert.match(result.stderr, shape)
     }
     assert.ok(!existsSync(cli.db))
   })

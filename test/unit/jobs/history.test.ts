@@ -310,7 +310,8 @@ test('Prometheus counts outcomes, and shows the last success and whether a job i
   await using clock = testLeases({ onWarning: nothing })
   const registry = new Registry()
   prometheus(clock.leases, registry)
-  const lines = async () => (await registry.metrics()).split('\n').filter((line) => /^holdfast_job.* [^0]/.test(line))
+  const lines = async () =>
+    (await registry.metrics()).split('\n').filter((line) => /^holdfast_job_(?!duration).* [^0]/.test(line))
   schedule(clock.leases, 'job', { cron: '@hourly', catchUpMs: SECOND }, nothing)
   await assert.rejects(clock.leases.once('entity', { slot: 'a' }, fail))
   await clock.leases.once('entity', { slot: 'a' }, nothing)
@@ -329,6 +330,22 @@ test('Prometheus counts outcomes, and shows the last success and whether a job i
   assert.deepEqual((await lines()).slice(5), ['holdfast_job_paused{key="job"} 1'])
   await clock.advance(HOUR)
   assert.match(await registry.metrics(), /^holdfast_job_paused\{key="job"\} 0$/m)
+})
+
+test('both integrations record the seconds of each run, and nothing for a skip', async () => {
+  await using clock = testLeases()
+  const [registry, seconds] = [new Registry(), []]
+  prometheus(clock.leases, registry)
+  const meter = {
+    createCounter: () => ({ add: nothing }),
+    createHistogram: (name) => ({ record: (value) => name === 'holdfast_job_duration_seconds' && seconds.push(value) }),
+    createObservableGauge: () => ({ addCallback: nothing }),
+  }
+  openTelemetry(clock.leases, { meter })
+  for (const slot of ['a', 'a']) await clock.leases.once('job', { slot }, () => clock.advance(2 * SECOND))
+  await assert.rejects(clock.leases.once('job', { slot: 'b' }, fail))
+  assert.deepEqual(seconds, [2, 0])
+  assert.match(await registry.metrics(), /job_duration_seconds_sum 2\nholdfast_job_duration_seconds_count 2$/m)
 })
 
 test('OpenTelemetry spans tell a success, a failure and a skip apart, and carry the slot', async () => {
