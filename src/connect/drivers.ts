@@ -26,6 +26,11 @@ export function installedDriver(name: string, minMajor: number, minMinor = 0): u
   return major > minMajor || (major === minMajor && minor >= minMinor) ? loadOptionalModule(name) : undefined
 }
 
+/** Ends the advice on a file that a build left out. A tracer copies only the imported files of an external package. */
+export const OR_EXTERNAL =
+  "or mark holdfast as external and deploy all of its files (in Next.js, set serverExternalPackages: ['holdfast'], " +
+  "outputFileTracingIncludes: { '/*': ['./node_modules/holdfast/dist/**/*'] })"
+
 /** Ends the advice to install a driver of which holdfast has no copy. */
 export const orRegister = (name: string): string =>
   forAudience({
@@ -46,8 +51,8 @@ export function bundledDriver(name: (typeof BUNDLED_DRIVERS)[number]): unknown {
     registeredModules.has(name)
       ? `the store URL needs a recent version of ${name}; run "npm install ${name}@latest", and prove the version by ` +
           `passing '${name}/package.json' to registerDrivers() as well`
-      : `cannot load ${name}: bundling holdfast does not include its drivers; import ${name} and call ` +
-          `registerDrivers({ ${name} }), in the heartbeat thread too if there is one, or mark holdfast as external`,
+      : `cannot load ${name}: a bundled or traced build lacks holdfast's drivers; import ${name} and call ` +
+          `registerDrivers({ ${name} }), in the heartbeat thread too if there is one, ${OR_EXTERNAL}`,
     'none',
   )
 }

@@ -2,6 +2,7 @@
 import { existsSync } from 'node:fs'
 import { isAbsolute } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { OR_EXTERNAL } from '../connect/drivers.js'
 import { InputError } from '../connect/input-error.js'
 import { LeaseError } from '../errors.js'
 import { loadOptionalModule, resolveOptionalModule } from '../runtime/optional-module.js'
@@ -17,9 +18,9 @@ export function installedWorkerFile(): string {
   if (file) return file
   throw new LeaseError(
     'ERR_LEASE_UNSUPPORTED',
-    "connect: heartbeat: 'thread' cannot find the file that the thread runs, because bundling holdfast does not " +
-      'include it; pass as workerFile a file that calls serveHeartbeatThread() (in CommonJS output, use __filename ' +
-      'and not import.meta.url), or mark holdfast as external',
+    "connect: heartbeat: 'thread' cannot find the file that the thread runs, because a bundled or traced build " +
+      'lacks it; pass as workerFile a file that calls serveHeartbeatThread() (in CommonJS output, use __filename ' +
+      `and not import.meta.url), ${OR_EXTERNAL}`,
   )
 }
 

@@ -1,0 +1,36 @@
+import { setTimeout } from 'node:timers/promises'
+import { schedule } from 'holdfast/cron'
+import { getLeases } from './leases.js'
+
+/** Leaves time for the requests in flight within a grace period of 30 s. */
+const DRAIN_MS = Number(process.env.DRAIN_MS ?? 20_000)
+
+export async function startJobs() {
+  const leases = await getLeases()
+  // For a nightly job, pass { cron: '30 2 * * *', timeZone: 'Europe/Berlin' }.
+  const jobs = [schedule(leases, 'report', { cron: '*/2 * * * * *' }, report)]
+
+  beforeShutdown(async () => {
+    // Requests still need the leases, so close() is only for aborting a job that takes too long.
+    const timeout = setTimeout(DRAIN_MS, 'timeout', { ref: false })
+    const result = await Promise.race([Promise.all(jobs.map((job) => job.stop())), timeout])
+    if (result === 'timeout') await leases.close()
+  })
+}
+
+async function report({ signal }, { plannedAt }) {
+  console.log(`start ${plannedAt.toISOString()}`)
+  await setTimeout(1_000, undefined, { signal }) // The job goes here.
+  console.log(`end ${plannedAt.toISOString()}`)
+}
+
+/** Delays the signal handlers of Next.js, which finish the requests and after() callbacks, and then exit. */
+function beforeShutdown(drain) {
+  for (const signal of ['SIGTERM', 'SIGINT']) {
+    const handlers = process.listeners(signal)
+    process.removeAllListeners(signal).on(signal, async () => {
+      await drain().catch(console.error)
+      for (const handler of handlers) handler(signal)
+    })
+  }
+}
