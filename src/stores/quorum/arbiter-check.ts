@@ -8,9 +8,10 @@ import { noMajorityError } from './votes.js'
 
 /**
  * A live contender contacts the other members right after winning the arbiter, so its grant is younger than one
- * timeout. A reservation for the next waiter has no age and is never stale.
+ * timeout. A reservation for the next waiter has no age and is never stale. Other libraries have no arbiter.
  */
-const isOld = (holding: Holding | null | undefined, timeoutMs: number): boolean => (holding?.heldForMs ?? 0) > timeoutMs
+const isOld = (holding: Holding | null | undefined, timeoutMs: number): boolean =>
+  holding?.isForeign === true || (holding?.heldForMs ?? 0) > timeoutMs
 
 /** For an attempt that has a majority without the arbiter: resolves to whether the arbiter's lease is a leftover. */
 export async function inspectArbiter(requests: VoteRequests, arbiter: Member, timeoutMs: number): Promise<boolean> {

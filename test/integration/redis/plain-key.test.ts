@@ -162,6 +162,19 @@ test('the heartbeat thread renews the plain key while the event loop is blocked'
   })
 })
 
+test('a quorum does not wait for a foreign key that is left on one member', async (t) => {
+  const { leases, raw, namespace } = await open(t, 'quorum')
+  const name = `${namespace}:k`
+  for (const member of members) {
+    await raw('SET', 'k', 'foreign')
+    const waiting = leases.run('k', { waitMs: 15_000 }, (lease) => lease.renew())
+    await sleep(200)
+    for (const other of members) if (other !== member) await other.send('DEL', name)
+    await waiting
+    assert.equal(await member.send('GET', name), 'foreign')
+  }
+})
+
 test('a Cluster finds the slot of any plain key, and follows its migration', async (t) => {
   for (const key of ['a', '{a}b', 'a{}{b}', 'a{{b}}', '}a{b', 'é\n{ü\n}{c}'])
     assert.equal(slotOf(key), await cluster.servers[0].send('CLUSTER', 'KEYSLOT', key))
