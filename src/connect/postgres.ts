@@ -41,7 +41,8 @@ async function open(description: PostgresDescription, trustRestart: boolean, war
     return withCleanup(postgresTableStore(pool, options), close)
   }
   const Client = createClientClass(description, warn)
-  return postgresStore(() => new Client(), options)
+  // Not every pooler is known to handle a pipeline. Versions of pg that have none ignore the setting.
+  return postgresStore(() => new Client({ pipeline: !parameters.pooler }), options)
 }
 
 export const postgresAdapter: StoreAdapter<PostgresDescription> = {

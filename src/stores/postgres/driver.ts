@@ -5,6 +5,8 @@ import { type SocketLike, socketDescriptor } from '../../runtime/socket-descript
 import { markPermanent } from '../../util/permanent-error.js'
 import { type ConnectionEvents, type DriverConnection, type QueryResult, rowsAsText } from '../sql-session/driver.js'
 import { useTableStore } from '../sql-session/remedies.js'
+import { hasOriginalQuery } from '../sql-table/client.js'
+import { LOCK_WAIT_MS } from './fences.js'
 import { unconfirmedCommit } from './replication.js'
 
 /** An unconnected `Client` from `pg` 8 or later. */
@@ -33,6 +35,8 @@ interface Client extends PgClientLike {
   readonly processID?: number | null
   /** `stream` is replaced when the connection is upgraded to TLS. */
   readonly connection?: { readonly stream?: Stream }
+  /** Absent before pg 8.23. */
+  readonly pipeline?: boolean
   /** Present on clients that belong to a pool. */
   release?(destroy: boolean): void
   ref?(): void
@@ -73,7 +77,10 @@ export async function open(connect: Connect, events: ConnectionEvents): Promise<
     unconfirmed ??= unconfirmedCommit(notice)
   })
   const socket = client.connection?.stream
+  // The native bindings, which have no socket, report replies in groups. A replaced `query` may take no callback.
+  const canPipeline = client.pipeline === true && socket !== undefined && hasOriginalQuery(client, 'connect')
   return {
+    ...(canPipeline && { pipeline: { lockWaitMs: LOCK_WAIT_MS } }),
     location: formatLocation(client),
     host: client.host,
     port: client.port,
@@ -85,12 +92,22 @@ export async function open(connect: Connect, events: ConnectionEvents): Promise<
       return client.processID ?? undefined
     },
     connect: async () => client.connect(),
-    async query({ text, values, name }) {
-      unconfirmed = null
-      const result = await client.query({ text, rowMode: 'array', ...(values && { values }), ...(name && { name }) })
-      if (unconfirmed) throw unconfirmed
-      return toQueryResult(result)
-    },
+    query: ({ text, values, name }) =>
+      new Promise((resolve, reject) => {
+        const settle = (error: unknown, result?: unknown): void => {
+          if (error || unconfirmed) reject(error || unconfirmed)
+          else resolve(toQueryResult(result))
+          unconfirmed = null
+        }
+        const config = { text, rowMode: 'array', ...(values && { values }), ...(name && { name }) }
+        // Unlike a promise, a callback reports the reply before pg reads the notices of the next statement.
+        if (canPipeline) client.query(config, settle)
+        else
+          Promise.resolve(client.query(config)).then(
+            (result) => settle(null, result),
+            (error) => settle(error || new Error('the statement failed')),
+          )
+      }),
     keepProcessAlive: (keepsRunning) => (keepsRunning ? client.ref?.() : client.unref?.()),
     close: () => void Promise.resolve(client.end()).catch(() => {}),
     destroy() {

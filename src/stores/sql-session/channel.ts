@@ -12,28 +12,49 @@ export const STALL_MS = 1_000
 const STALL_ROUND_TRIPS = 4
 /** An unresponsive connection keeps the process running for this long. The core's own timers cover longer calls. */
 const UNREF_AFTER_MS = 2_000
+/** The most statements in flight. A renewal cannot overtake them. */
+const PIPELINE_DEPTH = 3
+/** A reply is overdue after two round trips and this long. */
+const OVERDUE_MS = 10
+/**
+ * After a failure, this many statements travel alone. The table may still be locked, and an operation that cleans up
+ * must know the result of every statement before its own, and of none after it.
+ */
+const ALONE_AFTER_FAILURE = 16
 
-export interface ChannelEvents {
+interface SentStatement {
+  readonly parts: readonly PendingStatement[]
+  readonly sentAt: number
+  readonly stallMs: number
+  readonly isAlone: boolean
+}
+
+export interface ChannelOwner {
+  /** How long the statements in flight may delay a renewal. */
+  tolerableDelayMs(): number
   stalled(): void
   ended(): void
 }
 
 /**
- * Sends the statements of one connection, one at a time. Requests wait here rather than in the driver, so that they can
- * still be combined or cancelled.
+ * Sends the statements of one connection, one at a time or in a short pipeline. Requests wait here rather than in the
+ * driver, so that they can still be combined or cancelled.
  */
 export class Channel implements Executor {
   readonly location: string
   readonly #connection: DriverConnection
   readonly #dialect: Dialect
   readonly #clock: Clock
-  readonly #events: ChannelEvents
+  readonly #owner: ChannelOwner
   readonly #queue = new StatementQueue()
   /** One batcher per operation, created on first use. */
   readonly #batchers = new Map<object, Pick<Batcher<never, unknown>, 'rejectQueued'>>()
   /** What operations use, so that their statements continue a batch. */
   readonly #inBatch: Executor
-  #inFlight: readonly PendingStatement[] = []
+  /** Oldest first. */
+  #inFlight: SentStatement[] = []
+  /** How many of the next statements must travel alone. */
+  #aloneCount = 0
   #buildSetup: (() => Statement) | null = null
   #isScheduled = false
   #isStalled = false
@@ -44,12 +65,12 @@ export class Channel implements Executor {
   /** When a caller last needed the connection. */
   usedAt: number
 
-  constructor(connection: DriverConnection, dialect: Dialect, clock: Clock, events: ChannelEvents) {
+  constructor(connection: DriverConnection, dialect: Dialect, clock: Clock, owner: ChannelOwner) {
     this.location = connection.location
     this.#connection = connection
     this.#dialect = dialect
     this.#clock = clock
-    this.#events = events
+    this.#owner = owner
     this.usedAt = this.#repliedAt = clock.now()
     const hasEnded = () => this.hasEnded
     this.#inBatch = {
@@ -79,7 +100,9 @@ export class Channel implements Executor {
 
   /** Whether a caller is waiting for a reply. */
   get isAwaited(): boolean {
-    return !this.#queue.isEmpty || this.#inFlight.some(({ statement }) => !statement.isBackground)
+    return (
+      !this.#queue.isEmpty || this.#inFlight.some(({ parts }) => parts.some((part) => !part.statement.isBackground))
+    )
   }
 
   /** The time since the latest reply, or 0 while a statement is meant to block. */
@@ -133,6 +156,7 @@ export class Channel implements Executor {
   /** Sends a statement ahead of all others, and ends the connection if it fails. Repeated use would starve renewals. */
   setUp(build: () => Statement): void {
     this.#buildSetup = build
+    this.#aloneCount ||= 1
     this.#schedule()
   }
 
@@ -148,13 +172,27 @@ export class Channel implements Executor {
   /** Waits until the event loop iteration ends, so that the callers of the previous reply can add their requests. */
   #schedule(): void {
     if (this.#isScheduled || this.#isStalled || this.#ended) return
-    if (this.#inFlight.length > 0) return this.#connection.keepProcessAlive(this.isAwaited)
+    if (this.#inFlight.length > 0) this.#connection.keepProcessAlive(this.isAwaited)
+    if (!this.#canSend) return
     this.#isScheduled = true
     void nextLoopIteration().then(() => {
-      const parts = this.#ended ? [] : this.#take()
+      const parts = this.#canSend ? this.#take() : []
       this.#isScheduled = false
       if (parts.length > 0) this.#send(parts)
+      this.#schedule()
     })
+  }
+
+  get #canSend(): boolean {
+    if (this.#ended || (!this.#buildSetup && this.#queue.isEmpty)) return false
+    const [oldest] = this.#inFlight
+    if (!oldest) return true
+    const { pipeline } = this.#connection
+    if (!pipeline || oldest.isAlone || this.#aloneCount > 0) return false
+    // The server may be blocked or gone. An unsent request can still be overtaken, or move to another connection.
+    if (this.#clock.now() - oldest.sentAt > 2 * this.roundTripMs + OVERDUE_MS) return false
+    const depth = this.#inFlight.length + 1
+    return depth <= PIPELINE_DEPTH && depth * pipeline.lockWaitMs <= this.#owner.tolerableDelayMs()
   }
 
   #take(): PendingStatement[] {
@@ -166,37 +204,44 @@ export class Channel implements Executor {
 
   #send(parts: readonly PendingStatement[]): void {
     const [{ statement: first, stallMs }] = parts as [PendingStatement]
-    const sentAt = this.#clock.now()
-    this.#inFlight = parts
+    const sent = { parts, sentAt: this.#clock.now(), stallMs, isAlone: this.#aloneCount > 0 }
+    if (sent.isAlone) this.#aloneCount--
+    if (this.#inFlight.push(sent) === 1) this.#watchOldest()
     this.#connection.keepProcessAlive(this.isAwaited)
-    if (stallMs !== Number.POSITIVE_INFINITY)
-      this.#stallTimer = this.#clock.timer(stallMs + this.distanceMs, () => this.#onStall(), { afterIo: true })
     const statement = first.expression ? this.#dialect.combine(parts.map((part) => part.statement)) : first
     this.#connection.query(statement).then(
       (result) => {
-        if (!this.#onReply(sentAt)) return
+        if (!this.#onReply(sent)) return
         if (!first.expression) return parts[0]?.resolve(result)
         for (const [index, { resolve }] of parts.entries()) resolve({ rows: [[result.rows[0]?.[index] ?? '']] })
       },
       (error) => {
         if (!this.#dialect.isServerError(error)) this.end(error)
-        if (this.#onReply(sentAt)) this.#onRejected(parts, error)
+        if (this.#onReply(sent)) this.#onRejected(parts, error)
       },
     )
     first.onSent?.()
   }
 
+  /** A statement's time counts from the previous reply, because the server does not start it earlier. */
+  #watchOldest(): void {
+    this.#stallTimer?.cancel()
+    const stallMs = this.#inFlight[0]?.stallMs ?? Number.POSITIVE_INFINITY
+    if (stallMs !== Number.POSITIVE_INFINITY)
+      this.#stallTimer = this.#clock.timer(stallMs + this.distanceMs, () => this.#onStall(), { afterIo: true })
+  }
+
   /** Returns `false` if the connection has ended, which has rejected the statement already. */
-  #onReply(sentAt: number): boolean {
+  #onReply(sent: SentStatement): boolean {
     if (this.#ended) return false
     this.#repliedAt = this.#clock.now()
     // The estimate rises slowly, because a slow statement or a blocked event loop says nothing about the distance.
-    this.#roundTripMs = Math.min(this.#repliedAt - sentAt, (this.#roundTripMs ?? STALL_MS / 4) * 1.25 + 1)
-    this.#inFlight = []
+    this.#roundTripMs = Math.min(this.#repliedAt - sent.sentAt, (this.#roundTripMs ?? STALL_MS / 4) * 1.25 + 1)
+    this.#inFlight = this.#inFlight.filter((each) => each !== sent)
     this.#isStalled = false
-    this.#stallTimer?.cancel()
-    this.#connection.keepProcessAlive(false)
-    if (this.#buildSetup || !this.#queue.isEmpty) this.#schedule()
+    this.#watchOldest()
+    this.#connection.keepProcessAlive(this.#inFlight.length > 0 && this.isAwaited)
+    this.#schedule()
     return true
   }
 
@@ -208,6 +253,7 @@ export class Channel implements Executor {
     const effect = parts.length === 1 ? 'none' : 'unknown'
     const error = new StoreError(`${this.location}: ${this.#dialect.describeError(cause)}`, effect, { cause })
     this.#queue.hurry()
+    this.#aloneCount = ALONE_AFTER_FAILURE
     for (const { statement, stallMs, resolve, reject } of parts) {
       // A renewal must not fail because of another part of its statement.
       if (parts.length === 1 || !statement.expression?.isRepeatable) reject(error)
@@ -220,7 +266,7 @@ export class Channel implements Executor {
   #onStall(): void {
     this.#isStalled = true
     this.#stallTimer = this.#clock.timer(UNREF_AFTER_MS, () => this.#connection.keepProcessAlive(false))
-    this.#events.stalled()
+    this.#owner.stalled()
   }
 
   /** Ends the connection immediately. It is closed gracefully if it has replied and no statement is in flight. */
@@ -229,7 +275,7 @@ export class Channel implements Executor {
     const why = this.#dialect.describeError(cause)
     const ended = new StoreError(`${this.location}: ${why}`, 'none', { cause })
     const lost = `${this.location}: the connection closed before the response arrived: ${why}`
-    const inFlight = this.#inFlight
+    const inFlight = this.#inFlight.flatMap(({ parts }) => parts)
     this.#ended = ended
     this.#inFlight = []
     this.#isStalled = false
@@ -239,7 +285,7 @@ export class Channel implements Executor {
     for (const { reject } of inFlight) reject(new StoreError(lost, 'unknown', { cause }))
     for (const { reject } of this.#queue.clear()) reject(ended)
     for (const batcher of this.#batchers.values()) batcher.rejectQueued(ended)
-    this.#events.ended()
+    this.#owner.ended()
   }
 }
 

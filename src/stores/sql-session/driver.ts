@@ -48,7 +48,7 @@ export interface ConnectionEvents {
   notified(payload: string): void
 }
 
-/** A database connection. The caller sends a statement only after the previous one has ended. */
+/** A database connection. Without a `pipeline`, the caller sends a statement only after the previous one ends. */
 export interface DriverConnection {
   readonly location: string
   /** The address that the driver connects to, if the backend checks it. */
@@ -60,6 +60,11 @@ export interface DriverConnection {
   readonly descriptor: number | null
   /** For MySQL: whether a query may consist of several statements. */
   readonly allowsMultipleStatements?: boolean
+  /**
+   * Present if a statement can be sent while others are in flight. They run in order, each in its own transaction, and
+   * each may wait `lockWaitMs` for a locked table.
+   */
+  readonly pipeline?: { readonly lockWaitMs: number }
   connect(): Promise<unknown>
   query(statement: Statement): Promise<QueryResult>
   keepProcessAlive(keepsRunning: boolean): void

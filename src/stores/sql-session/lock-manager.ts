@@ -13,8 +13,6 @@ const LINGER_MS = 1_000
 const STALL_CHECK_MS = 1_100
 /** To name a holder, PostgreSQL scans all locks. A store with more than this many does without the name. */
 const MAX_LOCKS_FOR_LOOKUP = 2_000
-/** A lease is renewed with two thirds of its TTL left, so it survives a delay of one third. */
-const TTLS_PER_DELAY = 3
 const RECALLED = 'a handover replaced the release'
 
 /** Acquires, confirms and releases locks on the server, and keeps `HeldLocks` up to date. */
@@ -122,7 +120,7 @@ export class LockManager {
 
   #mustNotWait(session: Session): boolean {
     const lockWaitMs = session.operations.fenceRows?.lockWaitMs ?? 0
-    return session.shortestTtlMs < TTLS_PER_DELAY * lockWaitMs && this.#heldLocks.hasLiveLease(session)
+    return session.tolerableDelayMs < lockWaitMs && this.#heldLocks.hasLiveLease(session)
   }
 
   /**

@@ -52,6 +52,7 @@ export class Session implements Executor {
     this.#clock = clock
     this.#openedAt = clock.now()
     this.#channel = new Channel(connection, dialect, clock, {
+      tolerableDelayMs: () => this.tolerableDelayMs,
       stalled: () => this.#withdrawAcquisitions(),
       ended: () => {
         this.#keepaliveTimer?.cancel()
@@ -210,9 +211,9 @@ export class Session implements Executor {
     return Math.ceil(this.#longestTtlMs * IDLE_TIMEOUT_MARGIN.rate) + IDLE_TIMEOUT_MARGIN.ms
   }
 
-  /** The shortest TTL that has been requested on this session. */
-  get shortestTtlMs(): number {
-    return this.#shortestTtlMs
+  /** A lease is renewed with two thirds of its TTL left, so it survives a delay of one third. */
+  get tolerableDelayMs(): number {
+    return this.#shortestTtlMs / 3
   }
 
   /**

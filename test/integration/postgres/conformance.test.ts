@@ -13,8 +13,10 @@ const checks: [string, () => Promise<void>][] = []
 for (const harness of [
   postgresHarness('PostgreSQL', server),
   postgresHarness('behind PgBouncer', server, { pooler: 'session' }, pooler.port),
+  // With a shorter TTL, fewer statements would be in flight.
+  { ...postgresHarness('pipelined', server, { pooler: 'session' }, pooler.port, { pipeline: true }), ttlMs: 2_250 },
 ])
-  await conformance({ ...harness, ttlMs: 1_000, test: (name, run) => checks.push([name, run]) })
+  await conformance({ ttlMs: 1_000, ...harness, test: (name, run) => checks.push([name, run]) })
 // List checks run separately: other checks create unresponsive holders, whose locks appear in every namespace.
 const lists = (name: string) => name.includes(': list: ')
 describe('conformance', { concurrency: 12 }, () => {

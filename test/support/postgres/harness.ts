@@ -14,7 +14,7 @@ export function postgresHarness(
   server: PostgresServer,
   options: PostgresOptions = {},
   port = server.port,
-  login: { readonly user?: string; readonly database?: string } = {},
+  login: { readonly user?: string; readonly database?: string; readonly pipeline?: boolean } = {},
 ): Omit<Harness, 'test'> {
   const given = { ...TRUST_RESTART, ...options }
   const admin = server.client()
