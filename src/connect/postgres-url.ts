@@ -3,6 +3,7 @@ import type { Address } from '../util/address.js'
 import {
   type Aliases,
   choice,
+  flag,
   ignored,
   mapped,
   nonEmpty,
@@ -21,6 +22,7 @@ import { type Credentials, formatQuery, invalidUrl, splitUrl } from './url-parts
 interface PostgresParameters extends SqlParameters {
   readonly pooler?: 'session'
   readonly schema?: string
+  readonly prepare?: boolean
 }
 
 export interface PostgresDescription {
@@ -45,6 +47,8 @@ export const PARAMETERS: ParameterTable<PostgresParameters> = {
     format: String,
   },
   schema: nonEmpty('holdfast-schema'),
+  // A URL that is shared with postgres.js may have `prepare`, which is meant for that driver.
+  prepare: flag('holdfast-prepare'),
 }
 
 const DRIVER_PARAMETERS = [
@@ -88,8 +92,9 @@ export function parsePostgresUrl(url: string): PostgresDescription {
   const query = translate(url, given, ALIASES)
   const parameters = readParameters<PostgresParameters>(url, query, PARAMETERS, DRIVER_PARAMETERS)
   validateLockKind(url, query)
-  if (parameters.maxConnections !== undefined && parameters.locks !== 'table')
-    throw invalidUrl(url, 'max-connections applies only with locks=table; remove it')
+  const tableOnly = ['max-connections', 'holdfast-prepare'].find((name) => query.has(name))
+  if (tableOnly && parameters.locks !== 'table')
+    throw invalidUrl(url, `${tableOnly} applies only with locks=table; remove it`)
   translateSsl(url, query)
   enableTlsForChannelBinding(url, query)
   const forDriver = [...query]

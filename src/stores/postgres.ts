@@ -1,5 +1,6 @@
 import type { Store, StoreTraits } from '../store.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
+import { OFF_BY_DEFAULT } from '../util/option-table.js'
 import { PostgresAdmin } from './postgres/admin.js'
 import { postgresBackend } from './postgres/backend.js'
 import { type Connect, validateConnect } from './postgres/driver.js'
@@ -57,10 +58,15 @@ export interface PostgresTableOptions extends TableStoreOptions {
    * Default `'holdfast'`.
    */
   readonly schema?: string
+  /**
+   * Keeps prepared statements on the pool's connections, so that the server plans each only once. Needs a `pg.Pool`.
+   * Default `false`.
+   */
+  readonly prepare?: boolean
 }
 
 /**
- * Creates a store that keeps leases in a table on PostgreSQL 14 or later. It has no session state, so it works on the
+ * Creates a store that keeps leases in a table on PostgreSQL 14 or later. It needs no session, so it works on the
  * application's pool and through transaction poolers, and its leases survive a server restart. The first acquisition
  * creates the tables. Its leases and those of `postgresStore` do not exclude each other.
  *
@@ -80,8 +86,8 @@ export interface PostgresTableOptions extends TableStoreOptions {
  * ```
  */
 export function postgresTableStore(pool: PostgresQueryable, options: AllowUndefined<PostgresTableOptions> = {}): Store {
-  const client = adaptClient(pool)
-  const settings = resolveTableOptions('postgresTableStore', options, { schema: SCHEMA_RULE })
+  const settings = resolveTableOptions('postgresTableStore', options, { schema: SCHEMA_RULE, prepare: OFF_BY_DEFAULT })
+  const client = adaptClient(pool, settings.prepare)
   const connectTimeoutMs = settings.connectTimeoutMs ?? (client.pool?.isDedicated ? undefined : connectTimeoutOf(pool))
   return new TableStore(postgresTableBackend(client, settings.schema, settings), { ...settings, connectTimeoutMs })
 }

@@ -43,7 +43,8 @@ async function promote(): Promise<void> {
 
 const openSession: OpenStore = async (version, site) => {
   const database = await createDatabase(`session_${site}`)
-  return (await version.load('./postgres')).postgresStore(() => server.client({ database }), { trustRestart: true })
+  const config = { database, pipeline: version === current }
+  return (await version.load('./postgres')).postgresStore(() => server.client(config), { trustRestart: true })
 }
 
 describe('advisory locks', () => storeChecks(openSession, { url: (site) => urlOf(`session_${site}`) }))
@@ -65,6 +66,15 @@ describe('the table store', () => {
       (await poolFor(site).query('select from holdfast.leases where name = $1', [Buffer.from(name)])).rows.length,
   })
 })
+
+describe('the table store with prepared statements', () =>
+  storeChecks(
+    async (version, site) => {
+      const options = { trustRestart: true, schema: `prepared_${site}`, ...(version === current && { prepare: true }) }
+      return (await version.load('./postgres')).postgresTableStore(pool, options)
+    },
+    { feature: 'tables' },
+  ))
 
 describe('advisory locks on a promoted server', () => promotionChecks(openSession, promote))
 

@@ -18,6 +18,8 @@ const checks: [string, () => Promise<void>][] = []
 for (const harness of [
   tableHarness('PgBouncer in transaction mode, serializable', openPool(server, { port: pooler.port })),
   tableHarness('pool of one, restricted functions', openPool(server, { max: 1, user: 'app' }), `Odd "$1'; --`),
+  tableHarness('prepared', openPool(server, { user: 'app' }), 'prepared', true),
+  tableHarness('prepared, PgBouncer', openPool(server, { port: pooler.port, maxUses: 20 }), 'pooled', true),
 ])
   await conformance({ ...harness, ttlMs: 1_000, test: (name, run) => checks.push([name, run]) })
 describe('conformance', { concurrency: 16 }, () => {

@@ -18,10 +18,10 @@ export const patientStore = (pool: pg.Pool, options = {}) =>
     options,
   )
 
-export function tableHarness(name: string, pool: pg.Pool, schema = 'holdfast'): Omit<Harness, 'test'> {
+export function tableHarness(name: string, pool: pg.Pool, schema = 'holdfast', prepare = false): Omit<Harness, 'test'> {
   return {
     name,
-    open: async () => postgresTableStore(pool, { schema }),
+    open: async () => postgresTableStore(pool, { schema, prepare }),
     wait: (ms) => sleep(ms),
     async truth(key) {
       const text = `select fence from ${pg.escapeIdentifier(schema)}.leases

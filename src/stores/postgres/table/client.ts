@@ -2,6 +2,7 @@
 
 import { formatAddress } from '../../../util/address.js'
 import type { TableClient } from '../../sql-table/client.js'
+import { preparingSender, sendUnprepared } from './messages.js'
 import { adaptPool, type TableReply } from './pool.js'
 
 /**
@@ -21,13 +22,19 @@ interface Members {
   readonly options?: { readonly host?: unknown; readonly port?: unknown; readonly connectionString?: unknown }
 }
 
-/** @throws TypeError if `pool` cannot run statements. */
-export function adaptClient(pool: PostgresQueryable): TableClient<TableReply> {
+/** @throws TypeError if `pool` cannot run statements, or is to prepare them and cannot. */
+export function adaptClient(pool: PostgresQueryable, prepare = false): TableClient<TableReply> {
   const members = (pool ?? {}) as Members
   const query = queryFunction(members)
+  const connections = adaptPool(members, prepare ? preparingSender() : sendUnprepared)
+  if (prepare && !connections)
+    throw new TypeError(
+      'postgresTableStore: prepare needs a pg.Pool whose query method has not been replaced; ' +
+        'pass such a pool, or remove the option',
+    )
   return {
     query: async (text, values) => ({ response: await query(text, values), isCommitted: false }),
-    pool: adaptPool(members),
+    pool: connections,
     location: locationOf(members),
     isPoolExhausted: () => (typeof members.waitingCount === 'number' ? members.waitingCount > 0 : undefined),
   }

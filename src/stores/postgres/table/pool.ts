@@ -12,7 +12,7 @@ import {
   type PooledConnection,
 } from '../../sql-table/client.js'
 import { unconfirmedCommit } from '../replication.js'
-import { SET_LOCK_TIMEOUT } from './statements.js'
+import type { Send } from './messages.js'
 
 export interface TableReply {
   readonly response: unknown
@@ -60,16 +60,16 @@ interface PgPool extends EventEmitter {
   readonly options?: { readonly max?: number; readonly password?: unknown; readonly stream?: unknown }
 }
 
-export function adaptPool(given: object): ConnectionPool<TableReply> | undefined {
+export function adaptPool(given: object, send: Send): ConnectionPool<TableReply> | undefined {
   const pool = given as PgPool
   if (typeof pool.idleCount !== 'number' || !hasOriginalQuery(pool, 'connect')) return undefined
   // A ready-made stream carries one connection.
   const canCopy =
     pool.Client !== undefined && typeof pool.options?.stream !== 'object' && hasOriginalCheckOut(pool, 'connect')
-  return { ...lender(pool), ...(canCopy && { createExtra: (timeoutMs) => createExtra(pool, timeoutMs) }) }
+  return { ...lender(pool, send), ...(canCopy && { createExtra: (timeoutMs) => createExtra(pool, send, timeoutMs) }) }
 }
 
-function lender(pool: PgPool): ConnectionPool<TableReply> {
+function lender(pool: PgPool, send: Send): ConnectionPool<TableReply> {
   const size = Number(pool.options?.max) || 10
   return {
     size,
@@ -77,11 +77,11 @@ function lender(pool: PgPool): ConnectionPool<TableReply> {
     idleCount: () => pool.idleCount,
     isFull: () => !pool.ending && pool.totalCount - pool.idleCount + pool.waitingCount >= size,
     hasEnded: () => pool.ending === true,
-    checkOut: async () => adaptConnection(await pool.connect()),
+    checkOut: async () => adaptConnection(await pool.connect(), send),
   }
 }
 
-function createExtra(pool: PgPool, connectionTimeoutMillis: number): ExtraPool<TableReply> {
+function createExtra(pool: PgPool, send: Send, connectionTimeoutMillis: number): ExtraPool<TableReply> {
   // The constructor of a subclass may take other arguments.
   const Pool = ownerOf(pool, 'connect')?.constructor as new (options: object) => PgPool
   const limits = { max: 1, min: 0, idleTimeoutMillis: 0, allowExitOnIdle: true, connectionTimeoutMillis }
@@ -103,10 +103,10 @@ function createExtra(pool: PgPool, connectionTimeoutMillis: number): ExtraPool<T
   extra.on('acquire', (client: PgPoolClient) => client.connection?.stream?.unref?.())
   for (const event of ['connect', 'acquire', 'release', 'remove'])
     extra.on(event, (...args) => pool.emit(event, ...args))
-  return { ...lender(extra), abort, end: () => void extra.end().catch(() => {}) }
+  return { ...lender(extra, send), abort, end: () => void extra.end().catch(() => {}) }
 }
 
-function adaptConnection(client: PgPoolClient): PooledConnection<TableReply> {
+function adaptConnection(client: PgPoolClient, send: Send): PooledConnection<TableReply> {
   let isBroken = false
   // Without a listener, the loss of a borrowed connection would end the process.
   const onError = () => {
@@ -150,15 +150,4 @@ function adaptConnection(client: PgPoolClient): PooledConnection<TableReply> {
     },
     discard,
   }
-}
-
-/**
- * The server waits for a locked table before it evaluates any part of a statement, so the lock timeout has to come
- * first. Only a message without parameters can carry both. Lists of hexadecimal strings and numbers need no escaping.
- */
-async function send(client: PgPoolClient, text: string, values: string[]): Promise<unknown> {
-  if (values.length === 0 || !values.every((value) => /^[0-9a-f,.]*$/.test(value))) return client.query(text, values)
-  const inlined = text.replace(/"[^"]*"|\$(\d+)/g, (match, n?: string) => (n ? `'${values[Number(n) - 1]}'` : match))
-  const results = (await client.query(`select ${SET_LOCK_TIMEOUT}; ${inlined}`)) as { rows: unknown[] }[]
-  return results.length > 2 ? results.slice(1).flatMap(({ rows }) => rows) : results[1]
 }
