@@ -63,6 +63,7 @@ export const PARAMETERS: Choices<StoreContext> = {
   pooler: ({ kind }) => when(hasSessionLocks(kind), 'session'),
   // The open transaction locks a row in the default schema.
   'holdfast-schema': ({ round, fault }) => when(fault !== 'open-transaction', `swarm_${round}`),
+  'holdfast-prepare': ({ kind }) => when(kind === 'postgres-table', 'yes'),
   application_name: () => ['swarm'],
   statement_timeout: () => [1_000, 30_000],
   lock_timeout: () => [500, 30_000],

@@ -14,6 +14,7 @@ const HOSTS = ['h', 'h', 'h:1', '[::1]:2', 'a,b', '']
 const PATHS = ['', '', '/0', '/db', '/a%20b/1']
 const PARAMETERS = `max-ttl=5min prefix=a locks=table trust-restart=yes tls=yes tls-verify=no ca=a.pem db=1 family=6
   ssl=true ssl-ca=a ssl-mode=REQUIRED sslmode=require sslrootcert=a channel_binding=require host=./s socket=s schema=x
+  holdfast-prepare=yes
   holdfast-schema=x connect_timeout=5 fencing=none max-connections=2 hash-tag=yes constructor=1`.split(/\s+/)
 
 function generator(seed: number) {
