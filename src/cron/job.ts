@@ -20,6 +20,7 @@ import { warnOfMistakes } from './mistakes.js'
 import { nextAction } from './next-action.js'
 import { resolveOptions, type ScheduledRun, type ScheduleOptions } from './options.js'
 import { delayRetry, type PlannedTime, planTime, type ScheduleContext } from './planned-time.js'
+import { Presence } from './presence.js'
 import { ScheduleHistory } from './schedule-history.js'
 import { StartQueue } from './start-queue.js'
 import { begin, recordsToRead } from './starter.js'
@@ -157,11 +158,13 @@ export class ScheduledJob implements AsyncDisposable {
     const ended = new AbortController()
     const upkeep = this.#upkeep.run(ended.signal)
     this.#watchInbox()
+    const presence = Presence.of(jobs)
+    presence.join(this.#context)
     while (!stopped.aborted) await this.#step()
     this.#queue.leave(this.#sleeper)
     this.#failures.end()
     ended.abort()
-    await Promise.all([upkeep, this.#alerts?.stop()])
+    await Promise.all([upkeep, this.#alerts?.stop(), presence.leave(this.#context)])
     unwatch()
     registration.remove()
     unsubscribe?.()

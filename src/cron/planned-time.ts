@@ -109,6 +109,7 @@ export interface ScheduleContext {
   readonly catchUpMs: number
   readonly jitterMs: number
   readonly idlePollMs: number
+  readonly recordErrors: boolean
   readonly request: AcquireRequest
   readonly stopped: AbortSignal
 }
@@ -143,7 +144,8 @@ export function mayStart(context: ScheduleContext, time: PlannedTime, slots: Slo
   time.sawFreeKey(jobs.clock)
   slots.checkFloor(time.at, wallMs)
   time.isSlotUsed ||= slots.hasRun(time.at, wallMs)
-  time.isFinished ||= slots.has(time.at) || history.isPassed(time.at)
+  time.isFinished ||=
+    slots.has(time.at) || history.isPassed(time.at) || jobs.controls.known(key).stop?.plannedAt === time.at
   if (!time.isFinished && wasPaused(jobs.controls.known(key), time.at, Number.POSITIVE_INFINITY)) {
     time.isFinished = true
     if (time.attempts === 0) jobs.emit(key, time.at, { outcome: 'skipped' })

@@ -74,6 +74,8 @@ function planRun(context: ScheduleContext, time: PlannedTime, slots: SlotRecord)
     wallMs: jobs.clock.wall(),
     retainMs: Math.min(Math.max(DEFAULT_RETAIN_MS, twoPeriodsMs + DAY_MS), MAX_RETAIN_MS),
     recordsLater,
+    recordErrors: context.recordErrors,
+    retryTerms: recordsLater ? (aliveAt) => [retries + 1, history.windowEnd(time.at, aliveAt)] : undefined,
     countsAttempt: retries > 0,
     repeatsWrites: true,
     reportLifeMs: recordsLater ? Math.min(Math.max(Math.ceil(catchUpMs / perWindow), minMs), maxMs) : undefined,

@@ -75,6 +75,7 @@ export class Triggers {
           request,
           wallMs: jobs.clock.wall(),
           retainMs: DEFAULT_RETAIN_MS,
+          recordErrors: this.#context.recordErrors,
           repeatsWrites: true,
           describe: history.describeTrigger(slots),
           onUnsaved: history.onUnsaved,

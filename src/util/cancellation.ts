@@ -25,6 +25,10 @@ export class LazyAbortController implements Cancellation {
     return this.#reason
   }
 
+  get hasRealSignal(): boolean {
+    return this.#controller !== undefined
+  }
+
   /** Returns the native signal, creating it on first use. */
   realSignal(): AbortSignal {
     if (!this.#controller) {

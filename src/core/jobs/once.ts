@@ -48,7 +48,18 @@ export async function once<T>(
   checkWork(options, work)
   const { host } = jobs
   const plan = planSlot(options, jobs.clock.wall())
-  const { slot, everyMs, timeZone, retry, retainMs, history, overdueAfterMs, waitMs = 0, ...rest } = options
+  const {
+    slot,
+    everyMs,
+    timeZone,
+    retry,
+    retainMs,
+    history,
+    overdueAfterMs,
+    recordErrors,
+    waitMs = 0,
+    ...rest
+  } = options
   if (overdueAfterMs !== undefined) jobs.assertSupported('overdueAfterMs')
   if (isCurrentTime(slot, plan.wallMs)) host.settings.warn('HOLDFAST_SLOT_IS_NOW', describeCurrentTimeSlot(key))
   const warnIfEarly = noteCall(host.settings.warn, key, plan)
@@ -135,6 +146,7 @@ function beginRun(
         wallMs,
         retainMs,
         recordsLater: retry,
+        recordErrors: plan.recordErrors,
         describe: hasHistory ? describe : undefined,
         onSlotAdded: () => warnIfForgetting(warn, key, slots, plan),
       }

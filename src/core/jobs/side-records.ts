@@ -126,11 +126,13 @@ export class SideRecords {
   }
 
   /** Gives the writes in progress a moment to finish, and then gives up the leases. */
-  async close(writes: readonly Promise<unknown>[]): Promise<void> {
+  async close(writes: ReadonlySet<Promise<unknown>>): Promise<void> {
     const { registry } = this
     const { settings } = this.#host
     const { clock } = settings.environment
-    if (writes.length > 0) await within(clock, patienceOf(settings), Promise.allSettled(writes))
+    // The write of a history can begin that of an archive.
+    const settle = () => Promise.allSettled([...writes])
+    if (writes.size > 0) await within(clock, patienceOf(settings), settle().then(settle))
     this.#isClosed = true
     for (const acquisition of registry.acquisitions.toArray()) acquisition.cancel(closedError('closed'))
     for (const lease of registry.leases.toArray()) registry.track(lease.releaseOnce())

@@ -19,11 +19,22 @@ export interface SlotOptions {
   readonly retainMs?: number
   /** Whether to record the run for `history()`. Turn it off if you use one key per entity. Default `true`. */
   readonly history?: boolean
+  /** Stores the message of the last error, which can contain secrets, for `lastFailure`. Default `false`. */
+  readonly recordErrors?: boolean
   /** The job counts as overdue when its last success is older than this. By default it never does. */
   readonly overdueAfterMs?: number
 }
 
-export const SLOT_OPTIONS = ['slot', 'everyMs', 'timeZone', 'retry', 'retainMs', 'history', 'overdueAfterMs']
+export const SLOT_OPTIONS = [
+  'slot',
+  'everyMs',
+  'timeZone',
+  'retry',
+  'retainMs',
+  'history',
+  'overdueAfterMs',
+  'recordErrors',
+]
 
 export interface SlotPlan {
   readonly slot: Slot
@@ -31,6 +42,7 @@ export interface SlotPlan {
   readonly retainMs: number
   readonly wallMs: number
   readonly history: boolean
+  readonly recordErrors: boolean
   /** Whether an option asks for the history, which is otherwise only the default. */
   readonly wantsHistory: boolean
   /** What the history says about the job. */
@@ -49,18 +61,29 @@ export function planSlot(options: AllowUndefined<SlotOptions>, wallMs: number): 
     retry = false,
     retainMs = DEFAULT_RETAIN_MS,
     history = true,
+    recordErrors = false,
     overdueAfterMs,
   } = options
   if ((slot === undefined) === (everyMs === undefined))
     throw new TypeError('once: set exactly one of the options slot and everyMs')
   check.boolean('retry', retry)
   check.boolean('history', history)
+  check.boolean('recordErrors', recordErrors)
+  if (recordErrors && !history) throw new TypeError('once: recordErrors requires the history')
   check.positiveDuration('retainMs', retainMs, MAX_RETAIN_MS)
   if (overdueAfterMs !== undefined) check.positiveDuration('overdueAfterMs', overdueAfterMs, MAX_RETAIN_MS)
   if (overdueAfterMs !== undefined && !history) throw new TypeError('once: overdueAfterMs requires the history')
   if (timeZone !== undefined && everyMs === undefined) throw new TypeError('once: timeZone requires everyMs')
   const wantsHistory = options.history === true || overdueAfterMs !== undefined
-  const plan = { retry, retainMs, wallMs, history, wantsHistory, job: { everyMs, timeZone, overdueAfterMs } }
+  const plan = {
+    retry,
+    retainMs,
+    wallMs,
+    history,
+    recordErrors,
+    wantsHistory,
+    job: { everyMs, timeZone, overdueAfterMs },
+  }
   if (everyMs === undefined) return { ...plan, slot: toSlot(slot) }
   check.positiveDuration('everyMs', everyMs, MAX_RETAIN_MS / 2)
   if (timeZone !== undefined && everyMs % DAY_MS !== 0)

@@ -1,4 +1,5 @@
 /** A run from the start of its work to the release of its lease: steps 6 and 7 of the outline in `start.ts`. */
+import type { LeaseLostError } from '../../errors.js'
 import type { ActiveLease } from '../active-lease.js'
 import type { PatternHost } from '../host.js'
 import type { Lease } from '../lease.js'
@@ -22,6 +23,12 @@ export interface SlotRun {
   end(failure?: SlotFailure): Promise<void>
   /** Leaves it to the caller to limit the rest of the work. */
   liftMaxHold(): void
+  /** Sets the function that ends the work after `stopJob()`. The lease stays valid, and the slot is used up. */
+  onStop(listener: (by: string) => void): void
+  /** Who has asked the run to stop. */
+  readonly stoppedBy: string | undefined
+  /** Stores the end of a command's output, if the run has ended and did not succeed. */
+  recordOutput(text: string): void
   /** What the history says about its end, once it has ended or lost its lease. */
   readonly result: RunResult | undefined
   /** Set if the work returned while the lease was valid. */
@@ -45,8 +52,25 @@ export function runningSlot(
 ): SlotRun {
   // Work that ignores its signal may never end.
   lease.addEndListener(() => lease.lost && void recorder.end())
+  let usingSlot: Promise<boolean> | undefined
   const run = {
     recordsLater,
+    onStop: (listener: (by: string) => void) =>
+      recorder.watchForStop((by) => {
+        // The work may never end, so this does not wait for it.
+        if (recordsLater)
+          usingSlot = write().then(
+            () => true,
+            () => false,
+          )
+        listener(by)
+      }),
+    get stoppedBy() {
+      return recorder.stoppedBy
+    },
+    recordOutput(text: string) {
+      if (recorder.result && !run.hasSucceeded) recorder.recordMessage(text, 'end')
+    },
     get result() {
       return recorder.result
     },
@@ -58,8 +82,9 @@ export function runningSlot(
       lease.liftMaxHold()
       run.hasSucceeded = !failure && !lease.lost
       try {
-        if (failure && !failure.isFinal) return
-        if (recordsLater) await write()
+        const isUsed = usingSlot && (await usingSlot)
+        if (failure && !failure.isFinal && !isUsed) return
+        if (recordsLater && !isUsed) await write()
         run.isComplete = lease.isHeld
       } catch (error) {
         // The caller reports a loss, together with the result.
@@ -77,12 +102,18 @@ export async function finishRun<T>(host: PatternHost, active: ActiveLease, run: 
   let completed: { readonly value: T } | undefined
   const runAndEnd = async (lease: Lease) => {
     let value: T
+    let stop: LeaseLostError | undefined
+    run.onStop((by) => {
+      stop = active.interrupt(`the run of ${JSON.stringify(active.key)} was stopped by ${by}`)
+    })
     try {
       lease.assertHeld()
       // The slot can be recorded only under the lease, so an early release takes effect when the work has ended.
       value = await work(
         run.recordsLater ? new SharedLease(active, async () => (active.lost ? 'lost' : 'released')) : lease,
       )
+      // Work that has the signal may have returned early. Other work has run to its end.
+      if (stop && active.isSignalUsed) throw stop
     } catch (error) {
       await run.end({ error })
       throw error

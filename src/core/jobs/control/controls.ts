@@ -21,12 +21,15 @@ import {
 import { Inbox } from './inbox.js'
 
 const RESTORE_RETRY = { baseMs: 1_000, capMs: 10_000 }
+/** A run that is shorter than this sends no request to look for a stop. */
+const FOLLOW_AFTER_MS = 4_000
 
 /** It is called again if the write has to be repeated, and its effect may then already be there. */
 export type ControlChange = (control: Control) => Partial<Omit<Control, 'order'>>
 
-/** Returns whether `known` lacks the newest pause or trigger of `control`. */
-function hasNews({ pauses, triggers }: Control, known: Control): boolean {
+/** Returns whether `known` lacks the newest pause, trigger or stop of `control`. */
+function hasNews({ pauses, triggers, stop }: Control, known: Control): boolean {
+  if (stop && stop.startedAt > (known.stop?.startedAt ?? 0)) return true
   const [pause, trigger] = [pauses[0], triggers.at(-1)]
   if (trigger && !known.triggers.some(({ id }) => id === trigger.id)) return true
   return (
@@ -55,6 +58,7 @@ export class Controls {
   /** Has only the jobs that somebody has paused or triggered. */
   readonly #known = new Map<string, Control>()
   readonly #restoring = new Set<string>()
+  readonly #followers = new Map<string, () => void>()
 
   constructor(sideRecords: SideRecords, settings: Settings) {
     this.#sideRecords = sideRecords
@@ -84,6 +88,21 @@ export class Controls {
     )
     const triggers = [...lost.slice(-MAX_TRIGGERS), ...control.triggers]
     this.#known.set(key, this.#byOwnClock({ ...control, triggers }, known))
+    this.#followers.get(key)?.()
+  }
+
+  /** Keeps `known` current during a run, and reports each change. Returns a function that stops. Absent in 0.4.0. */
+  follow?(key: string, onChange: () => void): () => void {
+    let unwatch: (() => void) | undefined
+    const timer = this.#clock.timer(FOLLOW_AFTER_MS, () => {
+      unwatch = this.inbox.watch(key, () => this.load(key))
+    })
+    this.#followers.set(key, onChange)
+    return () => {
+      timer.cancel()
+      unwatch?.()
+      if (this.#followers.get(key) === onChange) this.#followers.delete(key)
+    }
   }
 
   /** Keeps trying, because a store that has lost data usually grants no lease for a while. */

@@ -28,6 +28,16 @@ export interface StoredTrigger {
   readonly expiresAt: number
 }
 
+/** A request to end the run that has this fencing token and start. */
+export interface StoredStop {
+  readonly by: string
+  readonly at: number
+  readonly fence: string
+  readonly startedAt: number
+  /** Set if the run could be retried. The request then applies to every attempt at this time. */
+  readonly plannedAt?: number | undefined
+}
+
 export interface Control {
   /** Increases with every change, and resembles Unix milliseconds. */
   readonly order: number
@@ -35,6 +45,8 @@ export interface Control {
   readonly pauses: readonly StoredPause[]
   /** Oldest first. A trigger is used up when its slot is. */
   readonly triggers: readonly StoredTrigger[]
+  /** The latest request. */
+  readonly stop?: StoredStop
 }
 
 export const NO_CONTROL: Control = { order: 0, pauses: [], triggers: [] }
@@ -55,6 +67,15 @@ export function activePause({ pauses: [pause] }: Control, wallMs: number): Store
 export const wasPaused = ({ pauses }: Control, from: number, to: number): boolean =>
   pauses.some((pause) => pause.from <= to && from < endOf(pause))
 
+/** Returns the request to stop this run, if there is one. */
+export function stopOf(
+  { stop }: Control,
+  run: { readonly slot: string | number; readonly fence?: string; readonly startedAt?: number },
+): StoredStop | undefined {
+  const isSameRun = stop?.fence === run.fence && stop?.startedAt === run.startedAt
+  return isSameRun || stop?.plannedAt === run.slot ? stop : undefined
+}
+
 export const encodeControl = (control: Control): string => stringify({ control: VERSION, ...control })
 
 export const isFromNewerVersion = (value: string): boolean => Number(/^\{"control":(\d+)/.exec(value)?.[1]) > VERSION
@@ -62,16 +83,17 @@ export const isFromNewerVersion = (value: string): boolean => Number(/^\{"contro
 /** Returns `null` if the value is damaged or has another version. */
 export function tryParse(value: string): Control | null {
   try {
-    const { control, order, pauses, triggers } = JSON.parse(value) as Control & { readonly control: number }
+    const { control, order, pauses, triggers, stop } = JSON.parse(value) as Control & { readonly control: number }
     const areTimes = (...times: number[]) => times.every((time) => Math.abs(time) <= 8.64e15 && Number.isInteger(time))
     const isValid =
       control === VERSION &&
       areTimes(order) &&
+      (!stop || (areTimes(stop.at, stop.startedAt) && areText(stop.by, stop.fence))) &&
       pauses.every(
         ({ id, by, from, until = 0, resumedAt = 0 }) => areTimes(from, until, resumedAt) && areText(id, by),
       ) &&
       triggers.every(({ id, by, plannedAt, expiresAt }) => areTimes(plannedAt, expiresAt) && areText(id, by))
-    return isValid ? { order, pauses, triggers } : null
+    return isValid ? { order, pauses, triggers, ...(stop && { stop }) } : null
   } catch {
     return null
   }

@@ -27,8 +27,14 @@ import {
 import { POLL_MS } from './inbox.js'
 import { type JobPause, type JobTrigger, toJobPause, toJobTrigger, waitingTriggers } from './status.js'
 
+/** The option that `pauseJob()`, `triggerJob()` and `stopJob()` share. */
+export interface OperatorOptions {
+  /** Who is asking. It is shortened to 64 characters. Default: the `label` of this instance. */
+  readonly by?: string | undefined
+}
+
 /** The options of `pauseJob()`. */
-export interface PauseOptions {
+export interface PauseOptions extends OperatorOptions {
   /** Ends the pause after this long. By default it lasts until `resumeJob()`. */
   readonly forMs?: number
   /** Shown with the job's state. At most 256 bytes. */
@@ -36,7 +42,7 @@ export interface PauseOptions {
 }
 
 /** The options of `triggerJob()`. */
-export interface TriggerOptions {
+export interface TriggerOptions extends OperatorOptions {
   /** What the work receives as `run.plannedAt`. Default: the time of the request. */
   readonly plannedAt?: Date
   /** How long to wait for the run to end. Default 0. */
@@ -51,8 +57,8 @@ export interface TriggerResult extends JobTrigger {
   readonly run?: JobRun
 }
 
-export const PAUSE_OPTIONS = ['forMs', 'reason']
-export const TRIGGER_OPTIONS = ['plannedAt', 'waitMs']
+export const PAUSE_OPTIONS = ['forMs', 'reason', 'by']
+export const TRIGGER_OPTIONS = ['plannedAt', 'waitMs', 'by']
 
 export const MAX_REASON_BYTES = 256
 /** Replicas need time to notice a trigger, and its slot must be remembered for as long as it could start. */
@@ -61,6 +67,7 @@ const TRIGGER_LIFE = { minMs: 3 * POLL_MS, maxMs: DAY_MS }
 const WAKE_UP_MS = 1_000
 const RESULT_POLL = { baseMs: 250, capMs: 2_000 }
 const SUGGESTION_MS = 2_000
+const TRIGGER_STORED = 'the trigger is stored and may still run'
 
 export async function pauseJob(jobs: Jobs, key: string, options: AllowUndefined<PauseOptions>): Promise<JobPause> {
   jobs.checkCall('pauseJob()', key)
@@ -68,9 +75,10 @@ export async function pauseJob(jobs: Jobs, key: string, options: AllowUndefined<
   const { forMs, reason } = options
   if (forMs !== undefined) check.positiveDuration('forMs', forMs, MAX_RETAIN_MS)
   if (reason !== undefined) check.text('reason', reason, MAX_REASON_BYTES)
+  const by = operatorOf(jobs, options)
   const { record, slots } = await findJob(jobs, key)
   const wallMs = Math.floor(jobs.clock.wall())
-  const terms = { by: operatorOf(jobs), reason, until: forMs && wallMs + forMs }
+  const terms = { by, reason, until: forMs && wallMs + forMs }
   let pause: StoredPause = { id: newId(jobs), from: wallMs, ...terms }
   await jobs.controls.update(key, (control) => {
     const active = activePause(control, wallMs)
@@ -107,11 +115,11 @@ export async function triggerJob(
 ): Promise<TriggerResult> {
   jobs.checkCall('triggerJob()', key)
   checkCallOptions('triggerJob', options, TRIGGER_OPTIONS)
-  const { plannedAt = new Date(jobs.clock.wall()), waitMs = 0 } = options
+  const { plannedAt = new Date(jobs.clock.wall()) } = options
   if (!isDate(plannedAt) || Number.isNaN(plannedAt.getTime()))
     throw new TypeError(`${optionName('plannedAt')} must be a valid Date, but got ${check.describeValue(plannedAt)}`)
-  if (waitMs !== Number.POSITIVE_INFINITY) check.duration('waitMs', waitMs, MAX_MS, 0, ', or Infinity')
-  const waitUntil = jobs.clock.now() + waitMs
+  const waitUntil = jobs.clock.now() + checkWait(options.waitMs)
+  const by = operatorOf(jobs, options)
   const { record, slots, damage } = await findJob(jobs, key)
   if (!record || !slots) throw damage
   const [schedule] = record.schedules
@@ -121,7 +129,7 @@ export async function triggerJob(
       `the job ${JSON.stringify(key)} has no schedule, so no replica is waiting for a trigger; run it with a new slot`,
     )
   const windowMs = Math.max(schedule.due - schedule.next, TRIGGER_LIFE.minMs)
-  const trigger = { id: newId(jobs), plannedAt: plannedAt.getTime(), by: operatorOf(jobs), expiresAt: 0 }
+  const trigger = { id: newId(jobs), plannedAt: plannedAt.getTime(), by, expiresAt: 0 }
   await jobs.controls.update(key, (control) => {
     const wallMs = Math.floor(jobs.clock.wall())
     trigger.expiresAt ||= expiryOf(record, waitingTriggers(control, slots, wallMs), windowMs, wallMs)
@@ -130,10 +138,15 @@ export async function triggerJob(
     return { triggers: [...makeRoom(key, others, slots, wallMs), trigger] }
   })
   await jobs.controls.inbox.announce(key).catch((cause) => {
-    throw storedDespite('the replicas were not told', cause)
+    throw storedDespite(TRIGGER_STORED, 'the replicas were not told', cause)
   })
   warnOfOldReplica(jobs, record, slots)
   return awaitRun(jobs, key, toJobTrigger(trigger), waitUntil)
+}
+
+export function checkWait(waitMs = 0): number {
+  if (waitMs !== Number.POSITIVE_INFINITY) check.duration('waitMs', waitMs, MAX_MS, 0, ', or Infinity')
+  return waitMs
 }
 
 function assertWakesInTime(key: string, wakesAt: number | undefined, { expiresAt }: StoredTrigger): void {
@@ -146,8 +159,8 @@ function assertWakesInTime(key: string, wakesAt: number | undefined, { expiresAt
 }
 
 /** A caller who took the failure for a refusal would trigger the job twice. */
-function storedDespite(failure: string, cause: LeaseError): LeaseError {
-  const message = `the trigger is stored and may still run, but ${failure}: ${errorMessage(cause)}`
+export function storedDespite(stored: string, failure: string, cause: LeaseError): LeaseError {
+  const message = `${stored}, but ${failure}: ${errorMessage(cause)}`
   return new LeaseError(cause.code ?? 'ERR_LEASE_UNAVAILABLE', message, { cause })
 }
 
@@ -176,13 +189,29 @@ function makeRoom(key: string, triggers: StoredTrigger[], slots: SlotRecord, wal
 }
 
 /** Polls until the run has ended, or the monotonic clock has reached `until`. */
-export async function awaitRun(jobs: Jobs, key: string, trigger: JobTrigger, until: number): Promise<TriggerResult> {
+export const awaitRun = (jobs: Jobs, key: string, trigger: JobTrigger, until: number): Promise<TriggerResult> =>
+  pollUntil<TriggerResult>(jobs, until, {
+    first: { ...trigger, outcome: 'pending' },
+    read: (signal) => readResult(jobs, key, trigger, signal),
+    isOpen: ({ outcome }) => outcome === 'pending' || outcome === 'running',
+    stored: TRIGGER_STORED,
+  })
+
+interface Poll<T> {
+  readonly first: T
+  read(signal: AbortSignal): Promise<T>
+  isOpen(result: T): boolean
+  /** Begins the message of an error. */
+  readonly stored: string
+}
+
+export async function pollUntil<T>(jobs: Jobs, until: number, { first, read, isOpen, stored }: Poll<T>): Promise<T> {
   const { clock, host } = jobs
   const closing = new AbortController()
   const registration = host.cancelOnClose({ cancel: (reason) => closing.abort(reason) })
-  let result: TriggerResult = { ...trigger, outcome: 'pending' }
+  let result = first
   try {
-    for (let tries = 0; clock.now() < until && /^(?:pending|running)$/.test(result.outcome); tries++) {
+    for (let tries = 0; clock.now() < until && isOpen(result); tries++) {
       host.assertOpen()
       const pauseMs = Math.min(
         backoff(tries, host.settings.environment.random.next(), RESULT_POLL),
@@ -190,11 +219,11 @@ export async function awaitRun(jobs: Jobs, key: string, trigger: JobTrigger, unt
       )
       await sleep(clock, Math.max(pauseMs, 0), { signal: closing.signal, keepAlive: true })
       closing.signal.throwIfAborted()
-      result = await readResult(jobs, key, trigger, closing.signal).catch((error: LeaseError) => {
+      result = await read(closing.signal).catch((error: LeaseError) => {
         // The run goes on without this process.
         if (error.code !== 'ERR_LEASE_UNAVAILABLE') throw error
         if (clock.now() < until) return result
-        throw storedDespite('its result could not be read', error)
+        throw storedDespite(stored, 'its result could not be read', error)
       })
     }
     return result
@@ -218,7 +247,7 @@ async function readResult(jobs: Jobs, key: string, trigger: JobTrigger, signal: 
 }
 
 /** Throws unless the key has a job. One whose records are damaged can still be paused. */
-async function findJob(
+export async function findJob(
   jobs: Jobs,
   key: string,
 ): Promise<{ record?: HistoryRecord; slots?: SlotRecord; damage?: unknown }> {
@@ -261,5 +290,9 @@ async function keepListed(jobs: Jobs, { key, retainMs }: HistoryRecord): Promise
   await jobs.save(key, writer, (record) => record.retainFor(MAX_RETAIN_MS), false)
 }
 
-const operatorOf = ({ host }: Jobs): string => shorten(host.options.resolve('try').label)
+export function operatorOf({ host }: Jobs, { by }: OperatorOptions): string {
+  if (by !== undefined) check.text('by', by, 1024)
+  return shorten(by ?? host.options.resolve('try').label)
+}
+
 const newId = ({ host }: Jobs): string => host.settings.environment.random.id().slice(0, 12)

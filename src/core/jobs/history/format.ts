@@ -37,6 +37,11 @@ export interface StoredRun extends Ordered {
   readonly endedAt?: number
   /** Set if the process that ran it obeys pauses and triggers, which 0.3.0 does not. */
   readonly controlled?: 1
+  /** Set if that process obeys `stopJob()`, which 0.4.0 does not. */
+  readonly stoppable?: 1
+  readonly stoppedBy?: string
+  /** Set if a schedule would retry the run: the most attempts, and the latest start of the next. */
+  readonly retry?: readonly [maxAttempts: number, until: number]
   /** The request, if the slot is that of a trigger. */
   readonly trigger?: Omit<StoredTrigger, 'expiresAt'> | undefined
   /** For `running`, with retries: when the run last reported that it was alive. */
@@ -94,6 +99,8 @@ export interface StoredHistory {
   readonly cleared: number
   /** Runs up to this time may have left the list. */
   readonly floor: number
+  /** Entries up to this `order` were handed to the archive. */
+  readonly archived?: number | undefined
   readonly success?: (Ordered & { readonly at: number }) | undefined
   readonly plan?: StoredPlan | undefined
   readonly schedules: readonly Registration[]

@@ -15,8 +15,11 @@ import { graceWarningOf } from '../../messages.js'
 import { checkCallOptions, type ResolvedAcquireOptions } from '../../options.js'
 import { releaseAfterWork } from '../../run.js'
 import { callStore } from '../../store-call.js'
+import { Archiver, claimBatch } from '../archive/archiver.js'
+import { type Archive, NO_ARCHIVE } from '../archive/format.js'
 import { Controls } from '../control/controls.js'
 import type { Control } from '../control/format.js'
+import { listReplicas, type Replica, type Roster, readRoster, replicasOf } from '../replicas/status.js'
 import { patienceOf, SideRecords } from '../side-records.js'
 import { DEFAULT_RETAIN_MS, digest, type Slot, SlotRecord } from '../slot-record.js'
 import { type AlertDelivery, healthOf, type JobEvent, type JobHealth, type ObserveJobs } from './events.js'
@@ -35,6 +38,32 @@ const RESAVE = { baseMs: 4_000, capMs: 120_000, tries: 8 }
 const UNKNOWN_KEY = '(unknown key)'
 /** Replicas that cannot start a job hold its key only briefly. */
 const FREE_WAIT_MS = 30_000
+
+/** The options of `history()` and `jobs()`. */
+export interface HistoryOptions {
+  /** Adds `recent`, `lastFailure` and `replicas`, for one more read of each job. Default `false`. */
+  readonly details?: boolean | undefined
+}
+
+export const HISTORY_OPTIONS = ['details']
+
+/** What a call reads beyond the histories. The status remains useful without it, so it has errors as values. */
+interface Details {
+  readonly roster: Roster | Error
+  readonly archive?: Archive | Error | undefined
+}
+
+export type DetailLevel = 'none' | 'replicas' | 'all'
+
+/** `keys.map(history)` passes an index, which is ignored. */
+export function detailLevel(method: string, options: HistoryOptions): DetailLevel {
+  if (typeof options === 'number') return 'none'
+  checkCallOptions(method, options, HISTORY_OPTIONS)
+  check.boolean('details', options.details ?? false)
+  return options.details ? 'all' : 'none'
+}
+
+const asError = (cause: unknown): Error => new Error(errorMessage(cause))
 
 /** The options of `clearHistory()`. */
 export interface ClearHistoryOptions {
@@ -56,6 +85,12 @@ function isListed(value: string): boolean {
   return !stored || stored.runs.length + stored.schedules.length > 0
 }
 
+function withDetails(status: JobStatus, record: HistoryRecord, { roster, archive }: Details): JobStatus {
+  const replicas = record.schedules.length > 0 && replicasOf(roster instanceof Error ? [] : roster, record)
+  const error = [archive, replicas && roster].find((each) => each instanceof Error)
+  return { ...status, ...(replicas && { replicas }), ...(error && { detailsError: error.message }) }
+}
+
 const jobChannel = channel('holdfast:job')
 
 /** The histories and job events of one `Leases` instance. */
@@ -69,6 +104,10 @@ export class Jobs {
   readonly alertObservers?: Set<(delivery: AlertDelivery) => void> = new Set()
   readonly sideRecords: SideRecords
   readonly controls: Controls
+  /** Absent in 0.4.0. */
+  readonly archiver?: Archiver = new Archiver(this)
+  /** Each is called while side records can still be written. Absent in 0.4.0. */
+  readonly beforeClose?: Set<() => void> = new Set()
   readonly #store: Store
   readonly #writes = new Set<Promise<unknown>>()
   /** The keys whose latest write failed or is overdue. */
@@ -107,10 +146,26 @@ export class Jobs {
   }
 
   /** Makes no further request once `signal` has aborted. */
-  async status(key: string, signal?: AbortSignal): Promise<JobStatus | null> {
+  async status(key: string, signal?: AbortSignal, level: DetailLevel = 'none'): Promise<JobStatus | null> {
     this.checkCall('history()', key)
+    const details = this.#readDetails(key, level, this.#readRoster(level))
     const records = await Promise.all([this.peek(key), this.peekSlots(key), this.controls.peek(key)])
-    return this.#statusOf(...records, signal)
+    return this.#statusOf(...records, signal, details && (await details))
+  }
+
+  async replicas(): Promise<Replica[]> {
+    this.host.assertOpen()
+    this.assertSupported('replicas()')
+    return listReplicas(await readRoster(this.sideRecords, this.clock.wall()))
+  }
+
+  #readRoster(level: DetailLevel): Promise<Roster | Error> | undefined {
+    return level === 'none' ? undefined : readRoster(this.sideRecords, this.clock.wall()).catch(asError)
+  }
+
+  #readDetails(key: string, level: DetailLevel, reading?: Promise<Roster | Error>): Promise<Details> | undefined {
+    const archived = level === 'all' ? this.archiver?.peek(key).catch(asError) : undefined
+    return reading && Promise.all([reading, archived]).then(([roster, archive]) => ({ roster, archive }))
   }
 
   /** Like `status`, for a job that this process runs. Falls back on the pauses and triggers that it knows. */
@@ -140,6 +195,7 @@ export class Jobs {
     slots: SlotRecord,
     control: Control,
     signal?: AbortSignal,
+    details?: Details,
   ): Promise<JobStatus | null> {
     const { key } = first
     const inspect = async () => {
@@ -154,14 +210,16 @@ export class Jobs {
     const record = over.length > 0 ? await this.peek(key) : first
     const isRunning = (run: OpenRun) =>
       !over.some(({ slot, attempt, fence }) => slot === run.slot && attempt === run.attempt && fence === run.fence)
-    const status = statusOf(record, slots, isRunning, this.clock.wall(), control)
+    const archive = details?.archive instanceof Error ? NO_ARCHIVE : details?.archive
+    const basic = statusOf(record, slots, isRunning, this.clock.wall(), control, archive)
+    const status = basic && details ? withDetails(basic, record, details) : basic
     if (status?.problem !== 'overdue' || status.runs.some(({ outcome }) => outcome === 'running')) return status
     // The holder may be what keeps the job from running. An account may be unable to see it.
     if (holding === undefined) holding = await inspect().catch(() => null)
     return holding ? { ...status, holder: holding.label ?? 'another process' } : status
   }
 
-  async *list(prefix: string): AsyncGenerator<JobStatus, void, undefined> {
+  async *list(prefix: string, level: DetailLevel = 'none'): AsyncGenerator<JobStatus, void, undefined> {
     if (prefix !== '') check.text('prefix', prefix, 1024)
     this.host.assertOpen()
     this.assertSupported('jobs()', 'listRecords')
@@ -172,21 +230,26 @@ export class Jobs {
     }
     const steps = new Steps(undefined, this.clock)
     const keys = await steps.sort([...byKey.keys()], (key) => key)
-    const size = Math.min(LIST_BATCH, Math.ceil(this.host.maxCalls / 2))
+    const roster = keys.length > 0 ? this.#readRoster(level) : undefined
+    await roster
+    const size = Math.min(LIST_BATCH, Math.ceil(this.host.maxCalls / (level === 'all' ? 3 : 2)))
     for (let index = 0; index < keys.length; index += size) {
       if (index > 0 && index % ITEMS_PER_TURN < size) await steps.pauseIfDue()
       this.host.assertOpen()
-      const statuses = keys.slice(index, index + size).map((key) => this.#statusToList(key, byKey.get(key) ?? []))
+      const statuses = keys
+        .slice(index, index + size)
+        .map((key) => this.#statusToList(key, byKey.get(key) ?? [], this.#readDetails(key, level, roster)))
       for (const status of await Promise.all(statuses)) if (status) yield status
     }
   }
 
   /** A record that cannot be read must hide neither its own job nor the others. */
-  async #statusToList(key: string, values: readonly string[]): Promise<JobStatus | null> {
+  async #statusToList(key: string, values: readonly string[], details?: Promise<Details>): Promise<JobStatus | null> {
     try {
       const record = new HistoryRecord(key, values)
       const slots = record.isEmpty ? new SlotRecord(key, []) : this.peekSlots(key)
-      return await this.#statusOf(record, ...(await Promise.all([slots, this.controls.peek(key)])))
+      const records = await Promise.all([slots, this.controls.peek(key)])
+      return await this.#statusOf(record, ...records, undefined, await details)
     } catch (error) {
       if ((error as LeaseError).code !== 'ERR_LEASE_BAD_RECORD') throw error
       return unreadableStatus(key, errorMessage(error))
@@ -238,6 +301,7 @@ export class Jobs {
     const isIntact = (value: string) => tryParse(value) !== null || isFromNewerVersion(value)
     const wallMs = this.clock.wall()
     const isEmpty = values.every(isIntact) && !statusOf(new HistoryRecord(key, values), slots, () => false, wallMs)
+    await this.archiver?.erase(key)
     if (isEmpty && !hasFreed) return false
     const writer = new HistoryWriter(this.sideRecords, key, this.host.options.resolve('try').options, isIntact)
     const change: Change = (record) => {
@@ -280,10 +344,16 @@ export class Jobs {
    * history that other writers keep locked does not count as failing.
    */
   save(key: string, writer: HistoryWriter, change: Change, expectsMore: boolean, mayBeBusy = false): Promise<boolean> {
-    const saved = writer.update(change, expectsMore).then(
+    let hasBatch = false
+    const changeAndClaim: Change = (record) => {
+      change(record)
+      if (!expectsMore && claimBatch(record)) hasBatch = true
+    }
+    const saved = writer.update(changeAndClaim, expectsMore).then(
       (record) => {
         this.#failing.delete(key)
         this.#see(record)
+        if (hasBatch) this.archiver?.add(record)
         return true
       },
       (error) => {
@@ -295,6 +365,12 @@ export class Jobs {
     )
     this.#writes.add(saved)
     return saved.finally(() => this.#writes.delete(saved))
+  }
+
+  /** Makes `close()` wait briefly for a write that never rejects. Absent in 0.4.0. */
+  track?(write: Promise<unknown>): void {
+    this.#writes.add(write)
+    void write.then(() => this.#writes.delete(write))
   }
 
   /** Repeats a failed change for some minutes, without keeping the process running. The key's next one replaces it. */
@@ -349,10 +425,11 @@ export class Jobs {
   }
 
   close(): Promise<void> {
+    for (const listener of this.beforeClose ?? []) listener()
     this.#watched.clear()
     this.#isClosed = true
     for (const timer of this.#resaves.values()) timer.cancel()
-    return this.sideRecords.close([...this.#writes])
+    return this.sideRecords.close(this.#writes)
   }
 
   #see(record: HistoryRecord): HistoryRecord {

@@ -42,6 +42,7 @@ export class HistoryRecord {
   schedules: Registration[] = []
   plan: StoredPlan | undefined
   floor = 0
+  archived: number | undefined
   #success: StoredHistory['success']
   readonly #values: readonly string[]
   #cleared = 0
@@ -80,9 +81,9 @@ export class HistoryRecord {
   }
 
   #fields(): Fields {
-    const { floor, plan, schedules, runs } = this
+    const { floor, archived, plan, schedules, runs } = this
     const [retainMs, cleared, success, attempts] = [this.#retainMs, this.#cleared, this.#success, [...this.#attempts]]
-    return { retainMs, cleared, floor, success, plan, schedules, attempts, runs }
+    return { retainMs, cleared, floor, archived, success, plan, schedules, attempts, runs }
   }
 
   #settle(): void {
@@ -98,6 +99,7 @@ export class HistoryRecord {
     this.#cleared = Math.max(this.#cleared, stored.cleared)
     this.#retainMs = Math.max(this.#retainMs, stored.retainMs)
     this.floor = Math.max(this.floor, stored.floor)
+    if (stored.archived) this.archived = Math.max(this.archived ?? 0, stored.archived)
     this.#success = newer(this.#success, stored.success)
     this.plan = newer(this.plan, stored.plan)
     this.schedules.push(...stored.schedules)
@@ -144,6 +146,10 @@ export class HistoryRecord {
   /** Entries up to about this time may have been dropped or cleared. */
   get completeSince(): number {
     return Math.max(this.floor, this.#cleared)
+  }
+
+  get cleared(): number {
+    return this.#cleared
   }
 
   get lastSuccessAt(): number | undefined {

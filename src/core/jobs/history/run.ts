@@ -2,6 +2,8 @@ import { LeaseError } from '../../../errors.js'
 import type { Timer } from '../../../runtime/environment.js'
 import type { ActiveLease } from '../../active-lease.js'
 import type { AcquireRequest } from '../../options.js'
+import { shortenMessage } from '../archive/format.js'
+import { stopOf } from '../control/format.js'
 import { patienceOf } from '../side-records.js'
 import type { Slot } from '../slot-record.js'
 import { type StoredRun, shorten, storedSlot } from './format.js'
@@ -27,6 +29,10 @@ export interface RunDetails {
   /** By default, one more than the history has for the slot. */
   readonly attempt?: number
   readonly request: Pick<AcquireRequest, 'options' | 'label'>
+  /** Set if a schedule would retry the run. It receives the last time at which the run was alive. */
+  readonly retryTerms?: ((aliveAt: number) => NonNullable<StoredRun['retry']>) | undefined
+  /** Whether the message of an error is stored. */
+  readonly recordErrors?: boolean | undefined
   /** Stores the rest of what the caller knows about the job. Absent if the run has no history. */
   readonly describe: Change | undefined
   /** Receives the change that records the end, if it could not be stored. By default, `Jobs` repeats it. */
@@ -36,6 +42,8 @@ export interface RunDetails {
 /** One run of a job under its lease. Reports it to the history, to observers and to the tracer. */
 export class RunRecorder {
   result: RunResult | undefined
+  /** Who has asked the run to stop. */
+  stoppedBy: string | undefined
   readonly #jobs: Jobs
   readonly #lease: ActiveLease
   readonly #details: RunDetails
@@ -46,6 +54,8 @@ export class RunRecorder {
   #workStartedAt: number
   #ended: Promise<void> | undefined
   #lifeTimer: Timer | undefined
+  /** The history into which the run was last put. */
+  #record: HistoryRecord | undefined
 
   constructor(jobs: Jobs, lease: ActiveLease, details: RunDetails) {
     this.#jobs = jobs
@@ -69,6 +79,30 @@ export class RunRecorder {
     const isSaved = !needsEntry || (await this.#waitFor(this.#jobs.save(this.#lease.key, this.#writer, change, true)))
     this.#workStartedAt = this.#jobs.clock.now()
     return isSaved === true
+  }
+
+  /** Calls `onStop` once if `stopJob()` asks for it before the run ends. */
+  watchForStop(onStop: (by: string) => void): void {
+    const { controls } = this.#jobs
+    const { slot, describe } = this.#details
+    const { key, fence } = this.#lease
+    if (!describe) return
+    const look = () => {
+      const stop = stopOf(controls.known(key), { slot, fence: String(fence), startedAt: this.#startedAt })
+      if (!stop || this.#ended || this.stoppedBy !== undefined) return
+      this.stoppedBy = stop.by
+      onStop(stop.by)
+    }
+    const unfollow = controls.follow?.(key, look)
+    if (unfollow) this.#lease.addEndListener(unfollow)
+    look()
+  }
+
+  /** Stores, in the background, why the run has failed. */
+  recordMessage(message: string, keep: 'start' | 'end'): void {
+    if (!this.#record || message === '') return
+    const text = shortenMessage(message, keep)
+    this.#jobs.archiver?.add(this.#record, { fence: String(this.#lease.fence), startedAt: this.#startedAt, text })
   }
 
   /** Records at intervals that the run is still alive, so that the time of its death is roughly known. */
@@ -121,7 +155,9 @@ export class RunRecorder {
     const { lost } = lease
     const outcome = lost ? 'lost' : failure ? 'failed' : 'succeeded'
     const cause = lost ? { error: lost, summary: `${summarize(lost)} ${lost.reason}` } : failure
-    const error = cause && shorten(cause.summary ?? summarize(cause.error))
+    const stoppedBy = cause && this.stoppedBy
+    const stopped = stoppedBy && !lost ? `stopped by ${stoppedBy}` : undefined
+    const error = cause && shorten(stopped ?? cause.summary ?? summarize(cause.error))
     const durationMs = jobs.clock.now() - this.#workStartedAt
     const endedAt = Math.floor(jobs.clock.wall())
     this.result = { outcome, summary: error }
@@ -129,8 +165,10 @@ export class RunRecorder {
     const details = { outcome, durationMs, ...(cause && { error: cause.error }) } as const
     jobs.emit(lease.key, trigger?.plannedAt ?? slot, trigger ? { ...details, triggered: true } : details)
     if (!describe) return
-    const change: Change = (record) => this.#put(record, { outcome, endedAt, ...(error && { error }) })
+    const change: Change = (record) =>
+      this.#put(record, { outcome, endedAt, ...(error && { error }), ...(stoppedBy && { stoppedBy }) })
     const saved = this.#save(change)
+    if (cause && !failure?.summary && this.#details.recordErrors) this.recordMessage(messageOf(cause.error), 'start')
     if (!lost) await this.#waitFor(saved)
   }
 
@@ -157,13 +195,32 @@ export class RunRecorder {
     })
   }
 
-  #put(record: HistoryRecord, result: Pick<StoredRun, 'outcome' | 'endedAt' | 'aliveAt' | 'error'>): void {
+  #put(
+    record: HistoryRecord,
+    result: Pick<StoredRun, 'outcome' | 'endedAt' | 'aliveAt' | 'error' | 'stoppedBy'>,
+  ): void {
     const { slot, trigger, request, describe } = this.#details
     describe?.(record)
     this.#attempt ??= Math.max(0, ...record.runsOf(slot).map(({ attempt }) => attempt)) + 1
     const holder = { label: shorten(request.label), fence: String(this.#lease.fence), startedAt: this.#startedAt }
     const run = { ...storedSlot(slot), ...(trigger && { trigger }), attempt: this.#attempt, controlled: 1 } as const
-    record.putRun({ ...run, ...holder, ...result }, this.#jobs.clock.wall())
+    const mayRetry = result.outcome !== 'succeeded' && this.stoppedBy === undefined
+    const retry = mayRetry && this.#details.retryTerms?.(result.endedAt ?? result.aliveAt ?? this.#startedAt)
+    const terms = { ...(this.#jobs.controls.follow && ({ stoppable: 1 } as const)), ...(retry && { retry }) }
+    record.putRun({ ...run, ...terms, ...holder, ...result }, this.#jobs.clock.wall())
+    this.#record = record
+  }
+}
+
+/** Includes the causes, because a message such as `fetch failed` says little. */
+function messageOf(error: unknown, causes = 3): string {
+  try {
+    const { message, cause, errors } = Object(error) as Partial<AggregateError>
+    const inner: unknown = cause ?? errors?.[0]
+    const own = String(message || error)
+    return inner === undefined || causes === 0 ? own : `${own}\ncaused by: ${messageOf(inner, causes - 1)}`
+  } catch {
+    return ''
   }
 }
 

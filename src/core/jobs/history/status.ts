@@ -1,6 +1,9 @@
 /** Derives what `history()` reports from the stored records. */
+
 import type { Holding } from '../../../store.js'
-import { activePause, type Control, NO_CONTROL, triggerSlot } from '../control/format.js'
+import type { Archive } from '../archive/format.js'
+import { earlierRuns, type JobFailure, type RunSummary } from '../archive/status.js'
+import { activePause, type Control, NO_CONTROL, stopOf, triggerSlot, wasPaused } from '../control/format.js'
 import {
   afterPauses,
   expiredTriggers,
@@ -11,20 +14,14 @@ import {
   waitingTriggers,
 } from '../control/status.js'
 import { wakeTimeOf } from '../idle-poll.js'
+import type { JobReplicas } from '../replicas/status.js'
 import { digest, type SlotRecord } from '../slot-record.js'
 import { confirmationOf, deadlineOf, isFromFuture, rivalOf } from './deadline.js'
 import { type StoredRun, shorten, slotId } from './format.js'
+import type { JobRun, RunOutcome } from './job-run.js'
 import { type HistoryRecord, MAX_RUNS, MAX_SKEW_MS, timeOf } from './record.js'
 
-/**
- * - `running`: the run has no recorded end, and holds the key.
- * - `succeeded`, `failed`: the work returned or threw.
- * - `lost`: the lease ended before the work did.
- * - `missed`: the catch-up window of the planned time has closed or the trigger has expired, with no start on record.
- * - `unknown`: the run has no recorded end, and no longer holds the key. Its process has probably died.
- * - `unrecorded`: the slot was used by a caller that keeps no history.
- */
-export type RunOutcome = 'running' | 'succeeded' | 'failed' | 'lost' | 'missed' | 'unknown' | 'unrecorded'
+export type { JobRun, RunOutcome }
 
 /**
  * - `failed`: a run failed, lost its lease or died, and no later one has succeeded.
@@ -35,25 +32,13 @@ export type RunOutcome = 'running' | 'succeeded' | 'failed' | 'lost' | 'missed' 
  */
 export type JobProblem = 'failed' | 'overdue' | 'conflict' | 'clock' | 'unreadable'
 
-/** An entry in the history of a job. */
-export interface JobRun {
-  /** A long name is shortened. `null` for a named slot that has no entry, because only its digest is stored. */
-  readonly slot: Date | string | null
-  readonly outcome: RunOutcome
-  /** Set if `triggerJob()` asked for the run. `slot` is then its `plannedAt`. */
-  readonly trigger?: Pick<JobTrigger, 'id' | 'by'>
-  /** The holder's label. */
-  readonly label?: string
-  /** Counts from 1. Absent if the work did not start. */
-  readonly attempt?: number
-  readonly startedAt?: Date
-  readonly endedAt?: Date
-  /** The error's name and code, or a command's exit status. Never the message. */
-  readonly error?: string
-  /** With `missed`: how many consecutive times were missed, of which `slot` is the latest. */
-  readonly count?: number
-  /** With `missed`: who held the key when a scheduler last tried to start the run. */
-  readonly holder?: string
+/** An attempt that a schedule has yet to start. */
+export interface JobRetry {
+  readonly plannedAt: Date
+  readonly attempt: number
+  readonly maxAttempts: number
+  /** When its window closes. After a crash, replicas that saw the run alive can allow somewhat longer. */
+  readonly until: Date
 }
 
 /** The result of `history()`. For display and monitoring only. */
@@ -72,6 +57,18 @@ export interface JobStatus {
   readonly problem?: JobProblem
   /** The last ten, newest first. */
   readonly runs: readonly JobRun[]
+  /** Set between a failed attempt and the next. */
+  readonly retry?: JobRetry
+  /** Set if `stopJob()` has asked the run in progress to end. */
+  readonly stop?: { readonly by: string; readonly at: Date }
+  /** With `details`: the last 100 runs, newest first. */
+  readonly recent?: readonly RunSummary[]
+  /** With `details`: the last run that failed, lost its lease or died, however many have succeeded since. */
+  readonly lastFailure?: JobFailure
+  /** With `details`, for `schedule()`. It affects neither `state` nor `problem`. */
+  readonly replicas?: JobReplicas
+  /** With `details`: why some of them could not be read. */
+  readonly detailsError?: string
   /** When the last successful run ended. */
   readonly lastSuccessAt?: Date
   /** For `schedule()`: the earliest planned time that has neither started nor been recorded as missed. */
@@ -139,6 +136,7 @@ export function statusOf(
   isRunning: (run: OpenRun) => boolean,
   wallMs: number,
   control: Control = NO_CONTROL,
+  archive?: Archive,
 ): JobStatus | null {
   const used = slots.entries()
   record.withdrawMisses((time) => used.some(({ id }) => id === time))
@@ -155,6 +153,8 @@ export function statusOf(
   const facts = {
     ...(triggers.length > 0 && { triggers }),
     runs: placeMisses(joinMisses(runs).slice(0, MAX_RUNS)),
+    ...pendingOf(record, slots, isRunning, wallMs, control),
+    ...(archive && earlierRuns(archive, record, placeMisses(joinMisses(runs)), (run) => toRun(run, false))),
     ...dates({
       lastSuccessAt: record.lastSuccessAt,
       nextRunAt: pause ? undefined : next,
@@ -183,6 +183,29 @@ export function statusOf(
     ...facts,
     ...(rival && problem === 'conflict' && { otherSchedule: { cron: rival.cron, timeZone: rival.timeZone } }),
   }
+}
+
+/** Returns the stop and the retry that have yet to happen. */
+function pendingOf(
+  { runs }: HistoryRecord,
+  slots: SlotRecord,
+  isRunning: (run: OpenRun) => boolean,
+  wallMs: number,
+  control: Control,
+): Pick<JobStatus, 'retry' | 'stop'> {
+  const started = runs.filter(({ attempt }) => attempt > 0)
+  const running = started[0]?.outcome === 'running' && isRunning(started[0]) ? started[0] : undefined
+  const stop = running && stopOf(control, running)
+  const pending = stop ? { stop: { by: stop.by, at: new Date(stop.at) } } : {}
+  const last = started.find(({ slot }) => typeof slot === 'number')
+  if (!last || last === running || !Array.isArray(last.retry)) return pending
+  const [plannedAt, [maxAttempts, until]] = [Number(last.slot), last.retry]
+  const isRerun = ({ trigger, outcome, order }: StoredRun) =>
+    trigger?.plannedAt === plannedAt && outcome === 'succeeded' && order > last.order
+  const isCancelled = stopOf(control, last) || wasPaused(control, plannedAt, Number.POSITIVE_INFINITY)
+  if (isCancelled || wallMs > until || slots.has(plannedAt) || runs.some(isRerun)) return pending
+  const retry = { plannedAt: new Date(plannedAt), attempt: last.attempt + 1, maxAttempts, until: new Date(until) }
+  return { ...pending, retry }
 }
 
 type BareSlots = ReturnType<typeof bareSlots>
@@ -281,6 +304,7 @@ function toRun(run: StoredRun, isRunning: boolean): JobRun {
     ...(label !== undefined && { label }),
     ...(attempt > 0 && { attempt }),
     ...dates({ startedAt, endedAt }),
+    ...(run.stoppedBy !== undefined && { stoppedBy: run.stoppedBy }),
     ...(error !== undefined && { error }),
   }
 }

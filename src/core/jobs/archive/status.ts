@@ -1,0 +1,57 @@
+/** What the archive adds to the status of a job. */
+import { OUTCOMES, type StoredRun } from '../history/format.js'
+import type { JobRun, RunOutcome } from '../history/job-run.js'
+import type { HistoryRecord } from '../history/record.js'
+import { type Archive, MAX_RECENT_RUNS, precedes } from './format.js'
+
+/** The outcome and duration of a run. */
+export interface RunSummary {
+  readonly outcome: RunOutcome
+  /** Its start, or else its planned time. */
+  readonly at?: Date
+  /** Absent unless both its start and its end are recorded. */
+  readonly durationMs?: number
+  /** With `missed`: how many consecutive times were missed. */
+  readonly count?: number
+}
+
+/** A run that failed, lost its lease or died. */
+export interface JobFailure extends JobRun {
+  /** With `recordErrors` or `--record-output`: the error's message or the end of the output. */
+  readonly message?: string
+}
+
+export const hasFailed = ({ outcome }: Pick<JobRun, 'outcome'>): boolean =>
+  outcome === 'failed' || outcome === 'lost' || outcome === 'unknown'
+
+/** `runs` are all that `record` shows, newest first. */
+export function earlierRuns(
+  { runs: archived, failure, message }: Archive,
+  record: HistoryRecord,
+  runs: readonly JobRun[],
+  toRun: (run: StoredRun) => JobRun,
+): { recent: RunSummary[]; lastFailure?: JobFailure } {
+  const earlier = archived.filter(([order]) => precedes(record, order)).map(fromArchived)
+  const recent = [...runs.map(toSummary), ...earlier].slice(0, MAX_RECENT_RUNS)
+  const last = runs.find(hasFailed) ?? (failure && precedes(record, failure.order) ? toRun(failure) : undefined)
+  if (!last) return { recent }
+  const startedAt = Number(last.startedAt)
+  const entry = record.runs.find((run) => hasFailed(run) && run.startedAt === startedAt) ?? failure
+  const isItsMessage = message?.startedAt === startedAt && message.fence === entry?.fence
+  return { recent, lastFailure: isItsMessage ? { ...last, message: message.text } : last }
+}
+
+function toSummary({ outcome, slot, startedAt, endedAt, count }: JobRun): RunSummary {
+  const at = startedAt ?? (slot instanceof Date && slot)
+  const duration = startedAt && endedAt && { durationMs: Math.max(+endedAt - +startedAt, 0) }
+  return { outcome, ...(at && { at }), ...duration, ...(count !== undefined && { count }) }
+}
+
+function fromArchived([, index, at, amount]: Archive['runs'][number]): RunSummary {
+  const outcome = OUTCOMES[index] ?? 'running'
+  return {
+    outcome: outcome === 'running' ? 'unknown' : outcome,
+    ...(at !== null && { at: new Date(at) }),
+    ...(amount !== null && (outcome === 'missed' ? { count: amount } : { durationMs: amount })),
+  }
+}

@@ -1,0 +1,34 @@
+import type { JobTrigger } from '../control/status.js'
+
+/**
+ * - `running`: the run has no recorded end, and holds the key.
+ * - `succeeded`, `failed`: the work returned or threw.
+ * - `lost`: the lease ended before the work did.
+ * - `missed`: the catch-up window of the planned time has closed or the trigger has expired, with no start on record.
+ * - `unknown`: the run has no recorded end, and no longer holds the key. Its process has probably died.
+ * - `unrecorded`: the slot was used by a caller that keeps no history.
+ */
+export type RunOutcome = 'running' | 'succeeded' | 'failed' | 'lost' | 'missed' | 'unknown' | 'unrecorded'
+
+/** An entry in the history of a job. */
+export interface JobRun {
+  /** A long name is shortened. `null` for a named slot that has no entry, because only its digest is stored. */
+  readonly slot: Date | string | null
+  readonly outcome: RunOutcome
+  /** Set if `triggerJob()` asked for the run. `slot` is then its `plannedAt`. */
+  readonly trigger?: Pick<JobTrigger, 'id' | 'by'>
+  /** The holder's label. */
+  readonly label?: string
+  /** Counts from 1. Absent if the work did not start. */
+  readonly attempt?: number
+  readonly startedAt?: Date
+  readonly endedAt?: Date
+  /** The error's name and code, or a command's exit status. Never the message. */
+  readonly error?: string
+  /** Who ended the run with `stopJob()`. */
+  readonly stoppedBy?: string
+  /** With `missed`: how many consecutive times were missed, of which `slot` is the latest. */
+  readonly count?: number
+  /** With `missed`: who held the key when a scheduler last tried to start the run. */
+  readonly holder?: string
+}

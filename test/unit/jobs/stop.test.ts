@@ -1,0 +1,82 @@
+/** `stopJob()` and pending retries, in virtual time at a round trip of 60 ms. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { test } from 'node:test'
+import { createFleet, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+
+const untilAborted = (lease) => once(lease.signal, 'abort')
+const fail = () => Promise.reject(new RangeError())
+
+/** Two replicas and an operator, 20 s after the first planned time. */
+async function setUp(work, options = {}) {
+  const fleet = createFleet('2030-01-01T00:09:50Z')
+  const alerts = []
+  const all = { cron: '*/10 * * * *', retries: 9, onError() {}, onAlert: (each) => alerts.push(each), ...options }
+  const replicas = [0, -SECOND].map((skewMs) => fleet.replica({ skewMs, hasSteadyWall: false }))
+  for (const replica of replicas) replica.schedule(all, work)
+  const { leases } = fleet.replica({ label: 'operator' })
+  await fleet.env.advance(30 * SECOND)
+  const wait = (promise) => fleet.env.runUntil(promise)
+  const stop = (key = 'job') => wait(leases.stopJob(key, { by: 'ana', waitMs: 10 * SECOND }))
+  return { fleet, replicas, leases, alerts, wait, stop }
+}
+
+test('a stopped run fails, names who asked, is reported once and is not retried', async () => {
+  for (const options of [{}, { retries: 0 }, { idlePollMs: Infinity }]) {
+    const { fleet, alerts, stop } = await setUp(untilAborted, options)
+    const { outcome, run } = await stop()
+    assert.deepEqual([outcome, run.outcome, run.stoppedBy], ['stopped', 'failed', 'ana'])
+    assert.deepEqual([await stop(), (await fleet.history()).retry], [{ outcome: 'not-running' }, undefined])
+    await fleet.env.advance(MINUTE)
+    assert.deepEqual(alerts.map(({ summary }) => summary), ['stopped by ana'])
+    await fleet.env.advance(10 * MINUTE)
+    assert.deepEqual([await fleet.outcomes(), fleet.warnings], [['running', 'failed'], []])
+  }
+})
+
+test('work that ignores the request keeps its lease, and its success counts', async () => {
+  const { fleet, stop } = await setUp((lease, _run, self) => self.sleep(2 * MINUTE).then(() => lease.assertHeld()))
+  assert.deepEqual([(await stop()).outcome, (await fleet.history()).stop.by], ['asked', 'ana'])
+  await fleet.env.advance(3 * MINUTE)
+  assert.deepEqual([await fleet.outcomes(), (await fleet.history()).stop], [['succeeded'], undefined])
+})
+
+test('a run whose process dies before it reads the request is not retried', async () => {
+  const { fleet, replicas, stop } = await setUp(untilAborted)
+  void replicas[0].kill()
+  await stop()
+  await fleet.env.advance(5 * MINUTE)
+  assert.deepEqual(await fleet.outcomes(), ['unknown'])
+})
+
+test('a pending retry is shown until it is cancelled, paused or too late', async () => {
+  for (const end of [
+    async ({ stop }) => assert.equal((await stop()).outcome, 'retry-cancelled'),
+    async ({ wait, leases }) => assert.equal((await wait(leases.pauseJob('job', { by: 'ana' }))).by, 'ana'),
+    ({ replicas, fleet }) => replicas.map((each) => each.kill()) && fleet.env.advance(10 * MINUTE),
+  ]) {
+    const world = await setUp(fail)
+    const { fleet } = world
+    await fleet.env.advance(5 * SECOND)
+    const count = fleet.starts.length
+    const [plannedAt, until] = [new Date('2030-01-01T00:10Z'), new Date('2030-01-01T00:19:59.999Z')]
+    assert.deepEqual((await fleet.history()).retry, { plannedAt, attempt: count + 1, maxAttempts: 10, until })
+    await end(world)
+    assert.equal((await fleet.history()).retry, undefined)
+    await fleet.env.advance(3 * MINUTE)
+    assert.equal(fleet.starts.length, count)
+  }
+})
+
+test('a run of once() can be stopped, and uses up its slot despite retry', async () => {
+  const { fleet, wait, stop } = await setUp(() => {})
+  const { leases } = fleet.replica()
+  const call = () => leases.once('export', { slot: 'a', retry: true }, untilAborted)
+  const rejected = assert.rejects(call(), { reason: 'revoked', message: /stopped by ana/ })
+  await fleet.env.advance(SECOND)
+  assert.equal((await stop('export')).outcome, 'stopped')
+  await wait(rejected)
+  assert.deepEqual(await wait(call()), { ran: false, reason: 'done' })
+  await assert.rejects(stop('exprot'), { code: 'ERR_LEASE_NO_JOB' })
+  await assert.rejects(leases.stopJob('export', { by: '' }), /by/)
+})
