@@ -25,6 +25,7 @@ const HANDLERS: Record<string, () => Promise<(parsed: Parsed) => Promise<number>
   pause: async () => (await import('./commands/job-control.js')).pause,
   resume: async () => (await import('./commands/job-control.js')).resume,
   trigger: async () => (await import('./commands/job-control.js')).trigger,
+  stop: async () => (await import('./commands/job-control.js')).stop,
   elect: async () => (await import('./commands/elect.js')).elect,
   leader: async () => (await import('./commands/leader.js')).leader,
   acquire: async () => (await import('./commands/acquire.js')).acquire,

@@ -1,5 +1,5 @@
 import type { AsyncResource } from 'node:async_hooks'
-import { LeaseError, type LeaseLostError } from '../errors.js'
+import { LeaseError, LeaseLostError } from '../errors.js'
 import type { Timer } from '../runtime/environment.js'
 import { MIN_GAP_MS } from '../runtime/pause-log.js'
 import type {
@@ -259,6 +259,18 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
       if (this.#lost) this.#abortController.abort(this.#lost)
     }
     return this.#abortController.realSignal()
+  }
+
+  /** Aborts the signal as a revocation would, but keeps the lease. Returns the signal's reason. */
+  interrupt(message: string): LeaseLostError {
+    const error = new LeaseLostError(message, this.#lossDetails('revoked', 0))
+    this.#abortController ??= new LazyAbortController()
+    this.#context.runInAsyncScope(() => this.#abortController?.abort(error))
+    return error
+  }
+
+  get isSignalUsed(): boolean {
+    return this.#abortController?.hasRealSignal ?? false
   }
 
   get deadline(): number {

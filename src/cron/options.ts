@@ -31,6 +31,8 @@ export interface ScheduleOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
    * retry is open. Default 4,800.
    */
   readonly idlePollMs?: number
+  /** Stores the message of the last error, which can contain secrets, for `lastFailure`. Default `false`. */
+  readonly recordErrors?: boolean
   /** Stops the schedule, like `stop()`. */
   readonly signal?: AbortSignal
   /** Receives the error of each run that fails or loses its lease. By default each becomes a warning. */
@@ -53,7 +55,7 @@ export interface ScheduledRun {
 
 const OPTIONS = ['cron', 'timeZone', 'catchUpMs', 'retries', 'jitterMs', 'idlePollMs', 'onError', 'onAlert', 'signal']
 const LEASE_OPTIONS = ['ttlMs', 'label', 'minHoldMs', 'maxHoldMs', 'life']
-export const SCHEDULE_OPTIONS = [...OPTIONS, ...LEASE_OPTIONS]
+export const SCHEDULE_OPTIONS = [...OPTIONS, 'recordErrors', ...LEASE_OPTIONS]
 export const DEFAULT_CATCH_UP_MS = 3_600_000
 /** A punctual run also needs some time to take its lease. */
 export const MIN_CATCH_UP_MS = 1_000
@@ -62,6 +64,7 @@ export const MIN_IDLE_POLL_MS = 1_000
 
 interface ResolvedOptions extends Required<Pick<ScheduleOptions, 'catchUpMs' | 'retries' | 'jitterMs' | 'idlePollMs'>> {
   readonly calendar: Calendar
+  readonly recordErrors: boolean
   readonly request: AcquireRequest
   readonly onError: ScheduleOptions['onError']
   readonly onAlert: ScheduleOptions['onAlert']
@@ -71,23 +74,28 @@ interface ResolvedOptions extends Required<Pick<ScheduleOptions, 'catchUpMs' | '
 export function resolveOptions(jobs: Jobs, options: AllowUndefined<ScheduleOptions>): ResolvedOptions {
   checkCallOptions('schedule', options, SCHEDULE_OPTIONS)
   const { cron, timeZone, catchUpMs = DEFAULT_CATCH_UP_MS, retries = 0, onError, onAlert, ...others } = options
-  const { jitterMs = 0, idlePollMs = DEFAULT_IDLE_POLL_MS, ...rest } = others
+  const { jitterMs = 0, idlePollMs = DEFAULT_IDLE_POLL_MS, recordErrors = false, ...rest } = others
   const calendar = Calendar.of(cron, timeZone, jobs.clock.wall())
   if (catchUpMs !== Number.POSITIVE_INFINITY)
     check.duration('catchUpMs', catchUpMs, MAX_RETAIN_MS, MIN_CATCH_UP_MS, ', or Infinity')
   check.integer('retries', retries, [0, MAX_RETRIES])
   check.duration('jitterMs', jitterMs, MAX_MS)
   if (options.idlePollMs !== undefined) checkIdlePoll(jobs, idlePollMs)
+  check.boolean('recordErrors', recordErrors)
+  if (recordErrors && !jobs.archiver) throw olderCopyError('recordErrors')
   if (onError !== undefined) check.callable('onError', onError)
   if (onAlert !== undefined) check.callable('onAlert', onAlert)
   const request = jobs.host.options.resolve('try', rest)
-  return { calendar, catchUpMs, retries, jitterMs, idlePollMs, request, onError, onAlert }
+  return { calendar, catchUpMs, retries, jitterMs, idlePollMs, recordErrors, request, onError, onAlert }
 }
 
 function checkIdlePoll(jobs: Jobs, ms: number): void {
   if (ms !== Number.POSITIVE_INFINITY) check.duration('idlePollMs', ms, MAX_MS, MIN_IDLE_POLL_MS, ', or Infinity')
-  if (jobs.controls.inbox.hasIntervals) return
-  const message =
-    'schedule: leases comes from an older copy of holdfast, which lacks idlePollMs. Find it with npm ls holdfast'
-  throw new LeaseError('ERR_LEASE_UNSUPPORTED', message)
+  if (!jobs.controls.inbox.hasIntervals) throw olderCopyError('idlePollMs')
+}
+
+function olderCopyError(option: string): LeaseError {
+  const cause = `leases comes from an older copy of holdfast, which lacks ${option}`
+  const message = `schedule: ${cause}. Find it with npm ls holdfast`
+  return new LeaseError('ERR_LEASE_UNSUPPORTED', message)
 }

@@ -1,4 +1,5 @@
 /** Explains the problem of a job. A reason states what the store shows, and names a cause only if one was observed. */
+import type { JobFailure } from '../core/jobs/archive/status.js'
 import type { JobPause, JobTrigger } from '../core/jobs/control/status.js'
 import type { JobRun, JobStatus } from '../core/jobs/history/status.js'
 import { fullTime } from './wall-time.js'
@@ -21,6 +22,21 @@ export function describePause({ by, since, until, reason }: JobPause): string {
 export const describeTrigger = ({ by, plannedAt, expiresAt }: JobTrigger): string =>
   `triggered by ${by} for ${fullTime(+plannedAt)}, waiting for a host until ${fullTime(+expiresAt)}`
 
+export const describeRetry = ({ plannedAt, attempt, maxAttempts, until }: NonNullable<JobStatus['retry']>): string =>
+  `attempt ${attempt} of ${maxAttempts} for ${fullTime(+plannedAt)} can start until ${fullTime(+until)}`
+
+export const describeStop = ({ by, at }: NonNullable<JobStatus['stop']>): string =>
+  `${by} asked at ${fullTime(+at)} to stop the run, which has not ended yet`
+
+/** Returns `undefined` if a replica is present, or the status does not have the replicas. */
+export function explainReplicas({ replicas, detailsError }: JobStatus): string | undefined {
+  if (replicas?.state === 'absent') return 'no replica is running: all that have reported have stopped or are silent'
+  if (replicas?.state !== 'unknown') return undefined
+  const isUnread = detailsError !== undefined && replicas.list.length === 0
+  const cause = isUnread ? 'a record could not be read' : 'those with holdfast 0.4.0 or older do not report'
+  return `no replica is known to be running: ${cause}`
+}
+
 /** Says why the job is paused, late or not in order. Returns `undefined` if it is none of these. */
 export function explain(job: JobStatus, wall: number): string | undefined {
   const { problem, runs, nextRunAt, overdueAt, holder, pause } = job
@@ -42,7 +58,7 @@ export function explain(job: JobStatus, wall: number): string | undefined {
       return `its replicas have had two schedules for more than an hour, ${names.join(' and ')}; give all the same`
     }
     case 'failed':
-      return `${ended && explainFailure(ended, inProgress !== '')}${inProgress}`
+      return `${ended && explainFailure(job.lastFailure ?? ended, inProgress !== '')}${inProgress}`
     case 'overdue': {
       const held = holder === undefined ? '' : `; the key is now held by ${holder}`
       // A run that ends its process is followed by misses, which must not hide it.
@@ -58,12 +74,13 @@ export function explain(job: JobStatus, wall: number): string | undefined {
 
 const NOT_CALLED = 'nothing has called the job, or its callers found the key held or could not use the store'
 
-export const NO_MESSAGES = "error messages are not stored, so look in that host's log or use onError"
-const COMMAND_ENDING = /^(?:exit status|killed by|terminated:|not started:) /
+export const NO_MESSAGES =
+  "error messages are not stored without recordErrors, so look in that host's log or use onError"
+const COMMAND_ENDING = /^(?:exit status|killed by|terminated:|not started:|stopped by) /
 
 /** The ending of a command is stored whole, but only the name and code of an error are. */
-export const lacksMessage = ({ outcome, error }: JobRun): boolean =>
-  outcome === 'failed' && error !== undefined && !COMMAND_ENDING.test(error)
+export const lacksMessage = ({ outcome, error, message }: JobFailure): boolean =>
+  outcome === 'failed' && !message && error !== undefined && !COMMAND_ENDING.test(error)
 
 function explainFailure(run: JobRun, isPrevious = false): string | undefined {
   const { outcome, label = 'an unknown host', attempt, error } = run

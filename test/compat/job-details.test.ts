@@ -15,7 +15,10 @@ for (const old of releases('schedule')) {
     const { leases: operator } = fleet.replica()
     const details = () => wait(operator.history('job', { details: true }))
     const modern = fleet.replica({ skewMs: SECOND, hasSteadyWall: false })
-    modern.schedule({ ...OPTIONS, recordErrors: true }, ({ signal }) => fleet.starts.length > 1 || once(signal, 'abort'))
+    modern.schedule(
+      { ...OPTIONS, recordErrors: true },
+      ({ signal }) => fleet.starts.length > 1 || once(signal, 'abort'),
+    )
     await upgrade(old)
     fleet.replica().schedule(OPTIONS, (_lease, _run, self) => self.sleep(40 * SECOND))
     await fleet.env.advance(65 * SECOND)
@@ -27,7 +30,10 @@ for (const old of releases('schedule')) {
     await fleet.env.advance(40 * SECOND)
 
     const { recent, lastFailure, replicas } = await details()
-    assert.deepEqual(recent.map(({ outcome }) => outcome), [...Array(17).fill('succeeded'), 'failed'])
+    assert.deepEqual(
+      recent.map(({ outcome }) => outcome),
+      [...Array(17).fill('succeeded'), 'failed'],
+    )
     assert.match(lastFailure.message, /stopped by ana/)
     assert.deepEqual([replicas.state, fleet.starts.length, fleet.warnings], ['unknown', 18, []])
     const reader = (await old.load('.')).createLeases(fleet.server.connect(), { environment: fleet.env })

@@ -31,7 +31,7 @@ export async function history(parsed: Parsed): Promise<number> {
 async function report(key: string, target: Target, json: boolean): Promise<boolean> {
   // The holder may be what keeps the job from running.
   const [job, holding] = await withLeases(target, (leases) =>
-    Promise.all([leases.history(key), json ? null : leases.inspect(key).catch(() => null)]),
+    Promise.all([leases.history(key, { details: true }), json ? null : leases.inspect(key).catch(() => null)]),
   )
   if (json) await print(`${JSON.stringify(job, null, 2)}\n`)
   else if (job) {

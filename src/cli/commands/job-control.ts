@@ -1,9 +1,9 @@
-/** `holdfast pause`, `resume` and `trigger`. Each exits with 1 if the key has no job. */
+/** `holdfast pause`, `resume`, `trigger` and `stop`. Each exits with 1 if the key has no job. */
 import { hostname, userInfo } from 'node:os'
 import { awaitRun, MAX_REASON_BYTES, type TriggerResult } from '../../core/jobs/control/operations.js'
 import { JOBS } from '../../core/jobs/history/jobs.js'
 import type { Leases } from '../../core/leases.js'
-import { describePause } from '../../display/job-reasons.js'
+import { describePause, explainReplicas } from '../../display/job-reasons.js'
 import { fullTime } from '../../display/wall-time.js'
 import type { LeaseError } from '../../errors.js'
 import * as check from '../../util/validate.js'
@@ -11,7 +11,7 @@ import { asUsage, CliError, EXIT } from '../exit.js'
 import { print, say } from '../output/output.js'
 import type { Parsed } from '../parser/args.js'
 import { readFlags } from '../parser/flags.js'
-import { PAUSE_FLAGS, RESUME_FLAGS, TRIGGER_FLAGS } from '../specs/job-control.js'
+import { PAUSE_FLAGS, RESUME_FLAGS, STOP_FLAGS, TRIGGER_FLAGS } from '../specs/job-control.js'
 import { resolveTarget, suggestCommand, type Target } from '../stores/target.js'
 import { storeUrlHint } from '../stores/url-hint.js'
 import { parseKey, withLeases } from './common.js'
@@ -52,6 +52,9 @@ export async function trigger(parsed: Parsed): Promise<number> {
     const next = waitMs === undefined ? `for the result, see ${history}` : 'waiting for the run to end'
     const what = `${JSON.stringify(key)} for ${fullTime(+stored.plannedAt)} (store: ${target.location})`
     if (!json) say(`triggered ${what}; ${next}`)
+    const job = await jobs.status(key, undefined, 'replicas').catch(() => null)
+    const obstacle = job && explainReplicas(job)
+    if (obstacle) say(`${obstacle}; the trigger expires at ${fullTime(+stored.expiresAt)}`)
     return waitMs === undefined ? stored : awaitRun(jobs, key, stored, jobs.clock.now() + waitMs)
   })
   if (json) await printJson({ key, ...result })
@@ -60,6 +63,35 @@ export async function trigger(parsed: Parsed): Promise<number> {
   const subject = `the triggered run of ${JSON.stringify(key)}`
   if (exitCode !== EXIT.ok) say(`${subject} ${ending}; see ${history}`)
   else if (!json) say(`${subject} ${ending}`)
+  return exitCode
+}
+
+export async function stop(parsed: Parsed): Promise<number> {
+  const key = parseKey(parsed)
+  const { json, label, waitMs } = readFlags(parsed, STOP_FLAGS)
+  const target = resolveTarget(parsed)
+  const result = await withJob(target, key, label, (leases) => leases.stopJob(key, { waitMs }))
+  const name = JSON.stringify(key)
+  const run = `the run of ${name} on ${result.run?.label ?? 'an unknown host'}`
+  const [history, pause, revoke] = ['history', 'pause', 'revoke'].map((each) => suggestCommand(target, each, key))
+  const reports: Record<typeof result.outcome, [exitCode: number, message: string]> = {
+    asked:
+      waitMs === undefined
+        ? [EXIT.ok, `asked ${run} to stop; for the result, see ${history}`]
+        : [EXIT.held, `asked ${run} to stop, but it has not ended yet; to take its lease away: ${revoke}`],
+    stopped: [EXIT.ok, `stopped ${run}; it is not retried`],
+    ended: [EXIT.ok, `${run} ended before it could be stopped; see ${history}`],
+    'retry-cancelled': [EXIT.ok, `${name} is not running; cancelled its pending retry`],
+    'not-running': [EXIT.no, `${name} is not running (store: ${target.location}); to prevent later runs: ${pause}`],
+    unsupported: [
+      EXIT.no,
+      `cannot stop ${run}, which has holdfast 0.4.0 or older, or has not recorded its start; ` +
+        `to prevent a retry and take its lease away: ${pause} && ${revoke}`,
+    ],
+  }
+  const [exitCode, message] = reports[result.outcome]
+  if (json) await printJson({ key, ...result })
+  if (!json || exitCode !== EXIT.ok) say(message)
   return exitCode
 }
 

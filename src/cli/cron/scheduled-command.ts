@@ -30,7 +30,7 @@ import { waitToSpawn } from './spawn-queue.js'
 /** What the jobs of one process share. */
 export interface CronContext {
   readonly session: CommandSession
-  readonly options: Required<Pick<ScheduleOptions, 'retries'>> & Pick<ScheduleOptions, 'catchUpMs'>
+  readonly options: Required<Pick<ScheduleOptions, 'retries'>> & Pick<ScheduleOptions, 'catchUpMs' | 'recordErrors'>
   readonly idle: IdleReport
   readonly log: JsonLog | null
   readonly hooks: Hooks
@@ -176,7 +176,8 @@ export class ScheduledCommand {
     const { signals, request } = session
     const { plannedAt, attempt, triggered } = started
     this.isRunning = true
-    const capture = await (prefixesOutput ? OutputCapture.open(`[${job.key}] `) : hooks.captureOutput())
+    const prefix = prefixesOutput ? `[${job.key}] ` : undefined
+    const capture = await (prefix || options.recordErrors ? OutputCapture.open(prefix) : hooks.captureOutput())
     await waitToSpawn()
     onSpawn()
     // The planned time is used up, so a drain lets it run.
@@ -194,6 +195,7 @@ export class ScheduledCommand {
     if (!request.quiet) say(`starting ${subject}`)
     const [startedAt, startedAtWall] = [this.#clock.now(), this.#clock.wall()]
     const { exitCode, output } = await runJob(session, job, started, capture)
+    if (options.recordErrors && output) started.run?.recordOutput(output.toString())
     if (signals.interrupted.aborted) this.lastExitCode = exitCode
     const hasSucceeded = started.run?.hasSucceeded
     const failure =

@@ -4,6 +4,8 @@ import type { JobRun, JobStatus } from '../../core/jobs/history/status.js'
 import { formatRunDuration, formatSchedule, formatSlot } from '../../display/job-fields.js'
 import {
   describePause,
+  describeRetry,
+  describeStop,
   describeTrigger,
   explain,
   isAbandoned,
@@ -11,6 +13,7 @@ import {
   NO_MESSAGES,
 } from '../../display/job-reasons.js'
 import { fullTime, localTime } from '../../display/wall-time.js'
+import { detailFields, replicaNotes } from './job-details.js'
 import { type Column, formatFields, table } from './layout.js'
 import { printable } from './printable.js'
 
@@ -61,15 +64,16 @@ export function formatJobTable(jobs: readonly JobStatus[], wall: number, width: 
     const next = isAbandoned(job, wall) ? '-' : timeCell(job.nextRunAt, wall)
     return [job.key, formatState(job), formatSchedule(job) ?? '-', ...last, next, timeCell(job.confirmedAt, wall)]
   }
-  const notes = jobs.flatMap(notesOn).join('')
+  const notes = [...jobs.flatMap(notesOn), ...replicaNotes(jobs)].map((note) => `${printable(note)}\n`).join('')
   return `${table(JOB_COLUMNS, jobs.map(row), width)}${notes && `\n${notes}`}`
 }
 
 /** These are too long for a column, which a terminal would truncate. */
-const notesOn = ({ key, pause, triggers = [] }: JobStatus): string[] =>
-  [...(pause ? [describePause(pause)] : []), ...triggers.map(describeTrigger)].map(
-    (note) => `${printable(`${key}: ${note}`)}\n`,
-  )
+const notesOn = (job: JobStatus): string[] =>
+  [...(job.pause ? [describePause(job.pause)] : []), ...pendingOf(job)].map((note) => `${job.key}: ${note}`)
+
+const pendingOf = ({ stop, retry, triggers = [] }: JobStatus): string[] =>
+  [stop ? describeStop(stop) : [], retry ? describeRetry(retry) : [], triggers.map(describeTrigger)].flat()
 
 /** Formats the output of `holdfast history`. `more` are further fields. */
 export function formatHistory(
@@ -78,21 +82,26 @@ export function formatHistory(
   wall: number,
   width: number | null,
 ): string {
-  const { key, runs, lastSuccessAt, nextRunAt, overdueAt, confirmedAt, triggers = [] } = job
+  const { key, runs, lastSuccessAt, nextRunAt, overdueAt, confirmedAt, lastFailure } = job
   const why = explain(job, wall)
   const fields = formatFields([
     ['key', key],
     ['state', formatState(job)],
     ['why', why],
-    ...triggers.map((trigger) => ['pending', describeTrigger(trigger)] as const),
+    ...pendingOf(job).map((text) => ['pending', text] as const),
     ['schedule', formatSchedule(job)],
     ['last success', lastSuccessAt ? fullTime(+lastSuccessAt) : 'none recorded'],
     ['next run', nextRunAt && !isAbandoned(job, wall) ? fullTime(+nextRunAt) : undefined],
     ['overdue after', overdueAt && fullTime(+overdueAt)],
     ['confirmed', confirmedAt && fullTime(+confirmedAt)],
     ['asleep until', job.wakesAt && fullTime(+job.wakesAt)],
+    ['last failure', lastFailure && describeRun(lastFailure)],
+    ...detailFields(job),
     ...more,
-    ['failed runs', runs.some(lacksMessage) && !why?.includes(NO_MESSAGES) ? NO_MESSAGES : undefined],
+    [
+      'failed runs',
+      !lastFailure?.message && runs.some(lacksMessage) && !why?.includes(NO_MESSAGES) ? NO_MESSAGES : undefined,
+    ],
   ])
   const row = (run: JobRun) => [
     formatSlot(job, run),

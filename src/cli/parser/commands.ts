@@ -10,7 +10,7 @@ import { DOCTOR } from '../specs/doctor.js'
 import { ELECT, LEADER } from '../specs/election.js'
 import { FENCE } from '../specs/fence.js'
 import { helpSpec } from '../specs/help.js'
-import { PAUSE, RESUME, TRIGGER } from '../specs/job-control.js'
+import { PAUSE, RESUME, STOP, TRIGGER } from '../specs/job-control.js'
 import { CRON, HISTORY, JOBS } from '../specs/jobs.js'
 import { LS } from '../specs/ls.js'
 import { REVOKE } from '../specs/revoke.js'
@@ -32,6 +32,7 @@ const MAIN_COMMANDS: readonly CommandSpec[] = [
   PAUSE,
   RESUME,
   TRIGGER,
+  STOP,
   ELECT,
   LEADER,
   ACQUIRE,

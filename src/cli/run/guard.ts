@@ -109,6 +109,14 @@ export class Guard {
     return this.terminated
   }
 
+  /** Terminates the command although the lease is valid. Returns false if it has ended or is being terminated. */
+  interrupt(): boolean {
+    this.check()
+    if (this.#state !== 'watching') return false
+    this.#terminate(this.#endOfGrace())
+    return true
+  }
+
   /** Completes a termination that the watchdog began, without sending TERM again. */
   finish(): void {
     this.#wasTermSent = true

@@ -93,7 +93,11 @@ export async function withSession(
 /** Acquires the lease, holds it while the command runs, and returns the exit code. */
 export async function acquireAndRun(session: CommandSession, mode: RunMode): Promise<number> {
   const grant = await acquireLease(session)
-  return typeof grant === 'number' ? grant : runGranted(session, mode, grant)
+  if (typeof grant === 'number') return grant
+  if (!session.request.slot?.recordErrors) return runGranted(session, mode, grant)
+  const { withRecordedOutput } = await import('./recorded-run.js')
+  // The store has to stay open for the output.
+  return withRecordedOutput(grant, (launch) => runGranted(session, mode, grant, { launch, close: async () => {} }))
 }
 
 /** The variables that lead a nested `holdfast` to the same store. */
@@ -107,7 +111,7 @@ export async function runGranted(
   session: CommandSession,
   mode: RunMode,
   grant: Grant,
-  { env, ...more }: Partial<Pick<RunContext, 'env' | 'launch' | 'leftovers' | 'say'>> = {},
+  { env, ...more }: Partial<Pick<RunContext, 'env' | 'launch' | 'leftovers' | 'say' | 'close'>> = {},
 ): Promise<number> {
   const { request, namespace, store, leases, signals, progress, report } = session
   const { lease } = grant
@@ -139,7 +143,7 @@ export async function runGranted(
       // The parts of a write lease can be on several connections.
       carriers: () => [...new Set(partsOf(lease).flatMap(carrierOf))],
       // A failed release has already been reported, and the lease expires after its TTL.
-      close: () => leases.close().catch(() => {}),
+      close: more.close ?? (() => leases.close().catch(() => {})),
       expiry: store.traits.expiry,
     })
   } finally {

@@ -52,7 +52,7 @@ let isCrashing = false
 /** How long to keep scanning for the command's processes after a crash. */
 const CRASH_CLEANUP_MS = 1_000
 const CRASH_POLL_MS = 5
-/** A run whose background work was terminated ends like a command that got TERM. */
+/** A run that was stopped, or whose background work was terminated, ends like a command that got TERM. */
 const UNFINISHED_EXIT_CODE = 143
 
 /** Whether {@link killEverything} was called. */
@@ -142,6 +142,8 @@ async function guardCommand(
         const next = `SIGKILL follows in ${formatDuration(killInMs)}`
         const advice = leftovers ? `; see the setting leftovers=wait|kill|leave (now ${leftovers.action})` : ''
         if (hasLeftovers) return say(`sent SIGTERM to the processes that the command left running, ${next}${advice}`)
+        const by = context.run?.stoppedBy
+        if (by !== undefined) return say(`${by} has asked to stop the run; sent SIGTERM to the command, ${next}`)
         const why = lease.signal.aborted
           ? ''
           : `the lease on ${name} could not be renewed in time${formatRenewalError(progress)}; `
@@ -163,6 +165,10 @@ async function guardCommand(
   const stopForwarding = signals.forwardTo(tree, () => guard.check())
   const cancelKill = killAfterDrain(context, tree)
   progress.onRenewed = () => guard.check()
+  let isStopped = false
+  context.run?.onStop(() => {
+    isStopped = guard.interrupt()
+  })
 
   const exited = commandEnded.then(async (ended) => {
     // The watchdog may be what ended the command or, below, its background work.
@@ -188,6 +194,7 @@ async function guardCommand(
   const { outcome, slotError } = await releaseEnded(context, end?.wasProtected ? end.ended : null, unfinished)
   await Promise.all([watchdogStopped, mode === 'run' && context.close()])
   if (!end?.wasProtected && tree.missesDescendants) say(DESCENDANTS_UNKNOWN)
+  if (isStopped && outcome !== 'lost' && survivors.length === 0) return UNFINISHED_EXIT_CODE
   if (!end?.wasProtected) return reportLoss(context, end?.ended ?? null, survivors, outcome)
 
   if (survivors.length > 0 && !mayLeave)

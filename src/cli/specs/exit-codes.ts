@@ -15,6 +15,7 @@ const STORE_COMMANDS = [
   'pause',
   'resume',
   'trigger',
+  'stop',
   'leader',
   'acquire',
   'renew',
@@ -37,7 +38,20 @@ export const EXIT_CODES: readonly ExitCode[] = [
   },
   {
     code: '128 + n',
-    commands: ['run', 'trigger', 'leader', 'acquire', 'ls', 'show', 'revoke', 'doctor', 'simulate', 'tune', 'torture'],
+    commands: [
+      'run',
+      'trigger',
+      'stop',
+      'leader',
+      'acquire',
+      'ls',
+      'show',
+      'revoke',
+      'doctor',
+      'simulate',
+      'tune',
+      'torture',
+    ],
     meaning: 'signal n ended the command, wait, watch, prompt or simulation (129: HUP, 130: INT, 137: KILL, 143: TERM)',
   },
   {
@@ -47,13 +61,14 @@ export const EXIT_CODES: readonly ExitCode[] = [
   },
   { code: `${EXIT.no}`, commands: ['jobs'], meaning: '`--check` failed' },
   { code: `${EXIT.no}`, commands: ['history'], meaning: 'the job has no history' },
-  { code: `${EXIT.no}`, commands: ['pause', 'resume', 'trigger'], meaning: 'no job has the key' },
+  { code: `${EXIT.no}`, commands: ['pause', 'resume', 'trigger', 'stop'], meaning: 'no job has the key' },
   {
     code: `${EXIT.no}`,
     commands: ['trigger'],
     meaning:
       'the job has no schedule, its hosts sleep too long or, with `--wait`, the run failed or the trigger expired',
   },
+  { code: `${EXIT.no}`, commands: ['stop'], meaning: 'the job is not running, or its runner is too old' },
   { code: `${EXIT.no}`, commands: ['leader', 'show'], meaning: 'the key is not held' },
   {
     code: `${EXIT.no}`,
@@ -82,12 +97,13 @@ export const EXIT_CODES: readonly ExitCode[] = [
       'the slot of `--once-per` or `--slot` is used or its job is paused, ' +
       'or `torture` was inconclusive',
   },
-  { code: `${EXIT.held}`, commands: ['pause', 'resume', 'trigger'], meaning: 'the store was not ready' },
+  { code: `${EXIT.held}`, commands: ['pause', 'resume', 'trigger', 'stop'], meaning: 'the store was not ready' },
   {
     code: `${EXIT.held}`,
     commands: ['trigger'],
     meaning: 'the run was still pending or running when `--wait` ended, or eight triggers are waiting already',
   },
+  { code: `${EXIT.held}`, commands: ['stop'], meaning: 'the run had not ended when `--wait` did' },
   {
     code: `${EXIT.lost}`,
     commands: ['run', 'cron', 'elect', 'renew', 'release', 'tune'],

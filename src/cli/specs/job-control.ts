@@ -88,3 +88,25 @@ export const TRIGGER: CommandSpec = {
     ['holdfast trigger --planned-at 2026-03-04T01:30Z backup', 'rerun the job for that planned time'],
   ],
 }
+
+export const STOP_FLAGS = {
+  waitMs: { ...TRIGGER_FLAGS.waitMs, help: 'wait this long, or forever, for the run to end' },
+  ...OPERATOR_FLAGS,
+} satisfies Flags
+
+export const STOP: CommandSpec = {
+  name: 'stop',
+  usage: 'holdfast stop [options] <key>',
+  summary: 'end the current run of a job, without a retry',
+  ...TAKES_JOB,
+  options: [...Object.values(STOP_FLAGS), ...STORE, HELP],
+  notes: [
+    'Within about 5s, the host that runs the job sends SIGTERM to the command, and SIGKILL after its --grace. ' +
+      'The library aborts lease.signal instead. The key stays held until the work has ended.',
+    'The run counts as failed. Later planned times still run, unless you pause the job.',
+  ],
+  examples: [
+    ['holdfast stop backup', 'ask for the run to end'],
+    ['holdfast stop --wait 1m backup', 'also wait until it has'],
+  ],
+}

@@ -50,6 +50,11 @@ export const SLOT_FLAGS = {
     needs: ['once-per', 'slot'],
     help: "how long the key's slots are remembered after its last run (default: 7d, or two periods if longer)",
   },
+  recordErrors: {
+    name: 'record-output',
+    help: "store the end of a failed run's output, which can contain secrets, for holdfast history",
+    needs: ['once-per', 'slot'],
+  },
   overdueAfterMs: {
     name: 'overdue-after',
     value: 'DURATION',

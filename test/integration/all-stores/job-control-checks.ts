@@ -1,5 +1,7 @@
 /** Pauses, triggers and alerts under a schedule that runs every two seconds. `jobs.test.ts` supplies the stores. */
+
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { controlRecord } from '../../../src/core/jobs/control/format.js'
 import { JOBS } from '../../../src/core/jobs/history/jobs.js'
@@ -24,7 +26,12 @@ export async function checkJobControl({ open, openReader, canList, replicaOption
   await using operator = await open({ label: 'operator', environment: ownEnvironment() })
   const [starts, alerts] = [[], []]
   const state = { active: 0, overlaps: 0, failedAt: undefined, failsNext: false }
-  const options = { cron: '*/2 * * * * *', onError() {}, onAlert: (alert) => void alerts.push(alert) }
+  const options = {
+    cron: '*/2 * * * * *',
+    recordErrors: true,
+    onError() {},
+    onAlert: (alert) => void alerts.push(alert),
+  }
   async function work(_lease, { plannedAt, triggered = false }) {
     starts.push({ time: +plannedAt, triggered })
     state.overlaps += state.active++
@@ -38,6 +45,8 @@ export async function checkJobControl({ open, openReader, canList, replicaOption
   const timesAfter = (from: number) => starts.filter(({ time, triggered }) => !triggered && time > from)
   await until('the job runs', async () => starts.length > 0, WAIT_MS)
 
+  const stopping = checkStop(first, operator)
+  stopping.catch(() => {})
   state.failsNext = true
   const failures = () => alerts.filter(({ outcome }) => outcome === 'failed')
   await until('the failure is reported', async () => failures().length > 0, WAIT_MS)
@@ -47,6 +56,7 @@ export async function checkJobControl({ open, openReader, canList, replicaOption
   // A trigger for a schedule this frequent expires after 15 s, and is noticed within 5.
   const { outcome, run } = await operator.triggerJob('job', { plannedAt: new Date(state.failedAt), waitMs: WAIT_MS })
   assert.deepEqual([outcome, run?.trigger.by], ['succeeded', 'operator'])
+  await stopping
   if (canList) await checkSideLeasesAreHidden(operator, second)
   await until('two planned times have passed in the pause', async () => Date.now() > pausedAt + 2.5 * PERIOD_MS)
   const { value: paused } = await reader.jobs().next()
@@ -56,7 +66,13 @@ export async function checkJobControl({ open, openReader, canList, replicaOption
   const resumingAt = Date.now()
   assert.equal(await operator.resumeJob('job'), true)
   await until('the job has run twice more', async () => timesAfter(resumingAt).length >= 2, WAIT_MS)
+  const { lastFailure, replicas, detailsError } = await reader.history('job', { details: true })
+  assert.deepEqual([lastFailure.message, detailsError], ['the work failed', undefined])
+  assert.deepEqual(replicas.list.map(({ label, state }) => `${label} ${state}`).sort(), ['first alive', 'second alive'])
   await Promise.all(jobs.map((job) => job.stop()))
+  await until('the replicas have stopped', async () =>
+    (await reader.replicas()).every(({ state }) => state === 'stopped'),
+  )
   const isInPause = (time) => +time > pausedAt && +time <= resumingAt
   const times = timesAfter(0).map(({ time }) => time)
   assert.deepEqual(times, [...new Set(times)].sort(), 'the times start once, and in order')
@@ -71,6 +87,17 @@ export async function checkJobControl({ open, openReader, canList, replicaOption
     [],
   )
   assert.deepEqual([...new Set(failures().map(({ plannedAt }) => +plannedAt))], [state.failedAt])
+}
+
+async function checkStop(runner, operator): Promise<void> {
+  let stopped: Promise<{ outcome: string }>
+  const run = () =>
+    runner.once('long', { slot: 'a', retry: true, waitMs: WAIT_MS }, ({ signal }) => {
+      stopped = operator.stopJob('long', { waitMs: WAIT_MS })
+      return Promise.race([once(signal, 'abort'), stopped])
+    })
+  await assert.rejects(run(), /stopped by operator/)
+  assert.deepEqual([(await stopped).outcome, await run()], ['stopped', { ran: false, reason: 'done' }])
 }
 
 async function checkSideLeasesAreHidden(holder, other): Promise<void> {

@@ -120,3 +120,36 @@ describe('pause, resume and trigger', { concurrency: 2 }, () => {
     for (const { stdout } of [jobs, history]) assert.match(stdout, /triggered by ann\\x1b for .*, waiting for a host/)
   })
 })
+
+describe('stop, recorded output and replicas', { concurrency: 2 }, () => {
+  isolatedTest('a command is stopped without a retry, and the end of its last replica is shown', async (cli) => {
+    const { cron } = await registerEarlier(cli, 'k')
+    const script = 'trap "echo cleaned up; exit 0" TERM; echo working; while :; do sleep 0.2; done'
+    const daemon = cli.start(['cron', '--retries=3', '--record-output', '--label=web-1', 'k', cron, '-c', script])
+    await daemon.waitForOutput(/working/)
+    const stop = await cli.run(['stop', '--wait=1m', '--label=ana', 'k'])
+    assert.deepEqual([stop.code, /stopped the run of "k" on web-1/.test(stop.stderr)], [0, true], stop.stderr)
+    await daemon.waitForOutput(/ana has asked.*exit code 143 after \S+; the next run is at/s)
+    assert.equal((await cli.run(['stop', 'k'])).code, 1)
+    daemon.process.kill('SIGTERM')
+    await daemon.ended
+    const results = await Promise.all(['history', 'jobs', 'trigger'].map((command) => cli.run([command, 'k'])))
+    assert.deepEqual(codes(results), [0, 0, 0])
+    for (const { stdout, stderr } of results) assert.match(stdout + stderr, /no replica is running/)
+    assert.match(
+      results[0].stdout,
+      /^last failure +failed \(stopped by ana\) on web-1.*^message +working$.*^ +cleaned up$/ms,
+    )
+    assert.match(results[0].stdout, /web-1 is stopped \(holdfast \d/)
+  })
+
+  isolatedTest('run stores the end of the output only if asked, and history shows it as text', async (cli) => {
+    const script = 'seq 5000; printf "no space\\033[2J\\n"; exit 3'
+    for (const flags of [[], ['--record-output']]) {
+      const run = await cli.run(['run', `--slot=${flags.length}`, ...flags, 'k', '-c', script])
+      assert.deepEqual([run.code, run.stdout.split('\n').length], [3, 5_002])
+      const { stdout } = await cli.run(['history', 'k'])
+      assert.equal(/ 5000\n +no space\\x1b\[2J$/m.test(stdout), flags.length > 0, stdout)
+    }
+  })
+})

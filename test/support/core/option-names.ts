@@ -1,7 +1,9 @@
 /** The names of the options that each call of the core accepts, from the lists with which it validates them. */
+
 import { ADOPT_OPTIONS } from '../../../src/core/adopt.js'
 import { PAUSE_OPTIONS, TRIGGER_OPTIONS } from '../../../src/core/jobs/control/operations.js'
-import { CLEAR_HISTORY_OPTIONS } from '../../../src/core/jobs/history/jobs.js'
+import { STOP_OPTIONS } from '../../../src/core/jobs/control/stop.js'
+import { CLEAR_HISTORY_OPTIONS, HISTORY_OPTIONS } from '../../../src/core/jobs/history/jobs.js'
 import { ONCE_OPTIONS } from '../../../src/core/jobs/once.js'
 import { REVOKE_OPTIONS } from '../../../src/core/leases.js'
 import { ACQUIRE_OPTIONS, LEASES_OPTIONS, TRY_OPTIONS } from '../../../src/core/options.js'
@@ -22,6 +24,9 @@ export const OPTION_NAMES = {
   schedule: SCHEDULE_OPTIONS,
   pauseJob: PAUSE_OPTIONS,
   triggerJob: TRIGGER_OPTIONS,
+  stopJob: STOP_OPTIONS,
+  /** Also `jobs`. */
+  history: HISTORY_OPTIONS,
   clearHistory: CLEAR_HISTORY_OPTIONS,
   elect: ELECT_OPTIONS,
   leaders: LEADERS_OPTIONS,

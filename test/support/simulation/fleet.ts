@@ -52,9 +52,9 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
     /** Returns the planned times that have started, in order. */
     started: () => fleet.starts.map(({ plannedAt }) => new Date(plannedAt).toISOString().slice(0, 16)),
     /** Reads the history as an operator would, from a process that has no faults. */
-    async history(key = 'job') {
+    async history(key = 'job', options = undefined) {
       await using leases = code.createLeases(fleet.server.connect(), { environment: env })
-      return await leases.history(key)
+      return await leases.history(key, options)
     },
     outcomes: async (key = 'job') => (await fleet.history(key))?.runs.map(({ outcome }) => outcome),
     replica,

@@ -30,6 +30,7 @@ export function* retryRules(world) {
   for (const { at, calendar, runs: own } of planned) {
     const run = own.at(-1)
     if (!run?.outcome || run.attempt > options.retries || own.some(({ outcome }) => outcome === 'succeeded')) continue
+    if (world.stops.some(({ plannedAt }) => plannedAt === at)) continue
     const obstacles = [...outages, ...holds, ...world.neighbours, ...runs, ...triggered]
     // Other replicas go by the recorded end, or else by the last sign of life.
     const isRecorded = run.life.to > run.to + 5 * SECOND

@@ -1,6 +1,8 @@
 /** Compares what a monitor saw in `playJob` with what really happened. The rules use none of holdfast's code. */
+
 import { inspect } from 'node:util'
 import { HOUR, MINUTE, SECOND } from './fleet.js'
+import { detailRules, stopRules } from './job-detail-rules.js'
 import {
   alertRules,
   deliveryRules,
@@ -332,9 +334,17 @@ export async function checkJob(seed: number, tally = newTally(), under = undefin
   const rules = world.isOperated
     ? [pauseRules, resumeRules, triggerRules, expiryRules]
     : [alarms, droppedTimes, falseAlarms, untruths]
-  const violations = [...rules, stalls, overruns, alertRules, deliveryRules, successRules, retryRules].flatMap(
-    (rule) => [...rule(world, tally)],
-  )
+  const violations = [
+    ...rules,
+    stalls,
+    overruns,
+    alertRules,
+    deliveryRules,
+    successRules,
+    retryRules,
+    stopRules,
+    detailRules,
+  ].flatMap((rule) => [...rule(world, tally)])
   return violations.map(
     (each) => `${each} (seed ${seed}: ${world.faults.join(', ')}; ${inspect(world.options, { breakLength: 200 })})`,
   )

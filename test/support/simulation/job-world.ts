@@ -76,6 +76,8 @@ export async function playJob(seed: number, { code = undefined, explain = curren
   // A sleeping replica does not displace another schedule, as the manual says.
   if (has('sleep') && !faults.includes('canary')) options.idlePollMs = pick([MINUTE, NEVER])
   const limit = has('limit') && { maxRunningJobs: 1 }
+  if (!only && seed % 2 === 1) options.recordErrors = true
+  const stopper = !only && seed % 8 === 4 && fleet.replica({ label: 'stopper' }).leases
   const failureRate = pick(recovers ? [0.5, 1] : [0.2, 0.5, 1])
   const truth = {
     from: now(),
@@ -92,6 +94,7 @@ export async function playJob(seed: number, { code = undefined, explain = curren
     triggered: [],
     triggers: [],
     pauses: [],
+    stops: [],
     errors: [],
     /** Each call of `onAlert`, and those that the receiver took. */
     calls: [],
@@ -125,11 +128,13 @@ export async function playJob(seed: number, { code = undefined, explain = curren
   }
   const work =
     (life) =>
-    async (lease, { plannedAt, attempt, triggered }, self) => {
+    async (lease, { plannedAt, attempt, triggered }, self, onStop) => {
       const run = { life, plannedAt: +plannedAt, attempt, from: now(), to: NEVER, outcome: undefined }
       const end = (outcome: string) => run.outcome ?? Object.assign(run, { outcome, to: now() })
       truth[triggered ? 'triggered' : 'runs'].push(run)
-      lease.signal.addEventListener('abort', () => end('lost'))
+      // This work ends as soon as it is stopped, which leaves its lease valid.
+      lease.signal.addEventListener('abort', () => (lease.held ? end('failed') && onStop() : end('lost')))
+      if (stopper && !triggered && truth.runs.length % 3 === 0) clock.timer(SECOND, () => void stopRun(run))
       const ending = endings.length > 0 && random.next() < failureRate ? pick(endings) : 'return'
       if (ending === 'crash at once' && life.to === NEVER) return restart(life, 20 * SECOND)
       if (ending === 'hang') return new Promise(() => {})
@@ -145,6 +150,12 @@ export async function playJob(seed: number, { code = undefined, explain = curren
       end(fails ? 'failed' : 'succeeded')
       if (fails) throw new Error('the job failed')
     }
+  async function stopRun(run) {
+    const entry = { plannedAt: run.plannedAt, at: NEVER }
+    truth.stops.push(entry)
+    const result = await stopper.stopJob('job').catch(nothing)
+    if (/asked|cancelled/.test(result?.outcome) && +result.run.slot === run.plannedAt) entry.at = now()
+  }
   function boot(calendar = intended(), isCanary = false) {
     const skewMs = Math.round((2 * random.next() - 1) * SKEW_MS)
     const replica = fleet.replica({ skewMs, hasSteadyWall: false, ttlMs: TTL_MS, ...limit })
@@ -158,7 +169,10 @@ export async function playJob(seed: number, { code = undefined, explain = curren
       if (now() < first.at + receiverDownMs) throw new Error('the receiver is down')
       truth.alerts.push(call)
     }
-    replica.schedule({ ...options, cron: calendar.cron, onError, onAlert }, work(life))
+    replica.schedule(
+      { ...options, cron: calendar.cron, onError, onAlert },
+      (...args) => new Promise((resolve, reject) => work(life)(...args, resolve).then(resolve, reject)),
+    )
     const neighbour = async (lease) => {
       const run = { life, from: now(), to: now() + pick([2, 4]) * MINUTE }
       truth.neighbours.push(run)
@@ -288,7 +302,7 @@ export async function playJob(seed: number, { code = undefined, explain = curren
   while (now() < truth.from + LENGTH_MS) {
     await env.advance(Math.round((0.2 + 2 * random.next()) * MINUTE))
     if (fleet.store !== 'up') continue
-    const job = await fleet.history()
+    const job = await fleet.history('job', { details: true })
     // This is `jobs --check --expect job`. Releases without `problem` went by the state.
     const fails = !job || !!job.problem || job.state === 'failed' || job.state === 'overdue'
     truth.checks.push({ at: now(), job, fails, reason: job && fails ? explain(job, now()) : undefined })

@@ -118,6 +118,9 @@ export const EXCLUDED: Record<string, string> = {
   idlePollMs: 'It needs minutes between runs. The simulation of job health draws it.',
   maxRunningJobs: 'It needs several jobs in one client. The random test in unit/jobs/limits has them.',
   fence: 'It needs a token from the same run. The random test in unit/core/switching has them.',
+  recordErrors: 'It affects no lease. The simulation of job health draws it.',
+  details: 'It only reads. The simulation of job health checks its results.',
+  by: 'It only replaces the label in a record. The tests of stopJob() check it.',
   futureSlots: 'It needs a clock that is minutes ahead. The tests of clearHistory() have one.',
 }
 
@@ -133,6 +136,8 @@ export const OTHER_METHODS: Record<string, string> = {
   list: 'Part of the audit.',
   history: 'Part of the audit.',
   jobs: 'Takes no lease. The simulation of job health covers it.',
+  replicas: 'Takes no lease and no options.',
+  stopJob: 'It needs runs that outlast a poll. The simulation of job health draws it.',
   observeJobs: 'Takes no lease and no options.',
   clearHistory: 'An act of an operator, after which the history promises nothing.',
 }

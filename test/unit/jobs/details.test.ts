@@ -34,7 +34,10 @@ test('a job keeps 100 runs and its last failure, although every second write of 
   const { recent, lastFailure, runs } = await details()
   assert.deepEqual(
     recent.map(({ outcome, at }) => [outcome, Math.floor(+at / MINUTE) * MINUTE]),
-    fleet.starts.slice(13).map(({ plannedAt }) => ['succeeded', plannedAt]).reverse(),
+    fleet.starts
+      .slice(13)
+      .map(({ plannedAt }) => ['succeeded', plannedAt])
+      .reverse(),
   )
   assert.ok(recent.every(({ durationMs }, index) => Math.abs(durationMs - (113 - index) * 100) < 500))
   const { slot, error, label, message } = lastFailure
@@ -49,7 +52,10 @@ test('a crash and missed times reach the archive once', async () => {
   fleet.replica().schedule(MINUTELY)
   await fleet.env.advance(20 * MINUTE)
   const { recent, lastFailure } = await details()
-  assert.deepEqual(recent.map(({ outcome, count }) => count ?? outcome), [...Array(21).fill('succeeded'), 3, 'unknown'])
+  assert.deepEqual(
+    recent.map(({ outcome, count }) => count ?? outcome),
+    [...Array(21).fill('succeeded'), 3, 'unknown'],
+  )
   assert.deepEqual([lastFailure.outcome, lastFailure.label], ['unknown', 'replica 2'])
 })
 
@@ -87,7 +93,11 @@ test('a key per entity gets no further record or request', async () => {
 
 test('jobs start on time if the new records are refused or never answered', async () => {
   const delays = []
-  for (const answer of [() => {}, () => Promise.reject(new StoreError('denied', 'none')), () => new Promise(() => {})]) {
+  for (const answer of [
+    () => {},
+    () => Promise.reject(new StoreError('denied', 'none')),
+    () => new Promise(() => {}),
+  ]) {
     const { fleet, details } = setUp()
     fleet.intercept = ({ name }) => /archive|replica/.test(name) && answer()
     fleet.replica().schedule(MINUTELY)
@@ -154,5 +164,8 @@ test('the keys of 2,000 jobs fit into one record', () => {
   const text = encodeKeys(new Set(keys.slice(0, 2_000)))
   const filter = Buffer.from(text, 'base64')
   assert.ok(text.length <= 7_200)
-  assert.deepEqual(keys.filter((key) => hasKey(filter, hashesOf(key))), keys.slice(0, 2_000))
+  assert.deepEqual(
+    keys.filter((key) => hasKey(filter, hashesOf(key))),
+    keys.slice(0, 2_000),
+  )
 })

@@ -28,7 +28,10 @@ test('a stopped run fails, names who asked, is reported once and is not retried'
     assert.deepEqual([outcome, run.outcome, run.stoppedBy], ['stopped', 'failed', 'ana'])
     assert.deepEqual([await stop(), (await fleet.history()).retry], [{ outcome: 'not-running' }, undefined])
     await fleet.env.advance(MINUTE)
-    assert.deepEqual(alerts.map(({ summary }) => summary), ['stopped by ana'])
+    assert.deepEqual(
+      alerts.map(({ summary }) => summary),
+      ['stopped by ana'],
+    )
     await fleet.env.advance(10 * MINUTE)
     assert.deepEqual([await fleet.outcomes(), fleet.warnings], [['running', 'failed'], []])
   }

@@ -1,0 +1,53 @@
+/** Formats the earlier runs and the replicas of jobs. */
+import { hasFailed, type RunSummary } from '../../core/jobs/archive/status.js'
+import type { JobStatus } from '../../core/jobs/history/status.js'
+import { explainReplicas } from '../../display/job-reasons.js'
+import { fullTime } from '../../display/wall-time.js'
+import { formatDuration } from '../../util/format-duration.js'
+
+type Field = readonly [name: string, value: string | undefined]
+
+const MAX_NAMED_JOBS = 5
+const TREND_RUNS = 10
+
+/** Names only the first line. */
+const lines = (name: string, values: readonly string[]): Field[] =>
+  values.map((value, index) => [index === 0 ? name : '', value])
+
+export function detailFields(job: JobStatus): Field[] {
+  const { lastFailure, recent = [], runs, replicas, detailsError } = job
+  const listed = (replicas?.list ?? []).map(
+    ({ label, state, version, lastContactAt }) =>
+      `${label} is ${state} (holdfast ${version}, last contact ${fullTime(+lastContactAt)})`,
+  )
+  return [
+    ...lines('message', lastFailure?.message?.trimEnd().split(/\r?\n/) ?? []),
+    ...(recent.length > runs.length ? trendFields(recent) : []),
+    ...lines('replicas', [explainReplicas(job) ?? [], listed].flat()),
+    ['not shown', detailsError],
+  ]
+}
+
+function trendFields(recent: readonly RunSummary[]): Field[] {
+  const successes = recent.filter(({ outcome }) => outcome === 'succeeded')
+  const missed = recent.reduce((sum, { count = 0 }) => sum + count, 0)
+  const durations = successes.flatMap(({ durationMs }) => durationMs ?? [])
+  const size = Math.min(TREND_RUNS, Math.floor(durations.length / 2))
+  const median = (values: number[]) => formatDuration(values.sort((a, b) => a - b)[values.length >> 1] ?? 0)
+  const trend = () =>
+    `median ${median(durations.slice(0, size))} in the newest ${size} successes, ` +
+    `${median(durations.slice(-size))} in the oldest ${size}; longest ${formatDuration(Math.max(...durations))}`
+  return [
+    ['recent runs', `${successes.length} succeeded, ${recent.filter(hasFailed).length} failed, ${missed} missed`],
+    ['durations', size > 1 ? trend() : undefined],
+  ]
+}
+
+/** Jobs usually share their replicas, and then share a note. */
+export function replicaNotes(jobs: readonly JobStatus[]): string[] {
+  return [...new Set(jobs.flatMap((job) => explainReplicas(job) ?? []))].map((reason) => {
+    const keys = jobs.flatMap((job) => (explainReplicas(job) === reason ? job.key : []))
+    const more = keys.length > MAX_NAMED_JOBS ? ` and ${keys.length - MAX_NAMED_JOBS} more` : ''
+    return `${keys.slice(0, MAX_NAMED_JOBS).join(', ')}${more}: ${reason}`
+  })
+}
