@@ -194,7 +194,7 @@ async function guardCommand(
   const { outcome, slotError } = await releaseEnded(context, end?.wasProtected ? end.ended : null, unfinished)
   await Promise.all([watchdogStopped, mode === 'run' && context.close()])
   if (!end?.wasProtected && tree.missesDescendants) say(DESCENDANTS_UNKNOWN)
-  if (isStopped && outcome !== 'lost' && survivors.length === 0) return UNFINISHED_EXIT_CODE
+  if (isStopped && outcome !== 'lost' && survivors.length === 0) return reportStop(context, outcome)
   if (!end?.wasProtected) return reportLoss(context, end?.ended ?? null, survivors, outcome)
 
   if (survivors.length > 0 && !mayLeave)
@@ -225,6 +225,12 @@ function killAfterDrain({ signals, plan, report, environment, say }: RunContext,
     unsubscribe()
     timer?.cancel()
   }
+}
+
+function reportStop(context: RunContext, outcome: ReleaseResult): number {
+  context.report.interrupted('SIGTERM')
+  if (outcome === 'unknown') reportUnconfirmedRelease(context)
+  return UNFINISHED_EXIT_CODE
 }
 
 function reportUnconfirmedRelease({ expiry, lease, say }: RunContext): void {
