@@ -29,11 +29,13 @@ import {
   triggerJob,
 } from './jobs/control/operations.js'
 import type { JobPause } from './jobs/control/status.js'
+import { type StopOptions, type StopResult, stopJob } from './jobs/control/stop.js'
 import type { JobEvent } from './jobs/history/events.js'
 import { isHistoryLease } from './jobs/history/format.js'
-import { type ClearHistoryOptions, JOBS, Jobs } from './jobs/history/jobs.js'
+import { type ClearHistoryOptions, detailLevel, type HistoryOptions, JOBS, Jobs } from './jobs/history/jobs.js'
 import type { JobStatus } from './jobs/history/status.js'
 import { type OnceOptions, type OnceResult, once } from './jobs/once.js'
+import type { Replica } from './jobs/replicas/status.js'
 import { withJson } from './json.js'
 import { Lease } from './lease.js'
 import { readListing } from './listing.js'
@@ -292,13 +294,18 @@ export class Leases implements AsyncDisposable {
    * console.log((await leases.history('report'))?.state) // ok
    * ```
    */
-  history(key: string): Promise<JobStatus | null> {
-    return this.#jobs.status(key)
+  async history(key: string, options: HistoryOptions = {}): Promise<JobStatus | null> {
+    return this.#jobs.status(key, undefined, detailLevel('history', options))
   }
 
   /** Yields the `history()` of each job in this namespace whose key starts with `prefix`, sorted by key. */
-  jobs(prefix = ''): AsyncGenerator<JobStatus, void, undefined> {
-    return this.#jobs.list(prefix)
+  jobs(prefix = '', options: HistoryOptions = {}): AsyncGenerator<JobStatus, void, undefined> {
+    return this.#jobs.list(prefix, detailLevel('jobs', options))
+  }
+
+  /** Returns the processes that have schedules in this namespace, or lately had. Takes no lease and writes nothing. */
+  replicas(): Promise<Replica[]> {
+    return this.#jobs.replicas()
   }
 
   /** Removes a job's runs and schedule, but not its slots or attempt counts. Resolves with whether it had any. */
@@ -335,6 +342,15 @@ export class Leases implements AsyncDisposable {
    */
   triggerJob(key: string, options: AllowUndefined<TriggerOptions> = {}): Promise<TriggerResult> {
     return triggerJob(this.#jobs, key, options)
+  }
+
+  /**
+   * Asks the process that runs a job to abort `lease.signal`, and cancels the run's retries. The key stays held until
+   * the work has ended.
+   * @throws {LeaseError} `ERR_LEASE_NO_JOB` if no job has this key.
+   */
+  stopJob(key: string, options: StopOptions = {}): Promise<StopResult> {
+    return stopJob(this.#jobs, key, options)
   }
 
   /** Calls `listener` whenever a job ends, is skipped or is missed. Returns a function that unsubscribes. */
