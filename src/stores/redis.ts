@@ -4,6 +4,7 @@ import { ClusterStore } from './redis/cluster/store.js'
 import { ConnectionManager } from './redis/connection-manager.js'
 import { detectClient } from './redis/drivers/detect.js'
 import type { RedisClientLike } from './redis/drivers/driver.js'
+import { keyPrefixOf } from './redis/key-prefix.js'
 import { KeySpace, SINGLE_TAG } from './redis/keys.js'
 import { MismatchCheck } from './redis/mismatch.js'
 import { type RedisOptions, type Settings, validateOptions } from './redis/options.js'
@@ -38,7 +39,7 @@ export { type RedisSentinelOptions, redisSentinel } from './redis/sentinel/drive
  * ```
  */
 export function redisStore(client: RedisClientLike, options: AllowUndefined<RedisOptions> = {}): Store {
-  const settings = validateOptions(options)
+  const settings = { ...validateOptions(options), ignoredKeyPrefix: options.prefix ? '' : keyPrefixOf(client) }
   if (!settings.plainKey) return createStore(client, settings)
   const store = createStore(client, {
     ...settings,

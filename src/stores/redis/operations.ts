@@ -6,6 +6,7 @@ import { ABSENT, RELEASED } from '../shared/outcomes.js'
 import { type GrantRecords, keysToRead, type OutcomeWithRecords } from '../shared/read-ahead.js'
 import { type Connection, DEFAULT_STALL_MS } from './connection.js'
 import { replyToText } from './errors.js'
+import { warnOfIgnoredKeyPrefix } from './key-prefix.js'
 import { type KeySpace, keyPath } from './keys.js'
 import type { BuiltScript, ScriptName } from './lua/scripts.js'
 import type { Settings } from './options.js'
@@ -156,6 +157,8 @@ function createAcquire(context: OperationContext, retry?: Acquire): Acquire {
       return waiters.subscribedChannel
     },
     onSent(requests, connection) {
+      if (settings.ignoredKeyPrefix && requests.some(({ input }) => input.key.namespace === 'default'))
+        warnOfIgnoredKeyPrefix(settings.ignoredKeyPrefix, settings.warnings.warn)
       for (const request of requests)
         if (request.input.readAhead) request.records = readAhead(connection, context.keys, request.input)
     },

@@ -100,6 +100,8 @@ export interface Settings extends Resolved<RedisOptions, typeof RULES> {
   readonly connectTuning: ConnectTuning
   readonly ttlLimits: TtlLimits
   readonly warnings: StoreWarnings
+  /** The client's `keyPrefix`, unless the application has chosen a `prefix`. */
+  readonly ignoredKeyPrefix?: string
 }
 
 export const validateOptions = (options: AllowUndefined<RedisOptions>): Settings => ({

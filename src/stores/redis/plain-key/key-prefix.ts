@@ -1,9 +1,10 @@
 import type { PlainKeyMapping } from '../../../util/plain-key.js'
+import { keyPrefixOf } from '../key-prefix.js'
 import type { Settings } from '../options.js'
 
 /** Other libraries write through the client, which adds its `keyPrefix`. A mapping without it would exclude nobody. */
 export function withKeyPrefixWarning(mapping: PlainKeyMapping, client: unknown, settings: Settings): PlainKeyMapping {
-  const keyPrefix = String((client as { options?: { keyPrefix?: unknown } })?.options?.keyPrefix ?? '')
+  const keyPrefix = keyPrefixOf(client)
   return (key, namespace) => {
     const name = mapping(key, namespace)
     if (typeof name !== 'string' || name.startsWith(keyPrefix)) return name

@@ -1,0 +1,19 @@
+/** The store's own connections do not apply the `keyPrefix` of the application's client. */
+import type { Warn } from '../../util/warnings.js'
+
+type Options = { readonly keyPrefix?: unknown }
+
+/** A node-redis Cluster keeps its options in `_options`. */
+export function keyPrefixOf(client: unknown): string {
+  const { options, _options } = Object(client) as { options?: Options; _options?: Options }
+  return String((options ?? _options)?.keyPrefix ?? '')
+}
+
+export function warnOfIgnoredKeyPrefix(keyPrefix: string, warn: Warn): void {
+  warn(
+    'HOLDFAST_REDIS_KEY_PREFIX',
+    `The client's keyPrefix ${JSON.stringify(keyPrefix)} does not apply to leases, so clients with other prefixes ` +
+      'share its locks and jobs. To separate them, stop all processes and set the namespace option. ' +
+      "To keep the current keys, pass prefix: 'holdfast' to redisStore.",
+  )
+}
