@@ -130,8 +130,8 @@ export const LEASES_OPTIONS: string[] = Object.keys(RULES)
 /** The options of the built-in stores, which are easily passed to `createLeases`. A test keeps the list complete. */
 const STORE_OPTIONS = `allowEviction allowFewer allowLocalMembers auth caFile collection connectTimeoutMs database
   endpoints fencing hashTag kubeConfig kubernetesNamespace location maxClockSkewMs maxConnections maxSessionBytes
-  maxTtlMs memberTimeoutMs partitionKey path plainKey pooler prefix prunePlainNames schema server serverChecks servers
-  sessionTimeoutMs sortKey table tls tokenFile trustRestart ttlAttribute waitReplicas`.split(/\s+/)
+  maxTtlMs memberTimeoutMs partitionKey path plainKey pooler prefix prepare prunePlainNames schema server serverChecks
+  servers sessionTimeoutMs sortKey table tls tokenFile trustRestart ttlAttribute waitReplicas`.split(/\s+/)
 export const TRY_OPTIONS = ['ttlMs', 'signal', 'label', 'heartbeat', 'minHoldMs', 'maxHoldMs', 'life']
 export const ACQUIRE_OPTIONS = [...TRY_OPTIONS, 'waitMs']
 const THIS_PROCESS: Life = { pids: [process.pid] }
