@@ -26,6 +26,7 @@ const HANDLERS: Record<string, () => Promise<(parsed: Parsed) => Promise<number>
   resume: async () => (await import('./commands/job-control.js')).resume,
   trigger: async () => (await import('./commands/job-control.js')).trigger,
   stop: async () => (await import('./commands/job-control.js')).stop,
+  dashboard: async () => (await import('./commands/dashboard.js')).dashboard,
   elect: async () => (await import('./commands/elect.js')).elect,
   leader: async () => (await import('./commands/leader.js')).leader,
   acquire: async () => (await import('./commands/acquire.js')).acquire,

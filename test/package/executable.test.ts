@@ -19,6 +19,8 @@ import { PINNED_NODE, tool } from '../../scripts/executable/tools.js'
 import { alive, CliFixture, eventually, MAIN, type Options, pidsIn } from '../support/cli/fixture.js'
 import { assertExclusion } from '../support/cli/many-commands.js'
 import { assertNoOverlap, runRound } from '../support/cli/run-losses.js'
+import { assertIncidentsAnswered, stageIncidents } from '../support/dashboard/incidents.js'
+import { launchBrowser } from '../support/host/browser.js'
 import { manifest, ROOT, run, writeFiles } from '../support/host/packaging.js'
 import { toolchainBin } from '../support/host/toolchains.js'
 import { etcdCluster } from '../support/servers/etcd.js'
@@ -122,6 +124,17 @@ test('variables for Node.js reach the command unchanged, and affect neither hold
   holder.process.kill('SIGKILL')
   assert.match((await holder.ended).stderr, /^holdfast: [^\n]*exited unexpectedly; sent SIGKILL[^\n]*\n$/)
   assert.ok(!alive(Number(pid)))
+})
+
+test('its dashboard answers the five incidents', async (t) => {
+  const { store, end } = await stageIncidents()
+  t.after(end)
+  const browser = await launchBrowser()
+  t.after(() => browser.close())
+  const dashboard = cli.start(['dashboard', '--listen', '0', '--store', store])
+  t.after(() => dashboard.process.kill())
+  const [url] = await dashboard.waitForOutput(/http:\S+\d\//)
+  await assertIncidentsAnswered(await browser.newPage(), url)
 })
 
 describe('the command is dead before the next holder starts', () => {

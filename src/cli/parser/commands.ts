@@ -5,6 +5,7 @@ import { shellWord } from '../../display/shell.js'
 import { nearest } from '../../util/nearest.js'
 import { usageError } from '../exit.js'
 import { COMPLETION } from '../specs/completion.js'
+import { DASHBOARD } from '../specs/dashboard.js'
 import { ACQUIRE, RELEASE, RENEW } from '../specs/detached.js'
 import { DOCTOR } from '../specs/doctor.js'
 import { ELECT, LEADER } from '../specs/election.js'
@@ -33,6 +34,7 @@ const MAIN_COMMANDS: readonly CommandSpec[] = [
   RESUME,
   TRIGGER,
   STOP,
+  DASHBOARD,
   ELECT,
   LEADER,
   ACQUIRE,

@@ -1,30 +1,21 @@
 /** `holdfast torture` on real servers, and its report in a browser. `npm run soak -- torture` covers every kind. */
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
 import { pathToFileURL } from 'node:url'
 import { readProcess } from '../../../src/cli/process/processes.js'
 import type { Summary } from '../../../src/torture/result.js'
-import { findProgram } from '../../../src/torture/servers/programs.js'
 import { delay, until } from '../../../src/torture/time.js'
 import { alive, CliFixture, eventually, isolatedTest } from '../../support/cli/fixture.js'
-import { consumerTool } from '../../support/host/packaging.js'
+import { launchBrowser } from '../../support/host/browser.js'
 import { establishedRedis } from '../../support/servers/redis.js'
 
 const LABEL = '</title></script><script>document.title = "injected"</script> & <img src=x>'
 const PASSWORD = 'never-shown'
-const BROWSER_ARGS = [
-  '--disable-gpu',
-  '--disable-quic',
-  '--disable-background-networking',
-  '--disable-component-update',
-]
 
 async function openReport(t: TestContext, file: string) {
-  const { chromium } = createRequire(import.meta.url)(consumerTool('playwright-core'))
-  const browser = await chromium.launch({ executablePath: findProgram(['chromium'], 'chromium'), args: BROWSER_ARGS })
+  const browser = await launchBrowser()
   t.after(() => browser.close())
   const page = await browser.newPage()
   const [messages, requests]: [string[], string[]] = [[], []]

@@ -1,0 +1,42 @@
+/** Decides who may read the pages of `holdfast dashboard`. */
+import { createHash, timingSafeEqual } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import type { IncomingHttpHeaders } from 'node:http'
+import { type Reply, textReply } from '../../dashboard/http.js'
+import { usageError } from '../exit.js'
+
+const isLoopback = (host: string): boolean => /^(?:localhost|127(?:\.\d{1,3}){3}|::1|\[::1\])$/i.test(host)
+const digest = (text: string): Buffer => createHash('sha256').update(text).digest()
+
+function readPassword(path: string): string {
+  let password: string
+  try {
+    password = readFileSync(path, 'utf8').replace(/^\ufeff|[\r\n]+$/g, '')
+  } catch (cause) {
+    // The path is left out, in case it is the password itself.
+    throw usageError(`--password-file must name a readable file (${(cause as NodeJS.ErrnoException).code})`, { cause })
+  }
+  if (password.trim() === '' || /[\r\n]/.test(password))
+    throw usageError('--password-file must contain the password on one line, and nothing else')
+  return password
+}
+
+/** Returns a function that gives the reply to a request that must be refused. */
+export function accessGuard(host: string, passwordFile?: string): (headers: IncomingHttpHeaders) => Reply | undefined {
+  if (passwordFile === undefined) {
+    if (!isLoopback(host))
+      throw usageError(`other machines could read the dashboard on ${host}; add --password-file, or use 127.0.0.1`)
+    // A web site can point its own name at 127.0.0.1. The port differs behind a tunnel.
+    return (headers) =>
+      isLoopback(headers.host?.replace(/:\d+$/, '') ?? '')
+        ? undefined
+        : textReply(403, 'Open this page as localhost. Another host name requires --password-file.\n')
+  }
+  const expected = digest(readPassword(passwordFile))
+  return ({ authorization = '' }) => {
+    const credentials = Buffer.from(/^basic +(\S+)$/i.exec(authorization)?.[1] ?? '', 'base64').toString()
+    return timingSafeEqual(digest(credentials.replace(/^[^:]*:?/, '')), expected)
+      ? undefined
+      : textReply(401, 'A password is required.\n', { 'www-authenticate': 'Basic realm="holdfast", charset="UTF-8"' })
+  }
+}

@@ -1,0 +1,36 @@
+/** Decides how a job is presented. A job about which too little is known is never shown as healthy. */
+import { explain, explainReplicas } from '../display/job-reasons.js'
+import type { JobStatus } from '../index.js'
+
+/** Stands for an expected job that has no history, if `isMissing` is set. */
+export type Job = JobStatus & { readonly isMissing?: true }
+
+export type Tone = 'good' | 'bad' | 'warn' | 'busy' | 'idle'
+
+/** In the order of the list. */
+export const GROUPS = ['problems', 'running', 'paused', 'other'] as const
+
+export interface Health {
+  readonly group: (typeof GROUPS)[number]
+  readonly word: string
+  readonly tone: Tone
+}
+
+export function assess({ isMissing, problem, state, replicas, detailsError, runs }: Job): Health {
+  if (isMissing || problem) return { group: 'problems', word: problem ?? 'missing', tone: 'bad' }
+  if (state === 'paused') return { group: 'paused', word: state, tone: 'warn' }
+  if (state === 'running') return { group: 'running', word: state, tone: 'busy' }
+  if (replicas?.state === 'absent') return { group: 'problems', word: 'no replica', tone: 'bad' }
+  if (detailsError !== undefined) return { group: 'problems', word: 'incomplete', tone: 'warn' }
+  if (runs[0]?.outcome === 'unrecorded') return { group: 'other', word: 'unrecorded', tone: 'idle' }
+  return { group: 'other', word: state === 'ok' ? 'OK' : state, tone: state === 'ok' ? 'good' : 'idle' }
+}
+
+export const isRunning = ({ runs }: Job): boolean => runs.some(({ outcome }) => outcome === 'running')
+
+/** Says why the job needs attention, is paused or is late. */
+export function reasonsOf(job: Job, wall: number): string[] {
+  if (job.isMissing) return ['the job is expected, but has no history']
+  const unattended = job.replicas?.state === 'absent' ? explainReplicas(job) : ''
+  return [explain(job, wall), unattended, job.detailsError].flatMap((reason) => reason || [])
+}

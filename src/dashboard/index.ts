@@ -1,0 +1,36 @@
+/** A web page for jobs and leases. */
+import type { Leases } from '../core/leases.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
+import { Dashboard } from './dashboard.js'
+import { type NodeRequest, type NodeResponse, toFetchHandler, toNodeHandler } from './handlers.js'
+import { type DashboardOptions, resolveSettings } from './options.js'
+
+export type { DashboardOptions, NodeRequest, NodeResponse }
+
+/**
+ * Returns a handler for `node:http`, Express or Fastify that serves the dashboard at any path. It has no login.
+ *
+ * @example
+ * app.use('/admin/jobs', requireLogin, nodeDashboard(leases))
+ */
+export function nodeDashboard<R extends NodeRequest = NodeRequest>(
+  leases: Leases,
+  options: AllowUndefined<DashboardOptions<R>> = {},
+): (request: R, response: NodeResponse) => Promise<void> {
+  return toNodeHandler(new Dashboard(leases, resolveSettings('nodeDashboard', options)), options.authorize)
+}
+
+/**
+ * Returns a handler for the Fetch API, as in Next.js, Hono, Bun and Deno, that serves the dashboard at any path. It has
+ * no login.
+ *
+ * @example
+ * const dashboard = fetchDashboard(leases)
+ * app.all('/admin/jobs', requireLogin, (context) => dashboard(context.req.raw))
+ */
+export function fetchDashboard<R extends Request = Request>(
+  leases: Leases,
+  options: AllowUndefined<DashboardOptions<R>> = {},
+): (request: R) => Promise<Response> {
+  return toFetchHandler(new Dashboard(leases, resolveSettings('fetchDashboard', options)), options.authorize)
+}

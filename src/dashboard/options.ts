@@ -1,0 +1,46 @@
+import type { AllowUndefined } from '../util/allow-undefined.js'
+import * as check from '../util/validate.js'
+
+/** The options of `nodeDashboard()` and `fetchDashboard()`. `R` is the type of the requests. */
+export interface DashboardOptions<R = unknown> {
+  /**
+   * Enables the buttons. It runs on every POST, which is denied unless it returns the operator's name. It does not
+   * protect reading: mount the handler behind a login.
+   */
+  readonly authorize?: (request: R) => string | false | null | undefined | Promise<string | false | null | undefined>
+  /** Names the deployment at the top of each page. */
+  readonly title?: string
+  /** Restricts the pages and buttons to keys that begin with this. */
+  readonly prefix?: string
+  /** Jobs that must exist. They appear even if they have no history, or the store cannot list jobs. */
+  readonly expect?: readonly string[]
+  /** The shortest time between two reads of the same data. Default 5,000. */
+  readonly refreshMs?: number
+  /** Added to the commands that the page suggests, such as `['--namespace', 'billing']`. */
+  readonly commandArgs?: readonly string[]
+}
+
+export interface Settings extends Required<Pick<DashboardOptions, 'prefix' | 'expect' | 'refreshMs'>> {
+  readonly title: string | undefined
+  readonly commandArgs: readonly string[] | undefined
+  readonly hasButtons: boolean
+}
+
+const OPTIONS = ['authorize', 'title', 'prefix', 'expect', 'refreshMs', 'commandArgs']
+
+export function resolveSettings(caller: string, options: AllowUndefined<DashboardOptions<never>>): Settings {
+  check.knownOptions(caller, options, OPTIONS)
+  const { authorize, title, prefix = '', expect = [], refreshMs = 5_000, commandArgs } = options
+  if (authorize !== undefined) check.callable('authorize', authorize)
+  if (title !== undefined) check.text('title', title, 4096)
+  if (prefix !== '') check.text('prefix', prefix, 1024)
+  check.duration('refreshMs', refreshMs, 2 ** 31 - 1, 100)
+  for (const [name, list = []] of Object.entries({ expect, commandArgs }))
+    if (!Array.isArray(list) || list.some((each) => typeof each !== 'string'))
+      throw new TypeError(`${name} must be an array of strings, but got ${check.describeValue(list)}`)
+  for (const key of expect) check.key(key)
+  return { title, prefix, expect: [...new Set(expect)], refreshMs, commandArgs, hasButtons: authorize !== undefined }
+}
+
+export const covers = ({ prefix, expect }: Settings, key: string): boolean =>
+  key.startsWith(prefix) || expect.includes(key)

@@ -1,0 +1,134 @@
+/** The page of one job. */
+import { formatRunDuration, formatSchedule, formatSlot } from '../../display/job-fields.js'
+import {
+  describeRetry,
+  describeStop,
+  describeTrigger,
+  explainReplicas,
+  isScheduled,
+} from '../../display/job-reasons.js'
+import { nextTimes } from '../../display/next-times.js'
+import { remedies } from '../../display/remedies.js'
+import { keyCommand } from '../../display/shell.js'
+import type { JobRun, Replica } from '../../index.js'
+import { formatDuration } from '../../util/format-duration.js'
+import { ACTIONS } from '../actions.js'
+import { assess, type Job, reasonsOf } from '../health.js'
+import { type Content, html, link } from '../html.js'
+import type { JobDetails } from '../snapshots.js'
+import { durationChart, OUTCOME_TONES } from './charts.js'
+import { buttons, confirmation } from './controls.js'
+import type { View, ViewContext } from './layout.js'
+import { describeWaiters } from './leases.js'
+import { absoluteTime, badge, card, commands, empty, fields, note, relativeTime, sentence, table } from './parts.js'
+
+const NEXT_TIMES = 3
+const REPLICA_TONES = { alive: 'good', asleep: 'idle', silent: 'bad', stopped: 'idle' } as const
+
+const bothTimes = (date: Date | undefined, wall: number): Content =>
+  date && html`<div>${absoluteTime(date, wall)} <span class="muted">· ${relativeTime(date, wall)}</span></div>`
+
+const describeRun = ({ error, count = 1, attempt = 1, trigger, stoppedBy, holder }: JobRun): string =>
+  [
+    count > 1 && `${count} times`,
+    stoppedBy === undefined ? error : `stopped by ${stoppedBy}`,
+    attempt > 1 && `attempt ${attempt}`,
+    trigger && `triggered by ${trigger.by}`,
+    holder && `key held by ${holder}`,
+  ]
+    .filter(Boolean)
+    .join(', ')
+
+function lastFailure({ lastFailure: run }: Job, wall: number): Content {
+  if (!run) return undefined
+  const { outcome, label = 'an unknown host', message, endedAt = run.startedAt } = run
+  const lines = message?.trimEnd().replaceAll('\t', '    ').split(/\r?\n/)
+  return [
+    html`<div class="row spread"><p>${badge('bad', outcome)} on <b>${label}</b>
+      <span class="muted">${describeRun(run) && `· ${describeRun(run)}`}</span></p>${bothTimes(endedAt, wall)}</div>`,
+    lines && html`<pre class="scroll" tabindex="0">${lines.map((line) => html`${line}\n`)}</pre>`,
+    !lines &&
+      outcome === 'failed' &&
+      !run.stoppedBy &&
+      note("No message is stored. See that host's log, or turn on recordErrors or --record-output."),
+  ]
+}
+
+function runTable(job: Job, wall: number): Content {
+  if (job.runs.length === 0) return html`<p class="muted">No run is recorded.</p>`
+  const row = (run: JobRun) => [
+    [badge(OUTCOME_TONES[run.outcome], run.outcome), note(describeRun(run))],
+    isScheduled(job) && run.slot instanceof Date ? absoluteTime(run.slot, wall) : formatSlot(job, run),
+    absoluteTime(run.startedAt, wall),
+    formatRunDuration(run, wall),
+    run.label,
+  ]
+  return table(['Outcome', isScheduled(job) ? 'Planned' : 'Slot', 'Started', 'Duration', 'Host'], job.runs.map(row))
+}
+
+function overview({ job, holding }: JobDetails, wall: number): Content {
+  const times = job.pause ? [] : nextTimes(job, wall, NEXT_TIMES)
+  const holder =
+    holding &&
+    html`<a href="${link({ lease: job.key })}">${holding.label ?? 'an unknown holder'}</a>${
+      holding.state !== 'held' && ` (${holding.state})`
+    }${holding.heldForMs !== undefined && `, for ${formatDuration(holding.heldForMs)}`}`
+  return fields([
+    ['schedule', job.schedule && html`<code>${formatSchedule(job)}</code>`],
+    ['next times', times.length > 0 && times.map((time) => bothTimes(time, wall))],
+    ['last success', bothTimes(job.lastSuccessAt, wall) ?? 'none recorded'],
+    ['overdue after', bothTimes(job.overdueAt, wall)],
+    ['asleep until', bothTimes(job.wakesAt, wall)],
+    ['key held by', holding === null ? 'nobody' : (holder ?? 'unknown')],
+    ['waiting', !!holding?.waiters?.length && describeWaiters(holding)],
+  ])
+}
+
+function replicaList(job: Job, wall: number): Content {
+  const item = ({ label, state, version, lastContactAt }: Replica) =>
+    html`<li><div class="row spread"><b>${label}</b> ${badge(REPLICA_TONES[state], state)}</div>
+      <small>holdfast ${version} · last contact ${relativeTime(lastContactAt, wall)}</small></li>`
+  const doubt = explainReplicas(job)
+  return job.replicas && html`<ul>${job.replicas.list.map(item)}</ul>${doubt && note(sentence(doubt))}`
+}
+
+function suggestions(job: Job, { settings: { commandArgs }, wall }: ViewContext): Content {
+  const suggest = (command: string, ...flags: string[]) =>
+    keyCommand(command, job.key, [...(commandArgs ?? []), ...flags])
+  const specific = remedies(job, suggest, wall).filter(([, line]) => line?.startsWith('holdfast '))
+  const general = Object.entries(ACTIONS)
+    .filter(([name, { appliesTo }]) => appliesTo(job) && !specific.some(([, line]) => line === suggest(name)))
+    .map(([name]) => [`to ${name}`, suggest(name)] as const)
+  return commands([...general, ...specific], !!commandArgs)
+}
+
+export function jobView(details: JobDetails, context: ViewContext): View {
+  const { job } = details
+  const { key, wall, now, settings } = context
+  if (job.isMissing) {
+    const advice = 'It has not run yet, its history has expired or was cleared, or it uses another store or namespace.'
+    return { title: key, status: 404, content: [html`<h1>${key}</h1>`, empty('This job has no history', advice)] }
+  }
+  const { tone, word, group } = assess(job)
+  const { stop, retry, triggers = [] } = job
+  const pending = [stop && describeStop(stop), retry && describeRetry(retry), ...triggers.map(describeTrigger)]
+  const messages = [...reasonsOf(job, wall), ...pending].flatMap((text) => (text ? html`<p>${sentence(text)}</p>` : []))
+  const content = html`<div class="row spread">
+      <div class="row heading"><h1>${key}</h1>${badge(tone, word)}</div>${settings.hasButtons && buttons(job)}
+    </div>
+    ${settings.hasButtons && confirmation(context)}
+    ${messages.length > 0 && html`<div class="notice ${tone === 'good' ? 'idle' : tone}">${messages}</div>`}
+    <div class="columns">
+      <div class="stack">
+        ${card('Last failure', lastFailure(job, now))}
+        ${card('Durations', durationChart(job.recent ?? [], wall))}
+        ${card('Runs', runTable(job, wall))}
+      </div>
+      <div class="stack">
+        ${card('Overview', overview(details, now))}
+        ${card('Replicas', replicaList(job, now))}
+      </div>
+    </div>
+    ${suggestions(job, context)}`
+  return { title: group === 'problems' ? `${key} (${word})` : key, content }
+}

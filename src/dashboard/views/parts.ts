@@ -1,0 +1,97 @@
+/** Elements that several views use. */
+import { fullTime, isoTime, localTime } from '../../display/wall-time.js'
+import { formatDuration } from '../../util/format-duration.js'
+import type { Tone } from '../health.js'
+import { type Content, html, link, type Markup, type Query } from '../html.js'
+import { type Listing, MAX_LISTED } from '../snapshots.js'
+
+const PAGE_SIZE = 50
+
+export const capitalize = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1)
+export const sentence = (text: string): string => capitalize(text.endsWith('.') ? text : `${text}.`)
+export const plural = (count: number, noun: string): string => `${count} ${noun}${count === 1 ? '' : 's'}`
+
+export const badge = (tone: Tone, word: string): Markup => html`<span class="badge ${tone}">${capitalize(word)}</span>`
+
+export const note = (text: Content): Content => text && html`<small>${text}</small>`
+
+export const notice = (tone: Tone, title: string, body: Content): Markup =>
+  html`<div class="notice ${tone}"><strong>${title}</strong> ${body}</div>`
+
+export const card = (title: string, body: Content): Content =>
+  body && html`<section class="card" aria-label="${title}"><h2>${title}</h2>${body}</section>`
+
+export const empty = (title: string, advice: Content): Markup =>
+  html`<div class="card empty"><h2>${title}</h2><p class="muted">${advice}</p></div>`
+
+/** Leaves out the fields that have no value. */
+export const fields = (all: readonly (readonly [string, Content])[]): Markup =>
+  html`<dl>${all.map(([name, value]) => value && html`<dt>${capitalize(name)}</dt><dd>${value}</dd>`)}</dl>`
+
+/** A damaged record can contain a time that no date represents. */
+const time = (date: Date | undefined, format: (ms: number) => string): Content =>
+  date &&
+  !Number.isNaN(+date) &&
+  html`<time datetime="${isoTime(+date)}" title="${fullTime(+date)}">${format(+date)}</time>`
+
+export const absoluteTime = (date: Date | undefined, wall: number): Content => time(date, (ms) => localTime(ms, wall))
+
+export const relativeTime = (date: Date | undefined, wall: number): Content =>
+  time(date, (ms) => {
+    const seconds = Math.floor(Math.abs(ms - wall) / 1000)
+    const span = formatDuration(seconds * 1000)
+    return seconds === 0 ? 'now' : ms > wall ? `in ${span}` : `${span} ago`
+  })
+
+/** On a phone, each row becomes a block whose cells repeat their headings. */
+export const table = (heads: readonly string[], rows: readonly (readonly Content[])[]): Markup =>
+  html`<table><thead><tr>${heads.map((head) => html`<th scope="col">${head}</th>`)}</tr></thead><tbody>
+    ${rows.map((row) => html`<tr>${row.map((cell, i) => html`<td data-label="${heads[i]}">${cell}</td>`)}</tr>`)}
+  </tbody></table>`
+
+export function commands(all: readonly (readonly [string, string | undefined])[], namesStore: boolean): Content {
+  const copyable = (purpose: string, line: string) =>
+    html`<div class="command"><code>${line}</code><button class="copy" aria-label="Copy: ${purpose}">Copy</button>
+    </div>`
+  return card('Commands', [
+    fields(all.map(([purpose, line]) => [purpose, line && copyable(purpose, line)])),
+    !namesStore && note("Add the application's --store and --namespace."),
+  ])
+}
+
+export const hiddenFields = (query: Query): Content =>
+  Object.entries(query).map(([name, value]) => value && html`<input type="hidden" name="${name}" value="${value}">`)
+
+export const filterForm = ({ q, ...others }: Query): Markup =>
+  html`<form class="row" role="search">${hiddenFields(others)}
+    <input type="search" name="q" value="${q}" placeholder="Key or host" aria-label="Key or host">
+    <button>Filter</button></form>`
+
+export const matches = (filter: string, texts: readonly (string | undefined)[]): boolean =>
+  texts.some((text) => text?.toLowerCase().includes(filter.toLowerCase()))
+
+/** Renders the page of `items` that is nearest to the one wanted, with links to its neighbours. */
+export function paged<T>(items: readonly T[], wanted: unknown, query: Query, render: (page: T[]) => Content): Content {
+  const pages = Math.ceil(items.length / PAGE_SIZE)
+  const page = Math.max(1, Math.min(Math.floor(Number(wanted)) || 1, pages))
+  const [from, to] = [(page - 1) * PAGE_SIZE, Math.min(page * PAGE_SIZE, items.length)]
+  const step = (page: number, text: string) =>
+    page >= 1 && page <= pages && html`<a class="button" href="${link({ ...query, page })}">${text}</a>`
+  return [
+    render(items.slice(from, to)),
+    pages > 1 &&
+      html`<nav class="row spread" aria-label="Pages"><span class="muted">${from + 1}–${to} of ${items.length}</span>
+        <span class="row">${step(page - 1, 'Previous')}${step(page + 1, 'Next')}</span></nav>`,
+  ]
+}
+
+/** Says that a list is incomplete, and offers to look up a key. */
+export const gapNotice = ({ gap }: Listing<unknown>, noun: 'job' | 'lease'): Content =>
+  gap &&
+  notice(
+    'warn',
+    gap === 'truncated' ? `Only the first ${MAX_LISTED} ${noun}s were read` : `This store cannot list ${noun}s`,
+    html`A ${noun} that is not shown here can still be looked up.
+      <form class="row"><input name="${noun}" required placeholder="Exact key" aria-label="Exact key">
+      <button>Look up</button></form>`,
+  )

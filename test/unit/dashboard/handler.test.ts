@@ -1,0 +1,153 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { schedule } from '../../../src/cron/index.js'
+import { fetchDashboard } from '../../../src/dashboard/index.js'
+import { MAX_LISTED } from '../../../src/dashboard/snapshots.js'
+import { createLeases } from '../../../src/index.js'
+import { memoryStore } from '../../../src/stores/memory.js'
+import { RARELY } from '../../support/dashboard/incidents.js'
+import { until } from '../../support/waiting/until.js'
+
+const POST = { method: 'POST', headers: { origin: 'http://localhost' } }
+const PAUSE = 'job=a&action=pause'
+
+async function setUp(t, options = {}, { without = [], label = 'web-1' } = {}) {
+  const calls: [name: string, argument: { owner?: string }][] = []
+  const store = new Proxy(memoryStore(), {
+    get(target, name) {
+      if (without.includes(name)) return undefined
+      if (typeof target[name] !== 'function') return target[name]
+      return (...args) => calls.push([name, args[0]]) && target[name](...args)
+    },
+  })
+  const leases = createLeases(store, { label, onWarning() {} })
+  t.after(() => leases.close())
+  await leases.once('a', { slot: 'first' }, () => {})
+  const handler = fetchDashboard(leases, { refreshMs: 60_000, ...options })
+  const send = (query, init?) => handler(new Request(`http://localhost/x?${new URLSearchParams(query)}`, init))
+  const get = async (query = '') => (await send(query)).text()
+  const keys = async (query = '') => [...(await get(query)).matchAll(/class="key"[^>]*>([^<]*)/g)].map(([, key]) => key)
+  return { leases, calls, send, get, keys }
+}
+
+test('markup in every field stays text, and no page has an owner token or a password', async (t) => {
+  const planted: string[] = []
+  const mark = (name: string) => planted.push(name) && `"'><x-${name}>`
+  const key = mark('key')
+  const options = { title: mark('title'), commandArgs: [mark('arg')], expect: [mark('expected')], authorize() {} }
+  const { leases, get, calls } = await setUp(t, options, { label: mark('label') })
+  const error = Object.assign(new Error(`${mark('message')}\nredis://u:hunter2@db \u202e`), { code: 'E' })
+  await assert.rejects(
+    leases.once(key, { slot: mark('slot'), recordErrors: true, overdueAfterMs: 1e6 }, () => Promise.reject(error)),
+  )
+  await using _held = await leases.acquire(key, { label: mark('holder') })
+  const holding = { ...(await leases.inspect(key)), waiters: Array(4).fill(mark('waiter')) }
+  leases.inspect = async (each) => (each === key ? holding : null)
+  schedule(leases, key, RARELY, () => {})
+  await until('it has a replica', async () => (await leases.history(key, { details: true })).replicas.list.length > 0)
+  await leases.pauseJob(key, { by: mark('pauser'), reason: mark('reason') })
+  await leases.triggerJob(key, { by: mark('trigger') })
+  const queries = [
+    ...[{}, { view: 'leases' }, { lease: key }, { job: mark('unknown') }, { q: mark('filter'), show: key, page: key }],
+    { job: key, confirm: 'pause', reason: mark('typed') },
+  ]
+  const pages = (await Promise.all(queries.map(get))).join('')
+  assert.deepEqual(
+    planted.filter((name) => !pages.includes(`&#60;x-${name}&#62;`)),
+    [],
+  )
+  assert.doesNotMatch(pages, /<x-|"'|hunter2|\u202e/)
+  const owners = calls.flatMap(([, claim]) => claim?.owner ?? [])
+  assert.ok(owners.length > 0 && !owners.some((owner) => pages.includes(owner)))
+})
+
+test('without authorize, there is no button and no POST', async (t) => {
+  const { get, send } = await setUp(t)
+  assert.doesNotMatch(await get('job=a&confirm=pause'), /<form/)
+  assert.equal((await send(PAUSE, POST)).status, 405)
+  assert.equal(await (await send('', { method: 'HEAD' })).text(), '')
+})
+
+test('a POST needs the same origin, a name from authorize, and one job within the prefix', async (t) => {
+  let answer: () => unknown = () => 'ada'
+  const { leases, send } = await setUp(t, { authorize: () => answer(), prefix: 'a' })
+  await leases.once('b', { slot: 'first' }, () => {})
+  const status = async (query, more = {}) => (await send(query, { ...POST, ...more })).status
+  const origins = ['null', 'http://localhost:81', 'http://localhost.example'].map((origin) => ({ origin }))
+  const sites = ['same-site', 'cross-site', 'none'].map((site) => ({ ...POST.headers, 'sec-fetch-site': site }))
+  for (const headers of [{}, ...origins, ...sites]) assert.equal(await status(PAUSE, { headers }), 403)
+  const unclear = [`${PAUSE}&job=b`, 'job=b&lease=a&action=pause', 'job=a&action=constructor', 'action=pause']
+  for (const query of [...unclear, `${PAUSE}&reason=${'x'.repeat(300)}`]) assert.equal(await status(query), 400, query)
+  for (const query of ['job=a&action=trigger', 'job=a&action=stop', 'job=a&action=resume', 'job=a2&action=pause'])
+    assert.equal(await status(query), 409, query)
+  for (const method of ['GET', 'POST']) assert.equal(await status('job=b&action=pause', { method }), 404)
+  assert.equal(await status(PAUSE, { method: 'GET' }), 200)
+  for (answer of [...[undefined, false, true, '', ' ', {}].map((value) => async () => value), () => assert.fail()])
+    assert.equal(await status(PAUSE), 403)
+  assert.equal((await leases.history('a')).pause, undefined)
+  answer = () => 'ada'
+  assert.equal(await status(PAUSE), 303)
+  assert.match(await (await send('job=a')).text(), /Paused by ada/)
+})
+
+test('problems come first, and pages and filters cover every job', async (t) => {
+  const { leases, keys } = await setUp(t, { expect: ['a', 'zz'] })
+  for (let n = 10; n < 70; n++) await leases.once(`job-${n}`, { slot: 's' }, () => assert.ok(n !== 69)).catch(() => {})
+  const all = [...(await keys('page=-1')), ...(await keys('page=99'))]
+  assert.deepEqual([all.slice(0, 3), all.length, new Set(all).size], [['job-69', 'zz', 'a'], 62, 62])
+  assert.deepEqual(await keys('q=JOB-6&show=problems'), ['job-69'])
+})
+
+test('twenty viewers make as many calls as one', async (t) => {
+  const count = async (viewers: number) => {
+    const { get, calls } = await setUp(t)
+    const browse = async () => {
+      for (const query of ['', 'job=a', 'view=leases', 'lease=a', 'q=a']) await get(query)
+    }
+    await Promise.all(Array.from({ length: viewers }, browse))
+    return calls.length
+  }
+  assert.equal(await count(20), await count(1))
+})
+
+test('a store that cannot list says so, and shows the expected jobs and single keys', async (t) => {
+  const { leases, get, keys } = await setUp(t, { expect: ['a'] }, { without: ['list', 'listRecords'] })
+  await using _held = await leases.acquire('b', { label: 'laptop' })
+  assert.deepEqual(await keys(), ['a'])
+  assert.match(await get(), /cannot list jobs/)
+  assert.match(await get('view=leases'), /cannot list leases/)
+  assert.doesNotMatch((await get()) + (await get('view=leases')), /No problems|No key is held/)
+  assert.match(await get('lease=b'), /laptop/)
+})
+
+test('a store without histories still shows its leases', async (t) => {
+  const { leases, send, keys } = await setUp(t, {}, { without: ['peekRecord', 'listRecords'] })
+  await using _held = await leases.acquire('b')
+  assert.deepEqual([(await send('view=leases')).status, await keys('view=leases')], [200, ['b']])
+})
+
+test('an endless list is cut, and does not look healthy', async (t) => {
+  const { leases, get } = await setUp(t)
+  const job = await leases.history('a')
+  leases.jobs = async function* () {
+    while (true) yield job
+  }
+  await until('it is read', async () => (await get()).includes(`Only the first ${MAX_LISTED} jobs`))
+  assert.doesNotMatch(await get(), /No problems/)
+})
+
+test('wrong arguments are refused', async (t) => {
+  const { leases } = await setUp(t)
+  assert.throws(() => fetchDashboard(Promise.resolve(leases)), /missing await/)
+  for (const [name, value] of Object.entries({ authorise() {}, authorize: true, expect: 'a', refreshMs: 5, prefix: 1 }))
+    assert.throws(() => fetchDashboard(leases, { [name]: value }), new RegExp(name))
+})
+
+test('the event loop turns between the pages of viewers who have waited together', async (t) => {
+  const { send } = await setUp(t)
+  const order: string[] = []
+  await Promise.all(
+    [1, 2, 3].map(() => send('').then(() => order.push('page') && setImmediate(() => order.push('turn')))),
+  )
+  assert.notDeepEqual(order, ['page', 'page', 'page'])
+})
