@@ -3,9 +3,10 @@
  * The input is the output of `tsc`, so the bundle contains the code that is tested.
  */
 import { readdirSync, writeFileSync } from 'node:fs'
-import { basename, join } from 'node:path'
-import { type BuildOptions, build } from 'esbuild'
+import { basename, join, relative, resolve, sep } from 'node:path'
+import { type BuildOptions, build, type Plugin } from 'esbuild'
 import { BUNDLED_DRIVERS } from '../src/connect/drivers.js'
+import { isInLibrary } from './commonjs.js'
 import { licenseNotices } from './licenses.js'
 
 /** Has the same depth as `dist/src/cli`, so that relative paths to package.json work in both. */
@@ -23,26 +24,50 @@ export const BUNDLE_OPTIONS = {
   logLevel: 'warning',
 } as const satisfies BuildOptions
 
+/** Makes a program load the package's CommonJS modules, instead of containing another copy of the library. */
+const shareLibrary = (root: string): Plugin => ({
+  name: 'share-library',
+  setup: (plugin) =>
+    plugin.onResolve({ filter: /^\./ }, ({ path, resolveDir }) => {
+      const file = relative(join(root, 'dist/src'), resolve(resolveDir, path))
+      return isInLibrary(file) ? { path: `../../cjs/${file.replaceAll(sep, '/')}`, external: true } : undefined
+    }),
+})
+
 export async function bundle(root: string): Promise<void> {
   const compiled = join(root, 'dist/src/cli')
   // The programs find each other with `new URL('./name-main.js', import.meta.url)`, so they share a directory.
   const programs = readdirSync(compiled).filter((file) => file.endsWith('-main.js'))
   const options = { ...BUNDLE_OPTIONS, absWorkingDir: root, outdir: OUTPUT_DIRECTORY }
+  const programOptions = {
+    ...options,
+    define: { 'import.meta.url': 'importMetaUrl' },
+    banner: { js: `'use strict'\nconst importMetaUrl = require('node:url').pathToFileURL(__filename).href` },
+  }
+  const entries = programs.map((file) => ({ in: join(compiled, file), out: basename(file, '.js') }))
+  // Torture runs for minutes, and is not part of the single executable.
+  const torture = entries.filter(({ out }) => out.startsWith('torture-'))
   const results = await Promise.all([
     build({
-      ...options,
+      ...programOptions,
       entryPoints: [
         { in: join(compiled, 'launcher/package.js'), out: 'main' },
         { in: join(compiled, 'main.js'), out: 'cli-main' },
-        ...programs.map((file) => ({ in: join(compiled, file), out: basename(file, '.js') })),
+        ...entries.filter((entry) => !torture.includes(entry)),
       ],
-      define: { 'import.meta.url': 'importMetaUrl' },
-      banner: { js: `'use strict'\nconst importMetaUrl = require('node:url').pathToFileURL(__filename).href` },
+    }),
+    build({
+      ...programOptions,
+      entryPoints: torture,
+      supported: { 'dynamic-import': false },
+      plugins: [shareLibrary(root)],
     }),
     // Each driver is a separate file, which is read only when its store is used.
     build({
       ...options,
       entryPoints: BUNDLED_DRIVERS.map((name) => ({ in: name, out: `drivers/${name}` })),
+      // Escaped, mysql2's character tables would be twice as large.
+      charset: 'utf8',
       // The drivers work without these optional packages.
       external: ['pg-native', 'supports-color', 'cardinal'],
       // This variable is meant for the application's own pg, and would make the bundled one fail to load.

@@ -2,12 +2,50 @@
  * Merges the compiled library into a few shared files, which Node.js imports. Loading a module costs more than parsing
  * it (`npm run bench import`). Bundlers still get the separate modules, so that they can drop the unused ones.
  */
-import { readFileSync, rmSync } from 'node:fs'
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join, relative, resolve, sep } from 'node:path'
 import { build, type Plugin } from 'esbuild'
 
 /** Has the same depth as `dist/src/runtime`, so that relative paths to package.json work in both. */
 const OUTPUT_DIRECTORY = 'dist/bundle/lib'
+
+const OPTIONS = {
+  bundle: true,
+  packages: 'external',
+  platform: 'node',
+  format: 'esm',
+  target: 'node20.19',
+  write: false,
+  logLevel: 'warning',
+} as const
+
+/** esbuild writes one chunk for each set of entry points. If all other modules import the core, it is not divided. */
+async function joinCore(root: string): Promise<Plugin> {
+  const index = join(root, 'dist/src/index.js')
+  const { metafile } = await build({ ...OPTIONS, absWorkingDir: root, entryPoints: [index], metafile: true })
+  const core = new Set(Object.keys(metafile.inputs).map((path) => resolve(root, path)))
+  return {
+    name: 'join-core',
+    setup: (plugin) =>
+      plugin.onLoad({ filter: /\.js$/ }, ({ path }) =>
+        core.has(path) ? undefined : { contents: `import ${JSON.stringify(index)}\n${readFileSync(path, 'utf8')}` },
+      ),
+  }
+}
+
+/** Older versions of Bun and Deno lack `getBuiltinModule`. */
+const LOAD_BUILTIN = `import __module from "node:module";
+var __builtin = (id) => globalThis.process?.getBuiltinModule?.(id) ?? __module.createRequire(import.meta.url)(id);
+`
+
+/** Importing these modules runs all of their lazy getters, which load Web Crypto, file streams and more. */
+function requireBuiltins(code: string): string {
+  const changed = code.replace(
+    /^import (\{[^}]*\}) from ("node:(?:crypto|fs|net|os|perf_hooks|tls|util)");$/gm,
+    (_, names: string, id: string) => `var ${names.replaceAll(' as ', ': ')} = __builtin(${id});`,
+  )
+  return changed === code ? code : LOAD_BUILTIN + changed
+}
 
 export async function buildLibrary(root: string): Promise<void> {
   const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
@@ -23,20 +61,19 @@ export async function buildLibrary(root: string): Promise<void> {
         external: true,
       })),
   }
-  rmSync(outdir, { recursive: true, force: true })
-  await build({
+  const { outputFiles } = await build({
+    ...OPTIONS,
     absWorkingDir: root,
     entryPoints: Object.values(exports).flatMap((entry) =>
       typeof entry === 'string' ? [] : { in: entry.module, out: basename(entry.default, '.js') },
     ),
     outdir,
-    bundle: true,
     splitting: true,
-    packages: 'external',
-    platform: 'node',
-    format: 'esm',
-    target: 'node20.19',
-    plugins: [keepCommonJs],
-    logLevel: 'warning',
+    // Otherwise `"sideEffects": false` removes the imports that `joinCore` adds.
+    ignoreAnnotations: true,
+    plugins: [keepCommonJs, await joinCore(root)],
   })
+  rmSync(outdir, { recursive: true, force: true })
+  mkdirSync(outdir, { recursive: true })
+  for (const { path, text } of outputFiles) writeFileSync(path, requireBuiltins(text))
 }
