@@ -19,17 +19,27 @@ const OPTIONS = {
   logLevel: 'warning',
 } as const
 
-/** esbuild writes one chunk for each set of entry points. If all other modules import the core, it is not divided. */
+/**
+ * esbuild writes one chunk for each set of entry points. If all other modules import the whole core, it is not divided.
+ * The core here includes the small helpers that Redis shares with other stores, which would each be a chunk.
+ */
 async function joinCore(root: string): Promise<Plugin> {
   const index = join(root, 'dist/src/index.js')
-  const { metafile } = await build({ ...OPTIONS, absWorkingDir: root, entryPoints: [index], metafile: true })
-  const core = new Set(Object.keys(metafile.inputs).map((path) => resolve(root, path)))
+  const redis = join(root, 'dist/src/stores/redis')
+  const entryPoints = [index, `${redis}.js`]
+  const { metafile } = await build({ ...OPTIONS, absWorkingDir: root, entryPoints, outdir: 'unused', metafile: true })
+  const core = Object.keys(metafile.inputs)
+    .map((path) => resolve(root, path))
+    .filter((path) => !path.startsWith(redis) && path !== index)
+  const importing = (paths: readonly string[]) => paths.map((path) => `import ${JSON.stringify(path)}\n`).join('')
   return {
     name: 'join-core',
     setup: (plugin) =>
-      plugin.onLoad({ filter: /\.js$/ }, ({ path }) =>
-        core.has(path) ? undefined : { contents: `import ${JSON.stringify(index)}\n${readFileSync(path, 'utf8')}` },
-      ),
+      plugin.onLoad({ filter: /\.js$/ }, ({ path }) => {
+        if (core.includes(path)) return undefined
+        const code = readFileSync(path, 'utf8')
+        return { contents: path === index ? code + importing(core) : importing([index]) + code }
+      }),
   }
 }
 

@@ -118,7 +118,7 @@ export interface ReleaseOptions extends CallOptions {
   /** Keeps the key locked for this long, by replacing the owner with a tombstone that matches no token. Default 0. */
   readonly keepMs?: number
   /**
-   * Set if the store has `tuning.handsOver`, and a waiter's `acquire` for the same key is about to follow in this tick.
+   * Set if the store's `tuning` asks for handovers, and a waiter's `acquire` for the same key follows in this tick.
    * That call may still be delayed, so the release must not wait for it beyond the tick.
    */
   readonly hasSuccessor?: boolean
@@ -350,6 +350,11 @@ export interface StoreTuning {
    * between them. The core then sends the next local waiter's attempt together with each release.
    */
   readonly handsOver?: boolean
+  /**
+   * For a store without a wait queue. While the same instance holds the key, the next of its queued waiters delays its
+   * first `acquire` for up to this long, and sends it right after the release, as under `handsOver`.
+   */
+  readonly awaitLocalHolderMs?: number
   /**
    * The name of the store's connection timeout, and its value if the user has set it. Before the first call, and the
    * first after an idle minute, the core then waits up to `ms` for a brief `probe`.

@@ -57,7 +57,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
   #stopListening: (() => void) | undefined
   /** The position among the local waiters that may not compete at the store yet. */
   #localPosition: ListNode<LocalWaiter> | undefined
-  /** Present while the latest result is `held`, on a store that hands over. */
+  /** Present while a release by this instance should start the next attempt. */
   #successorPosition: ListNode<Successor> | undefined
   /** `LocalKey.missedHandovers` when the latest attempt was sent. */
   #missedHandovers = 0
@@ -72,6 +72,8 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
   #failures: FailureStreak | undefined
   /** Enforces `waitMs` while the request is queued in this process, or ends the pause after a refusal. */
   #waitTimer: Timer | undefined
+  /** Runs while the first attempt waits for a holder in this instance. */
+  #localHolderTimer: Timer | undefined
   #deadlockCheck: { readonly holder: object; readonly timer: Timer } | undefined
 
   constructor(
@@ -119,11 +121,17 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
   }
 
   onAdmitted(): void {
-    this.#startAttempt(this.#now())
+    const { localKey } = this
+    const start = () => this.#startAttempt(this.#now())
+    const waitMs = this.#store.tuning?.awaitLocalHolderMs
+    // The last failure explains the refusal if `waitMs` ends meanwhile.
+    if (!waitMs || !localKey.holder?.isHeld || localKey.lastFailure?.kind !== 'held') return start()
+    this.#successorPosition = localKey.addSuccessor(this)
+    this.#localHolderTimer = this.options.environment.clock.timer(waitMs, start, { keepAlive: true })
   }
 
   get isIdle(): boolean {
-    return this.#retries?.isSleeping ?? false
+    return this.#retries?.isSleeping ?? this.#localHolderTimer !== undefined
   }
 
   attemptNow(): void {
@@ -133,6 +141,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
 
   #startAttempt(now: number, followsRelease = false): void {
     if (this.#isDone) return
+    if (this.#localHolderTimer) this.#leaveSuccessors()
     if (!this.#owner || this.#owner.retired) {
       this.#owner = new Owner(this.#key, this.options.environment.random.id())
       if (this.#queued) this.#retries?.unsubscribe()
@@ -309,6 +318,8 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
   #leaveSuccessors(): void {
     this.#successorPosition?.remove()
     this.#successorPosition = undefined
+    this.#localHolderTimer?.cancel()
+    this.#localHolderTimer = undefined
   }
 
   /**

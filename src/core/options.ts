@@ -187,7 +187,7 @@ export interface AcquireRequest {
 
 export function resolveSettings(store: Store, options: AllowUndefined<LeasesOptions>, observers: Observers): Settings {
   check.store('store', store)
-  for (const name of ['maxCalls', 'maxRenewals', 'maxWaitersPerKey', 'maxPollMs'] as const)
+  for (const name of ['maxCalls', 'maxRenewals', 'maxWaitersPerKey', 'maxPollMs', 'awaitLocalHolderMs'] as const)
     check.integer(`store.tuning.${name}`, store.tuning?.[name] ?? 1, [1, Number.MAX_SAFE_INTEGER])
   const { observe, onWarning, reentrant, ...given } = applyTable('createLeases', options, RULES, (name) =>
     name === 'heartbeat' || name === 'maxBlockedMs' ? 'The heartbeat thread needs connect()' : describeMisplaced(name),

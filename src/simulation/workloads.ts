@@ -15,7 +15,7 @@ export const PERMITS = 2
 /** Every key that a workload may use. */
 export const KEYS = Array.from({ length: PERMITS }, (_, index) => permitKey(KEY, index))
 /** These limits make the `burst` workload queue its calls in the client. */
-export const BURST_TUNING: StoreTuning = { maxCalls: 1, maxRenewals: 1, maxWaitersPerKey: 1 }
+export const BURST_TUNING: StoreTuning = { maxCalls: 1, maxRenewals: 1, maxWaitersPerKey: 1, awaitLocalHolderMs: 20 }
 const SLOT_MS = 500
 
 /** Calls `write` with the lease whose fencing token the write presents. */

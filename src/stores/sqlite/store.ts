@@ -42,7 +42,13 @@ export class SqliteStore implements Store {
   readonly location: string
   readonly traits = sqliteTraits
   /** A turn belongs to the whole store, so the core must keep the order among its own waiters. */
-  readonly tuning = { maxCalls: 128, maxRenewals: 1_024, maxWaitersPerKey: 1, replaysHints: true }
+  readonly tuning = {
+    maxCalls: 128,
+    maxRenewals: 1_024,
+    maxWaitersPerKey: 1,
+    replaysHints: true,
+    awaitLocalHolderMs: 20,
+  }
   readonly #file: LeaseFile
   readonly #observer: Observer
   readonly #environment: Environment
@@ -134,6 +140,8 @@ export class SqliteStore implements Store {
       this.#pruner.prune(transaction, this.#observer)
       return outcome
     }
+    // The successor has not asked yet. If another `Leases` is waiting, it must find the key held, and wait behind.
+    if (call.hasSuccessor && this.#watchers.hasWaiter(key)) await nextLoopIteration()
     const outcome = await this.#file.write(fileCall(call), 'normal', work, { absent })
     this.#watchers.touch(key)
     return outcome
@@ -205,10 +213,10 @@ export class SqliteStore implements Store {
       else if (!observer.needsObservation(snapshot)) return transactions.heldOutcome(snapshot)
     }
     return this.#file.write(call, 'full', (transaction) => {
+      // Pruning afterwards would read the new row back.
+      this.#pruner.prune(transaction, observer)
       const wall = this.#environment.clock.wall()
-      const outcome = transactions.acquire(transaction, observer, this.#turns, claim, deadVersion, wall)
-      if (outcome.kind === 'granted') this.#pruner.prune(transaction, observer)
-      return outcome
+      return transactions.acquire(transaction, observer, this.#turns, claim, deadVersion, wall)
     })
   }
 

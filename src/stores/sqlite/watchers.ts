@@ -111,6 +111,11 @@ export class Watchers {
     }
   }
 
+  hasWaiter(key: Key): boolean {
+    const watched = this.#keys.get(keyId(key))
+    return watched !== undefined && this.#waitedKeys.has(watched)
+  }
+
   /** Rereads a key after this connection changed it. `data_version` reflects only other connections' commits. */
   touch(key: Key): void {
     const watched = this.#keys.get(keyId(key))

@@ -63,7 +63,7 @@ for (const sharing of ['separate stores', 'one store']) {
     await withStores(async (_, open) => {
       const shared = open()
       const clients = [0, 1, 2].map(() => createLeases(sharing === 'one store' ? shared : open()))
-      const callers = [...clients, ...clients]
+      const callers = [...clients, ...clients, ...clients]
       let grants = 0
       let holders = 0
       const overtakings = callers.map(async (leases) => {
@@ -85,6 +85,36 @@ for (const sharing of ['separate stores', 'one store']) {
     })
   })
 }
+
+test('callers of one instance pass a key on in order, nearly always with one attempt', async () => {
+  await withStores(async (_, open) => {
+    const store = open()
+    const { acquire } = store
+    let attempts = 0
+    store.acquire = (...args) => {
+      attempts++
+      return acquire(...args)
+    }
+    await using leases = createLeases(store)
+    const callers = Array.from({ length: 100 }, (_, index) => index)
+    const served: number[] = []
+    await Promise.all(callers.map((index) => leases.run('k', WAIT, () => sleep(1, served.push(index)))))
+    assert.deepEqual(served, callers)
+    assert.ok(attempts < 200, `${attempts} attempts`)
+  })
+})
+
+test('a caller that waits for its own instance still asks the store, and so finds a freed key', async () => {
+  await withStores(async (_, open) => {
+    await using leases = createLeases(open())
+    const first = leases.run('k', WAIT, () => sleep(30))
+    const [second, third] = [leases.acquire('k', WAIT), leases.acquire('k', WAIT)]
+    await first
+    const { fence } = await second
+    await open().revoke?.(key, { force: true }, call())
+    assert.ok((await third).fence > fence)
+  })
+})
 
 test('waiters are served in the order of their reservations, and leave none behind', async () => {
   await withStores(async (path, open) => {

@@ -1,4 +1,4 @@
-/** A child process in which two callers keep one key busy. It reports each lease, and runs until it is killed. */
+/** A child process in which three callers keep one key busy. It reports each lease, and runs until it is killed. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases } from '../../../src/index.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
@@ -12,4 +12,4 @@ const loop = async () => {
   for (;;) await leases.run('k', { waitMs: Number.POSITIVE_INFINITY }, work)
 }
 process.on('disconnect', () => process.exit())
-await Promise.all([loop(), loop()])
+await Promise.all([loop(), loop(), loop()])
