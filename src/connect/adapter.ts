@@ -13,6 +13,13 @@ export interface QuorumMember {
   readonly name: string
 }
 
+export interface Migration {
+  /** The role that the URL logs in as, if it names one. */
+  readonly role: string | undefined
+  /** Returns the SQL that creates every table and grants it to `roles`. */
+  statements(roles: readonly string[]): string[]
+}
+
 /** Opens one kind of store from a URL. `Description` is its parsed URL. Register adapters in `store-url.ts`. */
 export interface StoreAdapter<Description> {
   /** The parser for each URL scheme. Parsers throw input errors that never contain a password. */
@@ -43,6 +50,8 @@ export interface StoreAdapter<Description> {
   describe(description: Description): string
   /** Says which leases the URL selects, if the server can hold several kinds that do not exclude each other. */
   describeLockKind?(description: Description): string
+  /** For `holdfast schema`. Absent if an administrator has no tables to create. */
+  migration?(description: Description): Promise<Migration>
   /** Creates the store. Import its implementation dynamically, so that other stores do not pay for loading it. */
   open(description: Description, options: OpenOptions): Promise<Store>
   /** @throws InputError if this kind of store cannot be a quorum member. */

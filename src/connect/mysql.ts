@@ -35,6 +35,11 @@ export const mysqlAdapter: StoreAdapter<MysqlDescription> = {
   format: formatMysqlUrl,
   describe,
   describeLockKind,
+  async migration({ credentials, parameters: { locks = 'session' } }) {
+    const { mysqlMigration } = await import('../stores/mysql/migration.js')
+    const user = credentials?.username
+    return { role: user && `${user}@%`, statements: (roles) => mysqlMigration({ locks, roles }) }
+  },
   open: (description, { trustRestart }) => withWarnings((warn) => open(description, trustRestart, warn)),
   quorumMember: (store) => ({
     serverId: store.transport.socket || serverId(store.kind, store.endpoints),

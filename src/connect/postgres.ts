@@ -55,6 +55,14 @@ export const postgresAdapter: StoreAdapter<PostgresDescription> = {
   format: formatPostgresUrl,
   describe,
   describeLockKind,
+  async migration(store) {
+    const { postgresMigration } = await import('../stores/postgres/migration.js')
+    const { locks = 'session', schema } = store.parameters
+    return {
+      role: driverParameters(store).get('user') || store.credentials?.username,
+      statements: (roles) => postgresMigration({ locks, roles }, schema),
+    }
+  },
   open: (description, { trustRestart }) => withWarnings((warn) => open(description, trustRestart, warn)),
   quorumMember: (store) => ({
     serverId: serverId(store.kind, [addressOf(store)]),

@@ -1,6 +1,4 @@
-import { driverParameters } from '../../connect/postgres-url.js'
-import { mysqlMigration } from '../../stores/mysql/migration.js'
-import { postgresMigration } from '../../stores/postgres/migration.js'
+import { adapterFor } from '../../connect/store-url.js'
 import { asUsage, EXIT, usageError } from '../exit.js'
 import { print, printVerbatim } from '../output/output.js'
 import { has, type Parsed } from '../parser/args.js'
@@ -11,18 +9,9 @@ export async function schema(parsed: Parsed): Promise<number> {
   const { members, location } = resolveTarget(parsed)
   const [store] = members
   if (members.length > 1) throw usageError('schema takes one store; run it once for each SQL member of the quorum')
-  if (store?.kind !== 'postgres' && store?.kind !== 'mysql')
-    throw usageError(`only PostgreSQL and MySQL have a schema, but the store is ${location}; pass --store URL`)
-  const options = { locks: store.parameters.locks ?? 'session' } as const
-  const user = store.credentials?.username
-  const statements = asUsage(() =>
-    store.kind === 'mysql'
-      ? mysqlMigration({ ...options, roles: readRoles(parsed, user && `${user}@%`) })
-      : postgresMigration(
-          { ...options, roles: readRoles(parsed, driverParameters(store).get('user') || user) },
-          store.parameters.schema,
-        ),
-  )
+  const migration = store && (await adapterFor(store).migration?.(store))
+  if (!migration) throw usageError(`only SQL servers need a schema, but the store is ${location}; pass --store URL`)
+  const statements = asUsage(() => migration.statements(readRoles(parsed, migration.role)))
   if (has(parsed, 'json')) await print(`${JSON.stringify(statements, null, 2)}\n`)
   else await printVerbatim(statements.map((each) => `${each};\n`).join(''))
   return EXIT.ok

@@ -92,7 +92,8 @@ for (const { dialect, port, admin, role, records, sql } of SERVERS) {
     const push = async (filters = '', column = '') => {
       writeFileSync(
         join(directory, 'drizzle.config.ts'),
-        `export default { dialect: '${kitDialect}', schema: 'schema.ts', dbCredentials: { url: '${url}' }, ${filters} }`,
+        `export default { dialect: '${kitDialect}', schema: 'schema.ts',
+          dbCredentials: { url: '${url}' }, ${filters} }`,
       )
       writeFileSync(
         join(directory, 'schema.ts'),
@@ -127,7 +128,7 @@ test('a custom schema stays an identifier', async () => {
 
 test('wrong arguments get a remedy', async () => {
   for (const [args, message] of [
-    [[], /only PostgreSQL and MySQL/],
+    [[], /only SQL servers/],
     [['--store', 'postgres://db/shop'], /names no user/],
     [['--store', 'mysql://db/shop', '--grant-to', "'app'@'%'"], /without SQL quotes/],
     [['--store', 'mysql://db/shop', '--grant-to', 'app', '--no-grants'], /cannot be combined/],
