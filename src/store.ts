@@ -272,6 +272,8 @@ export interface Probe {
   readonly serverTimeMs?: number
   /** The servers among which the keys are divided. A quorum checks the identity and the clock of each. */
   readonly shards?: readonly { readonly id: string; readonly location: string; readonly serverTimeMs: number }[]
+  /** Set if `shards` lacks a server that did not respond. A quorum then keeps its wait queues on other members. */
+  readonly partial?: boolean
   readonly version?: string
   /** The capabilities of this particular server. `Store.traits` describes the worst case. */
   readonly traits: StoreTraits

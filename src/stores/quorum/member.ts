@@ -13,6 +13,7 @@ const LATENCY_GAIN = 1 / 8
 const MAX_UNANSWERED = 512
 const BACKED_UP = 'no response to earlier requests'
 const MAX_MISSED_RELEASES = 1_024
+const SHARD_CHECK_INTERVAL_MS = 1_000
 
 /** A member and its result, which is an error or a description of its reply. Used to build error messages. */
 export type MemberReport = readonly [member: Member, result: unknown]
@@ -47,6 +48,7 @@ export class Member {
   readonly #prober: Prober
   /** The requests that were sent since the latest reply and have not failed. */
   #unanswered = 0
+  #nextShardCheckAt = Number.NEGATIVE_INFINITY
   /** Failed releases, which are sent once more when the member responds. */
   readonly #missedReleases: ClaimRef[] = []
 
@@ -148,11 +150,19 @@ export class Member {
   #onResponse(elapsedMs: number): void {
     const isHigher = this.latencyMs > 0 && elapsedMs > this.latencyMs
     this.latencyMs = isHigher ? this.latencyMs + (elapsedMs - this.latencyMs) * LATENCY_GAIN : elapsedMs
+    if (this.isUnresponsive) this.#checkShards()
     this.#unanswered = 0
     this.isUnresponsive = false
     this.error = null
     if (this.#missedReleases.length === 0) return
     for (const ref of this.#missedReleases.splice(0)) this.#release(ref).catch(() => {})
+  }
+
+  /** A reply after a failure may have come from another shard, so it does not show that the member has recovered. */
+  #checkShards(): void {
+    if (!this.server?.shards || this.server.partial || this.#clock.now() < this.#nextShardCheckAt) return
+    this.#nextShardCheckAt = this.#clock.now() + SHARD_CHECK_INTERVAL_MS
+    void this.probe()
   }
 
   /** Releases in the background, and never rejects. */

@@ -67,6 +67,7 @@ export async function probeCluster(
       location: address,
       serverTimeMs,
     })),
+    ...(servers.length < masters.length && { partial: true }),
     version: [...new Set(servers.map(({ version }) => version))].sort().join(', '),
     findings: [
       ...masters.flatMap((master) => master.server?.findings ?? describeMissing(location, master)),
