@@ -103,6 +103,12 @@ export const PARAMETERS: ParameterTable<RedisParameters> = {
 }
 const DATABASE = integer('database', /^\d{1,6}$/, 'a database number')
 
+/** Expands the value of `plain-key`. Other braces stay, so that `{{key}}` makes a hash tag. */
+export const mappingFromTemplate =
+  (template: string) =>
+  (key: string, namespace: string): string =>
+    template.replace(/\{(?:key|namespace)\}/g, (field) => (field === '{key}' ? key : namespace))
+
 const VERIFY = { 'tls-verify': 'yes' }
 const NO_VERIFY = { 'tls-verify': 'no' }
 const ALIASES: Aliases = {

@@ -1,9 +1,9 @@
-import { mappingFromTemplate } from '../util/plain-key.js'
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
 import { withWarnings } from './extend-store.js'
 import {
   type AnyRedis,
   formatRedisUrl,
+  mappingFromTemplate,
   PARAMETERS,
   parseClusterUrl,
   parseRedisUrl,

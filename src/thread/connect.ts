@@ -2,6 +2,7 @@
 
 import { isHeartbeatThread } from '../connect/heartbeat-role.js'
 import { InputError } from '../connect/input-error.js'
+import { mappingFromTemplate } from '../connect/redis-url.js'
 import { dispatcherFor } from '../core/dispatcher.js'
 import { createLeases, type Leases } from '../core/leases.js'
 import { type LeasesOptions, MAX_MS } from '../core/options.js'
@@ -12,7 +13,6 @@ import { type Environment, systemEnvironment, type Timer } from '../runtime/envi
 import type { Store } from '../store.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import { errorMessage } from '../util/error-message.js'
-import { applyMapping, mappingFromTemplate } from '../util/plain-key.js'
 import * as check from '../util/validate.js'
 import { StoreWarnings } from '../util/warnings.js'
 import { BlockMonitor } from './block-monitor.js'
@@ -62,7 +62,7 @@ export async function threadStore(
   const store = { onWarning: warnings.subscribe, close: () => (closed ??= thread.close()) } as Partial<Store> as Store
   const [first] = config.members
   const template = first && 'parameters' in first && 'plainKey' in first.parameters && first.parameters.plainKey
-  if (template) store.plainKeyOf = (key) => applyMapping(mappingFromTemplate(template), key)
+  if (template) store.plainKeyOf = ({ name, namespace }) => mappingFromTemplate(template)(name, namespace)
   const setBacklog = (hasBacklog: boolean) => dispatcherFor(store, environment.clock).setRemoteBacklog(hasBacklog)
   const listener: ThreadListener = {
     onNotice(notice) {

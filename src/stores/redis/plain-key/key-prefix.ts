@@ -1,6 +1,7 @@
-import type { PlainKeyMapping } from '../../../util/plain-key.js'
 import { keyPrefixOf } from '../key-prefix.js'
 import type { Settings } from '../options.js'
+
+type PlainKeyMapping = NonNullable<Settings['plainKey']>
 
 /** Other libraries write through the client, which adds its `keyPrefix`. A mapping without it would exclude nobody. */
 export function withKeyPrefixWarning(mapping: PlainKeyMapping, client: unknown, settings: Settings): PlainKeyMapping {

@@ -5,7 +5,6 @@ import type { CallOptions, Key } from '../../../store.js'
 import { cancellationOf } from '../../../util/cancellation.js'
 import { errorMessage } from '../../../util/error-message.js'
 import { markPermanent } from '../../../util/permanent-error.js'
-import { applyMapping } from '../../../util/plain-key.js'
 import { describeValue } from '../../../util/validate.js'
 import type { Batcher } from '../batcher.js'
 import { serverErrorCode } from '../errors.js'
@@ -36,12 +35,14 @@ const REPLICATED: PlainOperation = { ...UNREPLICATED, script: 'holdPlainKey', tt
 /** Other programs read plain keys, so these never contain an owner token. */
 export const digest = (text: string): string => createHash('sha256').update(text).digest('hex').slice(0, 32)
 
+/** Matches the keys of permits, readers and job records. */
+const INTERNAL_LEASE = /#holdfast-[a-z]+(?:-\d+)?$/
 const OWN_KEY = /^:(?:\{\w+\}:)?(?:(?:lease|line|record):|(?:fence|born|incarnation|clients)$)/
 
 /** @throws StoreError if the mapping fails, or returns something that cannot be a plain key. */
 export function plainKeyName({ plainKey, prefix }: Settings, key: Key): string | undefined {
   try {
-    const name = plainKey && applyMapping(plainKey, key)
+    const name = INTERNAL_LEASE.test(key.name) ? undefined : plainKey?.(key.name, key.namespace)
     if (name === undefined) return undefined
     if (typeof name !== 'string' || name === '' || !name.isWellFormed())
       throw new TypeError(`it must return a Redis key or undefined, but returned ${describeValue(name)}`)

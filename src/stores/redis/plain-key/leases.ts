@@ -53,7 +53,7 @@ export function holdPlainKeys(store: FullStore, settings: Settings, find: (key: 
     const keepMs = acquiring.get(owner)?.keepMs
     if (keepMs !== undefined) {
       // Nobody would delete a plain key that is set after the release, which may also have overtaken the grant.
-      await release.call(store, claim, { signal: BACKGROUND_CALL.signal, keepMs })
+      await release.call(store, claim, { ...BACKGROUND_CALL, keepMs })
       return { kind: 'held', queued: false }
     }
     const expiryMs = Math.max(ttlMs + lockDelayMs, minHoldMs)
