@@ -1,13 +1,12 @@
-import { type ConnectOptions, connect } from '../connect/index.js'
+import { connect } from '../connect/index.js'
 import { createLeases, type Leases } from '../core/leases.js'
 import { MAX_MS } from '../core/options.js'
 import type { Store } from '../store.js'
-import type { AllowUndefined } from '../util/allow-undefined.js'
 import * as check from '../util/validate.js'
 import { logger } from './framework.js'
 
 /** The options of `connect()`, with either `url` or `store`. Warnings go to the NestJS logger by default. */
-export interface HoldfastModuleOptions extends AllowUndefined<ConnectOptions> {
+export interface HoldfastModuleOptions extends NonNullable<Parameters<typeof connect>[1]> {
   /** A store URL, or several for a quorum. */
   readonly url?: Parameters<typeof connect>[0]
   /** A store on the application's own client, which must stay open until `onApplicationShutdown()`. */

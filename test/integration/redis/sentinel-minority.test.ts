@@ -25,7 +25,11 @@ function open(t: TestContext, library: SentinelLibrary, ports = [listed.port]) {
   const client = library.open({ sentinels: ports.map(local) })
   const store = redisStore(client, { trustRestart: true })
   const warnings: string[] = []
-  const leases = createLeases(store, { ttlMs: 30_000, onWarning: ({ code }) => void warnings.push(code) })
+  const leases = createLeases(store, {
+    namespace: 'app',
+    ttlMs: 30_000,
+    onWarning: ({ code }) => void warnings.push(code),
+  })
   t.after(async () => {
     await leases.close().catch(() => {})
     library.close(client)

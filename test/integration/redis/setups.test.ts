@@ -136,7 +136,7 @@ describe('databases', () => {
       // With node-redis the store is given options, so there is no client that could select a database.
       if (!library.name.startsWith('ioredis')) return
       await client.select(8)
-      const { leases, warnings } = openLeases(t, client)
+      const { leases, warnings } = openLeases(t, client, { prefix: 'holdfast' })
       await leases.run('k', async () => assert.ok(await isStoredIn(await set.master(), 0, 'k')))
       assert.match(warnings.join('\n'), MISMATCH)
     })
