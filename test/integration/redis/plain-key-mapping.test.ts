@@ -43,7 +43,7 @@ test('a release during the grant leaves no plain key, and a late one spares the 
   assert.equal(await redis.server.send('EXISTS', 'locks:k'), 0)
 })
 
-test('a bad mapping fails at once, and changes nothing', async (t) => {
+test('a bad mapping fails at once, and changes nothing', { timeout: 20_000 }, async (t) => {
   const redis = await redisContext(t)
   await redis.server.send('HSET', 'data', 'field', 'value')
   await redis.server.send('ACL', 'SETUSER', 'leases', 'on', '>secret', '~data', '~locks:*', ...MINIMUM_ACL)

@@ -7,6 +7,7 @@ import { StoreError } from '../../../errors.js'
 import type { AcquireOutcome, CallOptions, Claim, HeldRef, Key, RenewOutcome, Store } from '../../../store.js'
 import { cancellationOf } from '../../../util/cancellation.js'
 import { errorMessage } from '../../../util/error-message.js'
+import { isPermanent } from '../../../util/permanent-error.js'
 import { ABSENT } from '../../shared/outcomes.js'
 import { BACKGROUND_CALL } from '../connection.js'
 import type { Settings } from '../options.js'
@@ -110,7 +111,8 @@ export function holdPlainKeys(store: FullStore, settings: Settings, find: (key: 
     const outcome = await release.call(store, ref, call).catch(async (cause) => {
       throw (await hadEffect) ? partlyDone(cause) : cause
     })
-    const { kind } = await releasing.catch((cause) => Promise.reject(partlyDone(cause)))
+    // Repeating a release that was denied would only delay `close()`.
+    const { kind } = await releasing.catch((cause) => (isPermanent(cause) ? ABSENT : Promise.reject(partlyDone(cause))))
     return kind === 'written' ? outcome : ABSENT
   }
 
