@@ -189,6 +189,13 @@ for (const [rule, name, only, edit, firstSeed] of [
     ['jitter'],
     cron('planned-time', 'next() * limitMs', 'next() * jitterMs'),
   ],
+  [
+    'retried after a stop',
+    'a pending retry ignores it',
+    ['stop', 'throw'],
+    cron('planned-time', 'stop?.plannedAt', 'stop?.at'),
+  ],
+  ['wrong replica', 'a replica reports only once', ['throw'], cron('presence', 'this.#plan(pauseMs)', '')],
   ['over the limit', 'a job does not wait for its place', ['limit', 'slow'], cron('job', ' || sleepMs > 0', '')],
 ])
   test(`mutant, ${rule}: ${name}`, async (t) => {

@@ -110,7 +110,7 @@ describe('pause, resume and trigger', { concurrency: 2 }, () => {
     // A caller without a history ignores triggers, as an old release does.
     await leases.once('k', { slot: 'bare', history: false, waitMs: 30_000 }, () => {})
     const pending = await cli.run(['trigger', '--wait', '100ms', '--label', 'ann\x1b', 'k'], { env })
-    assert.match(pending.stderr, /triggered "k" for .*\n.*is still pending, and can start until/)
+    assert.match(pending.stderr, /triggered "k" for .*\n.*no replica is .*\n.*is still pending, and can start until/)
     assert.match(pending.stderr, /^holdfast: warning: .*\[HOLDFAST_OLD_REPLICA\]$/m)
     for (let count = 1; count < 8; count++) await leases.triggerJob('k')
     const [jobs, history, ninth] = await Promise.all(

@@ -286,6 +286,7 @@ function* stalls(world, tally) {
       if (
         hasRoom &&
         isAlone &&
+        !world.stops.some(({ plannedAt }) => plannedAt === at) &&
         !overlaps(world.pauses, at, until) &&
         isClear(calendar, run.to + 1, until) &&
         !isDisturbed(run.from, run.to - 1)
