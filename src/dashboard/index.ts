@@ -11,7 +11,14 @@ export type { DashboardOptions, NodeRequest, NodeResponse }
  * Returns a handler for `node:http`, Express or Fastify that serves the dashboard at any path. It has no login.
  *
  * @example
- * app.use('/admin/jobs', requireLogin, nodeDashboard(leases))
+ * ```ts
+ * import { createServer } from 'node:http'
+ * import { connect } from 'holdfast/connect'
+ * import { nodeDashboard } from 'holdfast/dashboard'
+ *
+ * const leases = await connect('sqlite:leases.db')
+ * createServer(nodeDashboard(leases)).listen(8080, '127.0.0.1')
+ * ```
  */
 export function nodeDashboard<R extends NodeRequest = NodeRequest>(
   leases: Leases,
@@ -21,12 +28,17 @@ export function nodeDashboard<R extends NodeRequest = NodeRequest>(
 }
 
 /**
- * Returns a handler for the Fetch API, as in Next.js, Hono, Bun and Deno, that serves the dashboard at any path. It has
- * no login.
+ * Returns a handler for the Fetch API that serves the dashboard at any path. It has no login.
  *
  * @example
- * const dashboard = fetchDashboard(leases)
- * app.all('/admin/jobs', requireLogin, (context) => dashboard(context.req.raw))
+ * ```ts
+ * import { connect } from 'holdfast/connect'
+ * import { fetchDashboard } from 'holdfast/dashboard'
+ *
+ * const leases = await connect('sqlite:leases.db')
+ * const dashboard = fetchDashboard(leases, { title: 'Shop' })
+ * const response = await dashboard(new Request('http://localhost/admin/jobs'))
+ * ```
  */
 export function fetchDashboard<R extends Request = Request>(
   leases: Leases,

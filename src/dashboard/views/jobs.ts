@@ -48,7 +48,11 @@ function row(job: Job, { wall, now }: ViewContext): Content[] {
       note(reasonsOf(job, wall).map(sentence).join(' ')),
       cause(job),
     ],
-    [badge(tone, word), note(isRunning(job) ? group !== 'running' && 'running' : job.retry && 'will retry')],
+    [
+      badge(tone, word),
+      note(isRunning(job) ? group !== 'running' && 'running' : job.retry && 'will retry'),
+      note(job.replicas?.state === 'unknown' && 'replicas unknown'),
+    ],
     outcomeStrip(job.recent ?? job.runs),
     run && [relativeTime(run.startedAt, now), note([formatRunDuration(run, wall), run.label && ` on ${run.label}`])],
     [!isAbandoned(job, wall) && next, note(formatSchedule(job))],
