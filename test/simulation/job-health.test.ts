@@ -194,6 +194,7 @@ for (const [rule, name, only, edit, firstSeed] of [
     'a pending retry ignores it',
     ['stop', 'throw'],
     cron('planned-time', 'stop?.plannedAt', 'stop?.at'),
+    14,
   ],
   ['wrong replica', 'a replica reports only once', ['throw'], cron('presence', 'this.#plan(pauseMs)', '')],
   ['over the limit', 'a job does not wait for its place', ['limit', 'slow'], cron('job', ' || sleepMs > 0', '')],
