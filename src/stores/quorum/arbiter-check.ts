@@ -42,7 +42,7 @@ export function inspectMembers(
         const reports = replies.reports((holding) => (holding ? 'held' : 'free'))
         throw noMajorityError(reports, majority)
       }
-      const pending = all.filter((member) => !member.isUnresponsive && replies.valueAt(member) === undefined).length
+      const pending = all.filter((member) => member.isHealthy && replies.valueAt(member) === undefined).length
       if (!isFinal && pending > 0 && free + pending >= majority) return undefined
       return free >= majority && isOld(replies.valueAt(arbiter), timeoutMs)
     },

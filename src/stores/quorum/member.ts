@@ -75,6 +75,11 @@ export class Member {
     return this.server?.id ?? ''
   }
 
+  /** Whether the member is likely to reply, whatever the key. */
+  get isHealthy(): boolean {
+    return !this.isUnresponsive && !this.server?.partial
+  }
+
   /** How long a reply may take at this member's distance. */
   get patienceMs(): number {
     return ROUND_TRIPS_PER_REQUEST * this.latencyMs

@@ -143,8 +143,7 @@ export class Members {
   }
 
   readonly #canArbitrate = (member: Member): boolean => {
-    if (!member.server || member.isUnresponsive || member.exclusionReason !== null) return false
-    if (member.server.partial) return false
+    if (!member.server || !member.isHealthy || member.exclusionReason !== null) return false
     if (member.latencyMs <= DISTANT.ms) return true
     const isMuchNearer = ({ server, isUnresponsive, latencyMs }: Member) =>
       server && !isUnresponsive && DISTANT.ms + DISTANT.times * latencyMs < member.latencyMs

@@ -44,9 +44,9 @@ export class Votes {
     return count
   }
 
-  /** Counts the pending votes of members that are not known to be unresponsive. */
+  /** Counts the pending votes of healthy members. */
   countExpected(all: readonly Member[]): number {
-    return all.filter((member) => !member.isUnresponsive && this.get(member) === null).length
+    return all.filter((member) => member.isHealthy && this.get(member) === null).length
   }
 
   /** Returns the members contacted, each with its vote. */

@@ -3,6 +3,7 @@ import test from 'node:test'
 import { setImmediate as settle } from 'node:timers/promises'
 import { systemEnvironment } from '../../../src/index.js'
 import { Members } from '../../../src/stores/quorum/members.js'
+import { Votes } from '../../../src/stores/quorum/votes.js'
 
 test('a member with a failed shard holds no wait queues, although its other shards respond', async () => {
   const failed = new Set()
@@ -22,6 +23,9 @@ test('a member with a failed shard holds no wait queues, although its other shar
   await first.request(call, async () => 'a reply from another shard')
   await settle()
   assert.equal(arbiters(), 'bc')
+  const votes = new Votes(3)
+  for (const member of members.all) votes.set(member, null)
+  assert.equal(votes.countExpected(members.all), 2, 'a loser must not keep its grants while it waits for the shard')
 
   failed.clear()
   await first.probe()
