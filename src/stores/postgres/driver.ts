@@ -37,6 +37,7 @@ interface Client extends PgClientLike {
   readonly connection?: { readonly stream?: Stream }
   /** Absent before pg 8.23. */
   readonly pipeline?: boolean
+  readonly connectionParameters?: { readonly query_timeout?: unknown }
   /** Present on clients that belong to a pool. */
   release?(destroy: boolean): void
   ref?(): void
@@ -79,8 +80,10 @@ export async function open(connect: Connect, events: ConnectionEvents): Promise<
   const socket = client.connection?.stream
   // The native bindings, which have no socket, report replies in groups. A replaced `query` may take no callback.
   const canPipeline = client.pipeline === true && socket !== undefined && hasOriginalQuery(client, 'connect')
+  // This timeout ends the session, and would include the time that a statement waits behind others.
+  const hasTimeout = Boolean(client.connectionParameters?.query_timeout)
   return {
-    ...(canPipeline && { pipeline: { lockWaitMs: LOCK_WAIT_MS } }),
+    ...(canPipeline && !hasTimeout && { pipeline: { lockWaitMs: LOCK_WAIT_MS } }),
     location: formatLocation(client),
     host: client.host,
     port: client.port,

@@ -139,3 +139,16 @@ test('a cancelled wait for the standby fails only its own statement, among repli
     ['fulfilled', 'rejected', 'fulfilled'],
   )
 })
+
+test('a locked table does not cost its leases to a client with a query_timeout', async (t) => {
+  const { port } = await distantServer(t)
+  const store = fixture.store(t, {}, { port, pipeline: true, query_timeout: 740 } as object)
+  await fixture.leases(t).once('has tables', { slot: 'a' }, () => {})
+  const held = await hold(store, 'impatient')
+  const unlock = await lockTable(t, 'lock table holdfast.lease_records')
+  const reads = [store.readRecord(held, call), store.peekRecord(held.key, call)]
+  const outcomes = Promise.allSettled([...reads, store.writeRecord(held, recordOf('a'), call)])
+  await sleep(1_000).then(unlock)
+  await outcomes
+  assert.equal((await store.renew(held, call)).kind, 'renewed')
+})
