@@ -112,6 +112,8 @@ export interface ProbeOptions extends CallOptions {
   readonly namespace?: string | undefined
   /** A lease is waiting for the result, so the store should skip checks that cannot make it unsafe. */
   readonly brief?: boolean
+  /** Set by a quorum, which accepts a `partial` result. */
+  readonly asMember?: boolean
 }
 
 export interface ReleaseOptions extends CallOptions {

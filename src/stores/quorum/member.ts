@@ -59,10 +59,9 @@ export class Member {
     this.bit = 1 << index
     this.location = store.location ?? store.name
     this.#clock = clock
+    const probe = ({ signal }: CallOptions) => store.probe({ signal, brief: true, asMember: true })
     const send = (call: CallOptions) =>
-      new Promise<Probe>((resolve, reject) =>
-        this.#execute(toRequest(call, () => store.probe({ signal: call.signal, brief: true }), resolve, reject)),
-      )
+      new Promise<Probe>((resolve, reject) => this.#execute(toRequest(call, () => probe(call), resolve, reject)))
     this.#prober = new Prober(clock, send, (server) => {
       const previous = this.server
       this.server = server

@@ -70,6 +70,28 @@ test('the clock of every master is checked', async (t) => {
   }
 })
 
+test('the clock of a master that is much slower than the others is checked too', async (t) => {
+  const links = await startProxies()
+  const store = await waitForAllVotes(openClusterQuorum(links))
+  const master = clusters[0].servers[1]
+  t.after(() => store.close().finally(() => master.stepClock(-5_000)))
+  links[0].proxies[1].delay({ requests: 200, replies: 200 })
+  master.stepClock(5_000)
+  await until('the Cluster has no vote', async () => /ahead of .* no vote/.test(await findingsOf(store)))
+})
+
+test('outside a quorum, even a brief probe needs every master', async (t) => {
+  const [link] = await startProxies()
+  const store = clusterMember(link)
+  t.after(() => store.close())
+  const probe = () => store.probe({ ...CALL, brief: true })
+  await probe()
+  link.proxies[1].delay({ requests: 200, replies: 200 })
+  assert.equal((await probe()).shards.length, 3)
+  await link.proxies[1].close()
+  await assert.rejects(probe(), { name: 'StoreError' })
+})
+
 for (const fault of ['close', 'hang']) {
   test(`at 60 ms, old and new clients do all their work without a master of each Cluster: ${fault}`, async (t) => {
     const links = await startProxies()
@@ -151,7 +173,7 @@ test('old and new clients agree on the order of the members after a master has b
   const [leaving, staying] = ids[0] < ids[1] ? cluster.servers : cluster.servers.toReversed()
   const stores = [0, 1].map(() => clusterMember({ ports: [staying.port] }))
   t.after(() => Promise.all(stores.map((store) => store.close())).then(() => cluster.end()))
-  const idOf = async (store) => (await store.probe({ ...CALL, brief: true })).id
+  const idOf = async (store) => (await store.probe({ ...CALL, asMember: true })).id
   await idOf(stores[0])
   await leaving.kill()
   await staying.send('CLUSTER', 'FORGET', ids.toSorted()[0])

@@ -1,5 +1,6 @@
 /** Describes a Cluster by inspecting each of its masters. */
 import { createHash } from 'node:crypto'
+import type { Clock } from '../../../runtime/environment.js'
 import type { Cancellation, Finding, Probe, ProbeOptions } from '../../../store.js'
 import { formatAddress } from '../../../util/address.js'
 import { cancellationOf, unlessAborted } from '../../../util/cancellation.js'
@@ -9,23 +10,30 @@ import type { MismatchCheck } from '../mismatch.js'
 import type { ServerInfo } from '../server-info.js'
 import type { ClusterNode, ClusterTopology } from './topology.js'
 
-/** Once one master has replied to a brief probe, the others get `ms` plus `times` the time that it took. */
+/** Once one master has replied to a quorum's probe, the others get `ms` plus `times` the longest reply time. */
 const STRAGGLER_GRACE = { ms: 200, times: 3 }
 
+/** How long each master took to reply, unless it has missed a probe since. A slow one votes, so it must be checked. */
+const replyTimes = new WeakMap<ClusterNode, number>()
+
 class Inspection {
+  readonly node: ClusterNode
   readonly location: string
   readonly done: Promise<void>
   server: ServerInfo | undefined
   problem = 'no response'
 
-  constructor(node: ClusterNode, signal: Cancellation) {
+  constructor(node: ClusterNode, clock: Clock, signal: Cancellation) {
+    this.node = node
     this.location = formatAddress(node.address)
-    this.done = this.#run(node, signal)
+    this.done = this.#run(clock, signal)
   }
 
-  async #run({ connections }: ClusterNode, signal: Cancellation): Promise<void> {
+  async #run(clock: Clock, signal: Cancellation): Promise<void> {
+    const startedAt = clock.now()
     try {
-      this.server = await (await connections.use(signal)).inspect()
+      this.server = await (await this.node.connections.use(signal)).inspect()
+      replyTimes.set(this.node, clock.now() - startedAt)
     } catch (error) {
       this.problem = errorMessage(error)
       throw error
@@ -33,7 +41,7 @@ class Inspection {
   }
 }
 
-/** A brief probe needs only one master, so that a failed one costs a quorum the votes for its own keys only. */
+/** A quorum's probe needs only one master, so that a failed one costs the votes for its own keys only. */
 export async function probeCluster(
   topology: ClusterTopology,
   mismatch: MismatchCheck,
@@ -41,16 +49,17 @@ export async function probeCluster(
 ): Promise<Omit<Probe, 'traits'>> {
   const { clock, location } = topology
   const signal = cancellationOf(call)
-  const masters = (await topology.masters(signal)).map((node) => new Inspection(node, signal))
+  const masters = (await topology.masters(signal)).map((node) => new Inspection(node, clock, signal))
   const replies = masters.map(({ done }) => done)
   const work = [...replies, mismatch.refresh()]
   const awaitPromptReplies = async () => {
-    const startedAt = clock.now()
     await Promise.any(replies).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
-    const graceMs = STRAGGLER_GRACE.ms + STRAGGLER_GRACE.times * (clock.now() - startedAt)
+    const slowestMs = Math.max(...masters.map(({ node }) => replyTimes.get(node) ?? 0))
+    const graceMs = STRAGGLER_GRACE.ms + STRAGGLER_GRACE.times * slowestMs
     await resultWithin(clock, graceMs, Promise.allSettled(work))
+    for (const { node, server } of masters) if (!server) replyTimes.delete(node)
   }
-  await unlessAborted<unknown>(call.brief ? awaitPromptReplies() : Promise.all(work), signal)
+  await unlessAborted<unknown>(call.asMember ? awaitPromptReplies() : Promise.all(work), signal)
 
   const servers = masters.flatMap((master) => (master.server ? [{ ...master.server, address: master.location }] : []))
   const [first] = servers
@@ -58,7 +67,7 @@ export async function probeCluster(
   const summary = `${location}: ${masters.length} masters (${masters.map((master) => master.location).join(', ')})`
   return {
     // A quorum orders its members by ID, so old and new processes must see the same one.
-    id: `redis cluster ${call.brief ? topology.currentId : topology.id}`,
+    id: `redis cluster ${call.asMember ? topology.currentId : topology.id}`,
     ...(runIds.includes(null) && { anonymous: true }),
     incarnation: createHash('sha1').update(runIds.join(' ')).digest('hex'),
     ...(first && { serverTimeMs: first.serverTimeMs }),
@@ -73,7 +82,7 @@ export async function probeCluster(
       ...masters.flatMap((master) => master.server?.findings ?? describeMissing(location, master)),
       ...mismatch.findings,
       // Members of a quorum should have no replicas. Elsewhere, assume that a provider hides them.
-      call.brief && !topology.hasReplicas
+      call.asMember && !topology.hasReplicas
         ? { level: 'info', message: summary }
         : {
             level: 'warning',
