@@ -45,6 +45,7 @@ export interface PatternHost {
     onResult: (result: AcquireResult) => void,
   ): Cancellable
   inspect(key: string): Promise<Holding | null>
+  plainKeyOf(key: string): string | undefined
   traceWait(key: string): WaitTrace | undefined
   traceHold(key: string, grant: { readonly fence: bigint; readonly ttlMs: number }): HoldTrace | undefined
   /** Includes a composite lease in `heldKeys()`, until it is removed. */

@@ -146,6 +146,7 @@ export class Leases implements AsyncDisposable {
       traceHold: (name, grant) =>
         this.#registry.tracer?.startHold({ namespace: this.#settings.namespace, name }, store.name, grant),
       inspect: (key) => this.inspect(key),
+      plainKeyOf: (key) => this.#store.plainKeyOf?.(this.#resolveKey(key)),
       listAsHeld: (lease) => this.#composites.push(lease),
       track: (work) => this.#registry.track(work),
       cancelOnClose: (task) => this.#registry.acquisitions.push(task),
@@ -486,7 +487,7 @@ export class Leases implements AsyncDisposable {
   }
 
   #refusePlainKey(key: string, pattern: string): void {
-    const plainKey = this.#store.plainKeyOf?.(this.#resolveKey(key))
+    const plainKey = this.#host.plainKeyOf(key)
     if (plainKey === undefined) return
     throw new LeaseError(
       'ERR_LEASE_UNSUPPORTED',

@@ -76,6 +76,7 @@ async function acquireUses(
   keepAlive: boolean,
 ): Promise<LeaseUse[]> {
   const ordered = canonicalOrder(keys)
+  refuseSharedPlainKey(host, ordered)
   const request = host.options.resolve('wait', options)
   request.signal?.throwIfAborted()
   const joined: LeaseUse[] = []
@@ -92,6 +93,21 @@ async function acquireUses(
   } catch (error) {
     await leaveAll(joined)
     throw error
+  }
+}
+
+/** Such a group would wait for itself. */
+function refuseSharedPlainKey(host: PatternHost, keys: readonly string[]): void {
+  const seen = new Map<string, string>()
+  for (const key of keys) {
+    const plainKey = host.plainKeyOf(key)
+    if (plainKey === undefined) continue
+    if (seen.has(plainKey))
+      throw new RangeError(
+        `cannot hold ${JSON.stringify(seen.get(plainKey))} and ${JSON.stringify(key)} together, because both have ` +
+          `the plain key ${JSON.stringify(plainKey)}`,
+      )
+    seen.set(plainKey, key)
   }
 }
 

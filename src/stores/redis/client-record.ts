@@ -1,4 +1,5 @@
 /** The stored list of the configurations that are in use. It is described in docs/internals/formats/redis.md. */
+import type { Key } from '../../store.js'
 import type { Roster, SeenServer } from '../shared/roster.js'
 
 export interface ClientEntry {
@@ -9,6 +10,8 @@ export interface ClientEntry {
   /** Whether the client observes the restart grace period. */
   readonly hasGracePeriod: boolean
   readonly quorum?: Roster
+  /** One result of the client's `plainKey`, because functions cannot be compared. */
+  readonly mapped?: Key & { readonly plainKey: string }
 }
 
 const VERSION = 'hc1 '
@@ -40,8 +43,8 @@ export function encodeUpdate(own: ClientEntry, entries: readonly ClientEntry[]):
   return [VERSION + JSON.stringify(kept), 'PX', String(Math.ceil(Math.max(...kept.map(lifetimeMs))))]
 }
 
-const identify = ({ maxTtlMs, hashTag, hasGracePeriod, quorum }: ClientEntry): string =>
-  [maxTtlMs, hashTag, hasGracePeriod, quorum?.size, quorum?.servers.map(({ id }) => id).sort()].join(' ')
+const identify = ({ maxTtlMs, hashTag, hasGracePeriod, quorum, mapped }: ClientEntry): string =>
+  [maxTtlMs, hashTag, hasGracePeriod, !mapped, quorum?.size, quorum?.servers.map(({ id }) => id).sort()].join(' ')
 
 const isEntry = ({ writtenAt, maxTtlMs, hashTag, quorum }: ClientEntry): boolean =>
   Number.isFinite(writtenAt) &&

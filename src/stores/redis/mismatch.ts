@@ -2,7 +2,7 @@
  * Detects clients that use the same prefix with other settings. Each client that takes leases leaves its settings in
  * an expiring key. No lease waits for these commands, and their failures are ignored.
  */
-import type { Finding } from '../../store.js'
+import type { Finding, Key } from '../../store.js'
 import { forAudience, optionMs, optionName } from '../../util/message-style.js'
 import type { Roster, RosterKeeper, SeenServer } from '../shared/roster.js'
 import { type ClientEntry, decodeEntries, encodeUpdate, isCurrent, lifetimeMs } from './client-record.js'
@@ -36,6 +36,9 @@ export class MismatchCheck implements RosterKeeper {
   rosters: readonly Roster[] = []
   ownRoster: (() => Roster) | undefined
   findings: readonly Finding[] = []
+  /** The namespace of the latest acquire request. Other namespaces may have other plain keys. */
+  namespace: string | undefined
+  #mapped: ClientEntry['mapped']
   readonly #location: string
   readonly #settings: Settings
   readonly #cluster: ClusterPlacement | undefined
@@ -109,10 +112,38 @@ export class MismatchCheck implements RosterKeeper {
     else void this.refresh(connection).then((target) => target && this.#write(target))
   }
 
+  /** Publishes the first mapped key with the next acquire request. */
+  onMapped({ namespace, name }: Key, plainKey: string): void {
+    if (this.#mapped) return
+    this.#mapped = { namespace, name, plainKey }
+    this.#nextUpdateAt = Number.NEGATIVE_INFINITY
+    this.#acquires = MIN_ACQUIRES_PER_UPDATE
+  }
+
+  #compareMapping({ mapped }: ClientEntry): void {
+    if (!mapped || mapped.namespace !== this.namespace) return
+    let own: string | undefined
+    try {
+      own = this.#settings.plainKey?.(mapped.name, mapped.namespace)
+    } catch {
+      // This client cannot acquire that key at all.
+      return
+    }
+    if (own === mapped.plainKey) return
+    this.#report(
+      'mapping',
+      `another client recently mapped ${JSON.stringify(mapped.name)} to the plain key ` +
+        `${JSON.stringify(mapped.plainKey)}, but this one does not, ` +
+        'so the key can have two holders while another lock library is in use',
+    )
+  }
+
   #write(connection: Connection): void {
     const entries = this.#reading?.entries
     if (!entries) return
-    const update = encodeUpdate(this.#ownEntry(this.#serverTime(connection)), entries)
+    const now = this.#serverTime(connection)
+    for (const entry of entries) if (isCurrent(entry, now)) this.#compareMapping(entry)
+    const update = encodeUpdate(this.#ownEntry(now), entries)
     connection.request(['SET', this.#key, ...update], this.#settings.connectTimeoutMs).catch(() => {})
   }
 
@@ -124,6 +155,7 @@ export class MismatchCheck implements RosterKeeper {
       hashTag: hashTag && !this.#cluster,
       hasGracePeriod: serverChecks && !trustRestart,
       ...(this.ownRoster && { quorum: this.ownRoster() }),
+      ...(this.#mapped && { mapped: this.#mapped }),
     }
   }
 

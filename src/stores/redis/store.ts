@@ -114,6 +114,7 @@ export class RedisStore implements Store {
     holdPlainKeys(this, settings, (key) => {
       const name = plainKeyName(settings, key)
       if (name === undefined) return undefined
+      mismatch.onMapped(key, name)
       // Keys in different hash slots cannot share a batch.
       const route = routeKey?.(name) ?? (settings.hashTag && connections)
       return new PlainKey(
@@ -125,6 +126,7 @@ export class RedisStore implements Store {
   }
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
+    this.#mismatch.namespace = claim.key.namespace
     return this.#request(this.#operations.acquire, claim.key, claim, call)
   }
 

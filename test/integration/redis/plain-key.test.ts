@@ -146,7 +146,7 @@ describe('plainKey', { concurrency: 3 }, () => {
         for (let i = 0; i < 100; i++) {
           const key = `k${i % 25}`
           await raw('SET', key, 'foreign', 'NX', 'PX', 300)
-          calls.push(leases.run(key, { waitMs: 30_000 }, () => raw('GET', key)))
+          calls.push(leases.run(key, { waitMs: 30_000, ttlMs: i % 2 ? 10_000 : 600_000 }, () => raw('GET', key)))
           await sleep(25)
         }
         for (const value of await Promise.all(calls)) assert.match(value, /^holdfast /)

@@ -101,7 +101,7 @@ const STATES = {
 export type OpenRun = Pick<StoredRun, 'slot' | 'digest' | 'attempt' | 'fence' | 'label'>
 
 export function isHeldBy(run: OpenRun, holding: Holding | null): boolean {
-  if (!holding || holding.state === 'kept') return false
+  if (!holding || holding.state === 'kept' || holding.isForeign) return false
   // Stores without fencing tokens report 0.
   if (holding.fence === 0n || String(holding.fence) === run.fence) return true
   return holding.fenceIsEstimate === true && (run.label === undefined || shorten(holding.label ?? '') === run.label)

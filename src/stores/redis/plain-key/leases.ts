@@ -44,7 +44,10 @@ export function holdPlainKeys(store: FullStore, settings: Settings, find: (key: 
       },
       () => {},
     )
-    const outcome = await acquire.call(store, claim, call)
+    const expiryMs = Math.max(ttlMs + lockDelayMs, minHoldMs)
+    // A waiter that dies must not leave a long lease behind, so it gets the full term only with the plain key.
+    const startsShort = claim.queue && expiryMs > 2 * ttlMs
+    const outcome = await acquire.call(store, startsShort ? { ...claim, lockDelayMs: 0, minHoldMs: 0 } : claim, call)
     if (outcome.kind === 'not-ready') return outcome
     if (outcome.kind === 'held') {
       // A queued waiter could miss its notification meanwhile.
@@ -57,9 +60,13 @@ export function holdPlainKeys(store: FullStore, settings: Settings, find: (key: 
       await release.call(store, claim, { ...BACKGROUND_CALL, keepMs })
       return { kind: 'held', queued: false }
     }
-    const expiryMs = Math.max(ttlMs + lockDelayMs, minHoldMs)
     const reply = await plain.send({ action: 'take', owner, fence: outcome.fence, ttlMs, expiryMs }, call)
-    if (reply.kind === 'written') return outcome
+    if (reply.kind === 'written') {
+      if (!startsShort) return outcome
+      const fullTerm = { ...claim, fence: outcome.fence, lockDelayMs: expiryMs - ttlMs }
+      const { kind } = await renew.call(store, fullTerm, call).catch((cause) => Promise.reject(partlyDone(cause)))
+      if (kind === 'renewed') return outcome
+    }
     // The lease serves as the first place in the queue. Even a caller that does not wait must release it itself: a
     // release from here could remove what a retry with the same owner token is granted (invariant I22).
     const retryAfterMs = Math.ceil(POLL.minMs + POLL.jitterMs * settings.environment.random.next())
