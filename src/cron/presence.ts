@@ -151,6 +151,8 @@ export class Presence {
   /** Resolves with whether the place was this replica's, or free. */
   async #writeIf(place: number, report: Report, isFree: (other?: StoredReplica) => boolean): Promise<boolean> {
     const { companions, host } = this.#jobs
+    // In an outage a read fails at once, whereas an acquisition would keep trying and delay a shutdown.
+    await companions.peek(replicaRecord(place))
     const locked = await companions.acquire(replicaRecord(place), host.options.resolve('try').options)
     try {
       const stored = parseReplica(place, await locked.read())

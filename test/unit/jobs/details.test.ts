@@ -2,8 +2,11 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
+import { setTimeout } from 'node:timers/promises'
 import { encodeKeys, hashesOf, hasKey } from '../../../src/core/jobs/replicas/format.js'
+import { schedule } from '../../../src/cron/index.js'
 import { StoreError } from '../../../src/index.js'
+import { testLeases } from '../../../src/testing/index.js'
 import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const MINUTELY = { cron: '* * * * *', onError() {} }
@@ -168,4 +171,28 @@ test('the keys of 2,000 jobs fit into one record', () => {
     keys.filter((key) => hasKey(filter, hashesOf(key))),
     keys.slice(0, 2_000),
   )
+})
+
+test('a schedule stops without waiting for the clock while the store refuses calls', async () => {
+  for (const outageMs of [0, MINUTE])
+    for (const end of [(job) => job.stop(), (_job, leases) => leases.close()]) {
+      const { leases, advance, disconnect } = testLeases({ onWarning() {} })
+      const job = schedule(leases, 'job', { cron: '0 0 1 7 *' }, () => {})
+      await advance(SECOND)
+      disconnect()
+      await advance(outageMs)
+      assert.equal(await Promise.race([end(job, leases), setTimeout(100, 'waiting')]), undefined)
+    }
+})
+
+test("a stored message has no URL's password, and goes when a later failure is archived", async () => {
+  const { fleet, leases, wait, written } = setUp()
+  const fail = (options, message) =>
+    assert.rejects(wait(leases.once('job', options, () => Promise.reject(new Error(message)))))
+  await fail({ slot: 'a', recordErrors: true }, `private postgres://app:${'hunter2'.repeat(400)}@db/app`)
+  await fleet.env.advance(SECOND)
+  assert.match(written('archive').at(-1).value, /"private postgres:\/\/\*\*\*@db\/app"/)
+  for (let count = 0; count < 5; count++) await fail({ slot: `${count}` }, 'another')
+  await fleet.env.advance(SECOND)
+  assert.doesNotMatch(written('archive').at(-1).value, /private/)
 })

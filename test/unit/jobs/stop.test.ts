@@ -83,3 +83,27 @@ test('a run of once() can be stopped, and uses up its slot despite retry', async
   await assert.rejects(stop('exprot'), { code: 'ERR_LEASE_NO_JOB' })
   await assert.rejects(leases.stopJob('export', { by: '' }), /by/)
 })
+
+test('a cancelled retry stays cancelled when a triggered run is stopped', async () => {
+  let work = fail
+  const { fleet, leases, replicas, wait, stop } = await setUp((lease) => work(lease), { cron: '10 * * * *' })
+  void replicas[1].kill()
+  await fleet.env.advance(2 * MINUTE)
+  assert.equal((await stop()).outcome, 'retry-cancelled')
+  work = untilAborted
+  await wait(leases.triggerJob('job', { waitMs: 6 * SECOND }))
+  const count = fleet.starts.length
+  assert.deepEqual([(await stop()).outcome, (await fleet.history()).retry], ['stopped', undefined])
+  await fleet.env.advance(5 * MINUTE)
+  assert.equal(fleet.starts.length, count)
+})
+
+test("on a test's clock, the polls for a stop end with the run", async () => {
+  const fleet = createFleet('2030-01-01T00:00:30Z')
+  fleet.replica().schedule({ cron: '@daily' }, (_lease, _run, self) => self.sleep(5 * SECOND))
+  await fleet.until('2030-01-10T12:00Z')
+  let polls = 0
+  fleet.intercept = ({ name }) => name.endsWith('inbox') && polls++
+  await fleet.until('2030-01-11T12:00Z')
+  assert.ok(polls > 0 && polls < 10, `${polls} polls`)
+})

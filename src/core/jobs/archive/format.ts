@@ -1,4 +1,5 @@
 /** The record that keeps what leaves a job's history. See `docs/internals/formats/once.md`. */
+import { redactText } from '../../../connect/redact.js'
 import { MAX_VALUE_LENGTH, OUTCOMES, type StoredRun } from '../history/format.js'
 import type { HistoryRecord } from '../history/record.js'
 import { latestValue, type SideRecord, sideRecord, stringify } from '../side-record.js'
@@ -6,6 +7,7 @@ import { latestValue, type SideRecord, sideRecord, stringify } from '../side-rec
 export const MAX_RECENT_RUNS = 100
 /** As stored, where a character outside ASCII takes six. */
 const MAX_MESSAGE_LENGTH = 2_000
+const MAX_READ_LENGTH = 16_384
 
 /** `outcome` is an index of `OUTCOMES`. `amount` is the duration or, for missed times, their number. */
 type ArchivedRun = readonly [order: number, outcome: number, at: number | null, amount: number | null]
@@ -43,7 +45,9 @@ export function encodeArchive(archive: Archive): string {
 }
 
 /** An error's message says the most at its start, and a command's output at its end. */
-export function shortenMessage(text: string, keep: 'start' | 'end'): string {
+export function shortenMessage(message: string, keep: 'start' | 'end'): string {
+  // After the cut, a display could no longer recognise a password.
+  const text = redactText(keep === 'start' ? message.slice(0, MAX_READ_LENGTH) : message.slice(-MAX_READ_LENGTH))
   for (let length = MAX_MESSAGE_LENGTH; ; length = Math.floor(length * 0.95)) {
     const cut = keep === 'start' ? `${text.slice(0, length)}…` : `…${text.slice(-length)}`
     const kept = (text.length <= length ? text : cut).toWellFormed()
@@ -69,7 +73,11 @@ export function withHistory(archive: Archive, record: HistoryRecord): Archive {
   const runs = [...archive.runs.filter(([order]) => isKept(order)), ...ended.map(toArchived)]
   const failures = ended.filter(({ outcome }) => outcome !== 'succeeded' && outcome !== 'missed')
   if (archive.failure && isKept(archive.failure.order)) failures.push(archive.failure)
-  return { ...archive, runs: runs.sort(([a], [b]) => b - a), failure: failures.sort((a, b) => b.order - a.order)[0] }
+  const [failure] = failures.sort((a, b) => b.order - a.order)
+  // Nothing shows the message of an earlier failure, and it can be a secret.
+  const isOfMessage = ({ startedAt }: StoredRun) => startedAt === archive.message?.startedAt
+  const isSuperseded = failures.some(isOfMessage) && failure && !isOfMessage(failure)
+  return { ...archive, runs: runs.sort(([a], [b]) => b - a), failure, ...(isSuperseded && { message: undefined }) }
 }
 
 function toArchived({ order, outcome, slot, startedAt, endedAt, count = 1 }: StoredRun): ArchivedRun {

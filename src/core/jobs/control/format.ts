@@ -34,7 +34,7 @@ export interface StoredStop {
   readonly at: number
   readonly fence: string
   readonly startedAt: number
-  /** Set if the run could be retried. The request then applies to every attempt at this time. */
+  /** The time of the last stopped run that could be retried. The request also applies to every attempt at it. */
   readonly plannedAt?: number | undefined
 }
 

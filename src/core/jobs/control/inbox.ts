@@ -19,6 +19,7 @@ type Marks = Map<string, number>
 interface Watcher {
   readonly group: string
   readonly everyMs: number
+  readonly joinedAt: number
   /** The group's mark before the last successful `refresh`. */
   mark: number | undefined
   refresh(): Promise<void>
@@ -37,7 +38,6 @@ export class Inbox {
   readonly #clock: Clock
   readonly #watchers = new Set<Watcher>()
   #timer: Timer | undefined
-  #joinedAt = 0
   /** The write that has not begun yet, and so can take more groups. */
   #next: { readonly groups: Set<string>; readonly written: Promise<void> } | undefined
   #last: Promise<unknown> = Promise.resolve()
@@ -49,12 +49,11 @@ export class Inbox {
 
   /** Calls `refresh` after each change that may concern the key, until it succeeds. Returns a function that stops. */
   watch(key: string, refresh: () => Promise<void>, everyMs = DEFAULT_IDLE_POLL_MS): () => void {
-    const watcher: Watcher = { group: groupOf(key), everyMs, mark: undefined, refresh }
+    const watcher: Watcher = { group: groupOf(key), everyMs, joinedAt: this.#clock.now(), mark: undefined, refresh }
     const inProcess = neighbours.get(this.#clock) ?? new Set()
     neighbours.set(this.#clock, inProcess.add(this))
     const isNewInterval = !this.#hasInterval(everyMs)
     this.#watchers.add(watcher)
-    this.#joinedAt = this.#clock.now()
     // A trigger may have been waiting for a replica to start.
     if (isNewInterval || this.#clock.hasSteadyWall) this.#plan(0)
     return () => {
@@ -108,12 +107,13 @@ export class Inbox {
   /** A failed poll is repeated soon, because it may only have woken up the database. */
   #pauseAfter(startedAt: number, isComplete: boolean): number {
     const clock = this.#clock
-    const intervals = new Set([...this.#watchers].map(({ everyMs }) => everyMs))
+    const watchers = [...this.#watchers]
+    const intervals = new Set(watchers.map(({ everyMs }) => everyMs))
     if (!isComplete) intervals.add(DEFAULT_IDLE_POLL_MS)
     const pauses = [...intervals].map((ms) =>
       sleepsWhenIdle(ms) ? untilWake(clock, ms) : Math.ceil(Math.max(startedAt + ms - clock.now(), ms / 2)),
     )
-    return Math.max(Math.min(...pauses), testClockPause(clock, this.#joinedAt))
+    return Math.max(Math.min(...pauses), testClockPause(clock, watchers.at(-1)?.joinedAt ?? startedAt))
   }
 
   async #poll(): Promise<boolean> {

@@ -47,8 +47,9 @@ export async function stopJob(jobs: Jobs, key: string, options: StopOptions): Pr
 
   const { fence = '', startedAt = 0 } = entry
   const plannedAt = entry.retry && Number(entry.slot)
-  const stop = { by, at: Math.floor(jobs.clock.wall()), fence, startedAt, plannedAt }
-  await jobs.controls.update(key, () => ({ stop }))
+  const stop = { by, at: Math.floor(jobs.clock.wall()), fence, startedAt }
+  // A retry that the previous request cancelled may still be within its window.
+  await jobs.controls.update(key, (control) => ({ stop: { ...stop, plannedAt: plannedAt ?? control.stop?.plannedAt } }))
   await jobs.controls.inbox.announce(key).catch((cause: LeaseError) => {
     throw storedDespite(STORED, 'the replicas were not told', cause)
   })
