@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import type { AddressInfo, Server } from 'node:net'
-import { redactUrl } from '../connect/redact.js'
 import { type Address, formatAddress } from '../util/address.js'
+import { redactUrl } from '../util/redact.js'
 import { usageError } from './exit.js'
 
 const REMEDIES: Record<string, string> = {

@@ -1,6 +1,6 @@
+import { quoteInput } from '../util/redact.js'
 import { InputError } from './input-error.js'
 import { unquote } from './pasted.js'
-import { quoteInput } from './redact.js'
 
 /** The longest delay that Node.js timers support, almost 25 days. Longer timers fire immediately. */
 const MAX_MS = 2 ** 31 - 1

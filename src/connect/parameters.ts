@@ -1,8 +1,8 @@
 /** Declares URL parameters, so that one table per store drives both parsing and formatting. */
 import { nearest } from '../util/nearest.js'
+import { quoteInput, shorten } from '../util/redact.js'
 import { formatExactDuration, parseDuration } from './duration.js'
 import { resolvePath } from './paths.js'
-import { quoteInput, shorten } from './redact.js'
 import { invalidUrl, misplacedCredentials, wrongSeparator } from './url-parts.js'
 
 export interface Parameter<Value> {

@@ -1,7 +1,7 @@
 /** Parses and formats the parts that all server URLs share. */
 import { type Address, formatAddress } from '../util/address.js'
+import { quoteInput, redactUrl, shorten } from '../util/redact.js'
 import { InputError } from './input-error.js'
-import { quoteInput, redactUrl, shorten } from './redact.js'
 
 export interface Credentials {
   readonly username: string

@@ -1,4 +1,4 @@
-import { redactValue } from '../connect/redact.js'
+import { redactValue } from '../util/redact.js'
 import { escapeControls, UNPRINTABLE } from './controls.js'
 
 /** Quotes a word so that it is safe to display and to paste into a shell. A password in it is masked. */

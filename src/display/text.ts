@@ -1,4 +1,4 @@
-import { redactText } from '../connect/redact.js'
+import { redactText } from '../util/redact.js'
 import { escapeControls } from './controls.js'
 
 /** Masks the passwords of URLs, and makes control characters visible. */

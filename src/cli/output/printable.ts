@@ -1,6 +1,7 @@
 /** Makes text safe to display: no passwords, and no characters that could corrupt a terminal or forge a line. */
-import { findCredentials, redactText } from '../../connect/redact.js'
+
 import { escapeControls } from '../../display/controls.js'
+import { findCredentials, redactText } from '../../util/redact.js'
 
 /** The credentials in the arguments, as typed and as messages quote them. `redactText` misses those with spaces. */
 const TYPED_CREDENTIALS = process.argv

@@ -1,7 +1,7 @@
 import { parseArgs } from 'node:util'
-import { quoteInput, redactUrl } from '../../connect/redact.js'
 import { shellLine } from '../../display/shell.js'
 import { nearest } from '../../util/nearest.js'
+import { quoteInput, redactUrl } from '../../util/redact.js'
 import { usageError } from '../exit.js'
 import type { CommandSpec, OptionSpec } from '../specs/spec.js'
 import { storeUrlHint } from '../stores/url-hint.js'

@@ -1,8 +1,8 @@
 /** The table of commands, built from `specs/`. It drives the parser, `--help`, the manual page and shell completion. */
 
-import { quoteInput } from '../../connect/redact.js'
 import { shellWord } from '../../display/shell.js'
 import { nearest } from '../../util/nearest.js'
+import { quoteInput } from '../../util/redact.js'
 import { usageError } from '../exit.js'
 import { COMPLETION } from '../specs/completion.js'
 import { DASHBOARD } from '../specs/dashboard.js'

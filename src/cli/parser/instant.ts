@@ -1,4 +1,4 @@
-import { quoteInput } from '../../connect/redact.js'
+import { quoteInput } from '../../util/redact.js'
 import { usageError } from '../exit.js'
 
 const INSTANT = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(?::(\d\d)(?:[.,](\d{1,9}))?)? ?(Z|[+-]\d\d(?::?\d\d)?)?)?$/

@@ -2,12 +2,12 @@
 
 import type { OpenOptions } from '../../connect/adapter.js'
 import { openMembers, validateQuorum } from '../../connect/open.js'
-import { redactUrl } from '../../connect/redact.js'
 import { adapterFor, parseStoreUrl, type StoreDescription, unwrapUrl } from '../../connect/store-url.js'
 import { splitUrlList } from '../../connect/url-list.js'
 import { DEFAULTS } from '../../core/options.js'
 import { keyCommand } from '../../display/shell.js'
 import type { Store } from '../../store.js'
+import { redactUrl } from '../../util/redact.js'
 import { usageError } from '../exit.js'
 import { muteLibraries } from '../output/output.js'
 import type { Parsed } from '../parser/args.js'

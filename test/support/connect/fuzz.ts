@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { formatExactDuration, parseDuration } from '../../../src/connect/duration.js'
 import { InputError } from '../../../src/connect/input-error.js'
-import { redactUrl } from '../../../src/connect/redact.js'
 import { adapterFor, KNOWN_SCHEMES, parseStoreUrl } from '../../../src/connect/store-url.js'
 import { splitUrlList } from '../../../src/connect/url-list.js'
 import { SeededRandom } from '../../../src/simulation/random.js'
+import { redactUrl } from '../../../src/util/redact.js'
 
 const SECRETS = ['zqzq', '48193']
 const NOISE = [...'@:/?#%&=,;+ \t\r\n\0"\'[]\\$é😀', '\ud800', '%00', '%ff', '%2F', '://', '__proto__']

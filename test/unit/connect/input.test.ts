@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { parseDuration } from '../../../src/connect/duration.js'
 import { connect } from '../../../src/connect/index.js'
-import { redactText } from '../../../src/connect/redact.js'
 import { parseStoreUrl } from '../../../src/connect/store-url.js'
+import { redactText } from '../../../src/util/redact.js'
 
 test('text that is not a URL is never quoted', async () => {
   for (const text of ['{"password":"S3CRET"}', 'redis-cli -h host -a S3CRET', 'S3CRET'])

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
 import { mongodbAdapter } from '../../../src/connect/mongodb.js'
-import { redactText } from '../../../src/connect/redact.js'
 import { parseStoreUrl } from '../../../src/connect/store-url.js'
 import { mongodbStore } from '../../../src/stores/mongodb.js'
+import { redactText } from '../../../src/util/redact.js'
 
 const SECRETS = 'tlsCertificateKeyFilePassword=s3cret&PROXYPASSWORD=s3cret&authMechanismProperties=TOKEN%3As3cret'
 

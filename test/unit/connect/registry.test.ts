@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { redactText } from '../../../src/connect/redact.js'
 import { ADAPTERS, parameterFor } from '../../../src/connect/store-url.js'
 import { KINDS } from '../../../src/torture/names.js'
+import { redactText } from '../../../src/util/redact.js'
 import { CAS_SERVERS } from '../../support/servers/cas.js'
 
 const root = new URL('../../../../', import.meta.url)

@@ -3,10 +3,10 @@ import { homedir } from 'node:os'
 import { resolve } from 'node:path'
 import { describe, test } from 'node:test'
 import { exitCodeOf } from '../../../src/cli/exit.js'
-import { redactUrl } from '../../../src/connect/redact.js'
 import { formatRedisUrl } from '../../../src/connect/redis-url.js'
 import { sqliteAdapter } from '../../../src/connect/sqlite.js'
 import { KNOWN_SCHEMES, type ParsedStoreUrl, parseStoreUrl } from '../../../src/connect/store-url.js'
+import { redactUrl } from '../../../src/util/redact.js'
 
 const host = (name: string, port: number) => ({ host: name, port })
 

@@ -1,5 +1,5 @@
 /** The record that keeps what leaves a job's history. See `docs/internals/formats/once.md`. */
-import { redactText } from '../../../connect/redact.js'
+import { redactText } from '../../../util/redact.js'
 import { MAX_VALUE_LENGTH, OUTCOMES, type StoredRun } from '../history/format.js'
 import type { HistoryRecord } from '../history/record.js'
 import { latestValue, type SideRecord, sideRecord, stringify } from '../side-record.js'
