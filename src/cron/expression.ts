@@ -16,6 +16,8 @@ const FULL_NAMES = new RegExp(
 /** A step from one value, such as `0/15`. */
 const OPEN_STEP = /(?<=^|,)(\d+|[a-z]{3})(?=\/)/gi
 
+const FORMS = 'write five fields, as in "30 2 * * *", six with seconds first, or a nickname such as @daily'
+
 /** Separates a leading `CRON_TZ=` or `TZ=` from the expression, whose white space is normalized. */
 export function splitZone(text: string): { cron: string; zone: string | undefined } {
   const words = text.trim().replace(/\s+/g, ' ')
@@ -37,8 +39,7 @@ export function toCronerPattern(cron: string): string {
   if (advice) throw invalid(advice)
   const given = fieldsOf(cron)
   // Croner would take text with a colon for a single date.
-  if (cron.includes(':') || (cron.startsWith('@') ? cron.includes(' ') : given.length !== 6))
-    throw invalid('write five fields, as in "30 2 * * *", six with seconds first, or a nickname such as @daily')
+  if (cron.includes(':') || (cron.startsWith('@') ? cron.includes(' ') : given.length !== 6)) throw invalid(FORMS)
   const fields = given.map((field, index) => {
     const short = field.replace(FULL_NAMES, (name) => name.slice(0, 3))
     return index in LAST_VALUES ? short.replace(OPEN_STEP, `$1-${LAST_VALUES[index]}`) : short
@@ -46,6 +47,7 @@ export function toCronerPattern(cron: string): string {
   const pattern = fields.join(' ') || cron
   const result = Cron.validate(pattern, CRONER_OPTIONS)
   if (result.valid) return hasFixedTimes(given) ? withListedTimes(fields) : pattern
+  if (cron.startsWith('@')) throw invalid(FORMS)
   const reason = errorMessage(result.message).replace(/^CronPattern: /, '')
   const field = result.field ? `check the ${FIELD_NAMES[result.field] ?? result.field} field (${reason})` : reason
   throw invalid(isFromEventBridge(given) ? `${field}. ${EVENT_BRIDGE}` : field)

@@ -3,6 +3,10 @@ import type { JobRun, JobStatus } from '../core/jobs/history/status.js'
 import { formatDuration } from '../util/format-duration.js'
 import { fullTime } from './wall-time.js'
 
+/** The times that a long run causes to be missed are newer entries than the run itself. */
+export const currentOrLastRun = ({ runs }: JobStatus): JobRun | undefined =>
+  runs.find(({ outcome }) => outcome === 'running') ?? runs[0]
+
 export function formatRunDuration({ outcome, attempt, startedAt, endedAt }: JobRun, wall: number): string | undefined {
   const end = outcome === 'running' ? wall : endedAt
   return startedAt && attempt && end ? formatDuration(+end - +startedAt) : undefined

@@ -1,4 +1,5 @@
 import type { JobStatus } from '../core/jobs/history/status.js'
+import { currentOrLastRun } from './job-fields.js'
 import { isAbandoned, isScheduled } from './job-reasons.js'
 import { isoTime } from './wall-time.js'
 
@@ -7,17 +8,19 @@ type Suggest = (command: string, ...flags: string[]) => string
 
 /** Neither a trigger nor a run by hand helps a schedule that no process attends to. */
 export function remedies(job: JobStatus, suggest: Suggest, wall: number): [string, string | undefined][] {
-  const { problem, runs, pause } = job
-  const outcome = runs[0]?.outcome
+  const { problem, pause } = job
+  const outcome = currentOrLastRun(job)?.outcome
+  const stop: [string, string][] = outcome === 'running' && !job.stop ? [['to stop', suggest('stop')]] : []
   if (pause) {
     const hasFailed = outcome === 'failed' || outcome === 'lost' || outcome === 'unknown'
     return [
+      ...stop,
       // A pause stops a run with a slot too.
       ['to rerun', hasFailed && isScheduled(job) ? suggestRerun(job, suggest, wall) : undefined],
       ['to resume', suggest('resume')],
     ]
   }
-  if ((problem !== 'failed' && problem !== 'overdue') || outcome === 'running') return []
+  if ((problem !== 'failed' && problem !== 'overdue') || outcome === 'running') return stop
   const retire: [string, string] = ['if retired', suggest('history', '--clear')]
   if (isAbandoned(job, wall))
     return [['to continue', 'make sure that a scheduler is running and can take the key'], retire]

@@ -1,3 +1,4 @@
+import { currentOrLastRun } from '../../display/job-fields.js'
 import { inspectWithReaders, isLocked, type KeyState } from '../../display/read-write.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { EXIT } from '../exit.js'
@@ -39,7 +40,8 @@ export async function show(parsed: Parsed): Promise<number> {
     return { ...inspected, job, store }
   })
   const isHeld = isLocked(state)
-  const lastRun = job?.runs[0] && `${describeRun(job.runs[0])}; see ${suggestCommand(target, 'history', key)}`
+  const run = job && currentOrLastRun(job)
+  const lastRun = run ? `${describeRun(run)}; see ${suggestCommand(target, 'history', key)}` : undefined
   if (json) await print(`${JSON.stringify(data(state, wall), null, 2)}\n`)
   else if (isHeld) await print(formatHoldingDetails(key, state, target, store, wall, lastRun))
   else {

@@ -1,6 +1,7 @@
 /** Reads a comment such as `# holdfast: retries=2 max-hold=1h`. */
 import { CRON_FLAGS, CRON_PROCESS_FLAGS } from '../specs/jobs.js'
 import { SUPERVISE_FLAGS } from '../specs/run.js'
+import type { OptionSpec } from '../specs/spec.js'
 
 const { retries, catchUpMs, jitterMs } = CRON_FLAGS
 const { directory, leftovers } = CRON_PROCESS_FLAGS
@@ -9,6 +10,13 @@ const NAMES = Object.values(FLAGS).map(({ name }) => name)
 
 /** Each overrides its flag for one job. */
 export type JobSettings = { readonly [K in keyof typeof FLAGS]?: ReturnType<(typeof FLAGS)[K]['parse']> }
+
+/** The flag's own error would quote the value. */
+function adviceOn(flag: OptionSpec | undefined): string {
+  if (Array.isArray(flag?.choice)) return `. Write one of ${flag.choice.join(', ')}`
+  if (flag?.value === 'DURATION') return '. Write a duration with a unit, such as 10m'
+  return flag?.value === 'N' ? '. Write only a number, such as 2' : ''
+}
 
 /** A mistake is only a warning, because any comment is valid in a crontab. */
 export function parseSettings(text: string, warn: (message: string) => void): JobSettings {
@@ -25,7 +33,7 @@ export function parseSettings(text: string, warn: (message: string) => void): Jo
       if (flag) settings[key] = flag.parse(name, value)
       else warn(`"${name}" is ignored. The settings are ${NAMES.join(', ')}`)
     } catch {
-      warn(`"${name}" is ignored, because its value is not valid for --${name}`)
+      warn(`"${name}" is ignored, because its value is not valid for --${name}${adviceOn(flag)}`)
     }
   }
   return settings

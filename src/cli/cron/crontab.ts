@@ -50,6 +50,7 @@ export interface CrontabOptions extends Supervision {
 
 const NAME = /^#[ \t]*name:(.*)$/s
 const SETTINGS = /^#[ \t]*holdfast:(.*)$/is
+const SETTINGS_WITHOUT_COLON = /^#[ \t]*holdfast[ \t]+[\w-]+=/i
 const NICKNAME = '@(?:reboot|yearly|annually|monthly|weekly|daily|midnight|hourly)'
 const DISABLED_JOB = new RegExp(String.raw`^#+[ \t]*(?:${NICKNAME}|(?:[\d*][\d*,/-]*[ \t]+){3}\S+[ \t]+\S+)[ \t]+\S`)
 const VARIABLE = /^(["']?)([A-Za-z_][^\s="']*)\1[ \t]*=[ \t]*(.*)$/s
@@ -107,6 +108,8 @@ class Parser {
     const name = NAME.exec(text)?.[1]?.trim()
     // The name and settings of a job that is commented out must not pass to the next one.
     if (DISABLED_JOB.test(text)) this.#takeComments()
+    if (SETTINGS_WITHOUT_COLON.test(text))
+      this.#warnOfLine(line, 'this comment is ignored. Begin it with "# holdfast:"')
     const settings = SETTINGS.exec(text)?.[1]
     if (settings !== undefined) {
       const values = parseSettings(settings, (message) => this.#warnOfLine(line, message))
@@ -150,6 +153,8 @@ class Parser {
     const warning = VARIABLE_WARNINGS.get(name)
     if (warning && value !== '') this.#warn(name, line, warning)
     if (/[ \t]$/.test(value)) this.#warn('blank', line, "the value keeps its final blanks, which Debian's cron removes")
+    if (name === 'PATH' && value.includes('$'))
+      this.#warnOfLine(line, 'variables in PATH are not expanded, as in cron. Write out every directory')
     if (name !== 'LOGNAME') this.#variables = { ...this.#variables, [name]: value }
   }
 

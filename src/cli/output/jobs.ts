@@ -1,7 +1,7 @@
 /** Formats the status of jobs as tables. */
 
 import type { JobRun, JobStatus } from '../../core/jobs/history/status.js'
-import { formatRunDuration, formatSchedule, formatSlot } from '../../display/job-fields.js'
+import { currentOrLastRun, formatRunDuration, formatSchedule, formatSlot } from '../../display/job-fields.js'
 import {
   describePause,
   describeRetry,
@@ -52,7 +52,7 @@ const formatState = ({ state, problem }: JobStatus): string =>
 
 export function formatJobTable(jobs: readonly JobStatus[], wall: number, width: number | null): string {
   const row = (job: JobStatus) => {
-    const [run] = job.runs
+    const run = currentOrLastRun(job)
     const last = run
       ? [
           timeCell(run.startedAt ?? plannedTime(run), wall),

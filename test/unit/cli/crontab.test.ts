@@ -101,6 +101,10 @@ test('what cron accepts is read as cron reads it, with a warning', () => {
     ['@daily date +% F', '@daily', /first %/],
     ['@daily x # holdfast: retries=1', '@daily', /on a line before/],
     ['# Holdfast: retries=x\n@daily x', '@daily', /"retries" is ignored/],
+    ['# holdfast: max-hold=10\n@daily x', '@daily', /with a unit/],
+    ['# holdfast: leftovers=keep\n@daily x', '@daily', /one of .*leave/],
+    ['# holdfast retries=2\n@daily x', '@daily', /"# holdfast:"/],
+    ['PATH=$PATH:/opt/bin\n@daily x', '@daily', /not expanded/],
     ['@daily x\n@hourly x', '@daily', /2: line 1 has the same command/],
     ['0 0 31 2 * x', undefined, /left out/],
     ['@reboot x', '@reboot', /each host/],
@@ -161,7 +165,7 @@ test('what holdfast does differently gets one warning', () => {
 test('an error names the line and the remedy, and quotes no command', () => {
   for (const [line, pattern, isSystem] of [
     ['@weekly\u00a0secret', /non-breaking space/],
-    ['@sometimes x secret', /@sometimes/],
+    ['@sometimes x secret', /@sometimes.*such as @daily/],
     ['0 0 3 */2 * 1 x secret', /both in Debian's cron.* put \+/],
     ['60 3 * * * x secret', /minute/],
     ['0 3 * x secret y', /five time fields/],
