@@ -8,7 +8,11 @@ const noDriver = (): string =>
   'cannot load a SQLite driver: use Node.js 22.13 or later, reinstall holdfast with its optional dependencies, ' +
   'or run "npm install better-sqlite3" (with --global if holdfast is global). ' +
   forAudience({
-    library: 'Bundling does not include the driver: install it beside the bundle',
+    library:
+      'Bundling does not include the driver: install it beside the bundle ' +
+      "(in Next.js, set serverExternalPackages: ['holdfast'], " +
+      "outputFileTracingIncludes: { '/*': ['./node_modules/holdfast/dist/**/*', " +
+      "'./node_modules/{@photostructure/sqlite,node-gyp-build}/**/*'] })",
     cli: 'To use a server instead, pass its URL with --store, or set HOLDFAST_STORE',
   })
 
