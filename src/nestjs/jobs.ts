@@ -1,4 +1,5 @@
 /** Runs the methods with `@DistributedCron`, and logs where they behave differently than with `@Cron`. */
+import { JOBS } from '../core/jobs/history/jobs.js'
 import type { Leases } from '../core/leases.js'
 import { listsEveryDay, splitZone } from '../cron/expression.js'
 import { type ScheduledJob, schedule } from '../cron/index.js'
@@ -37,19 +38,19 @@ export class MethodJobs {
     const log = loggerOf(name)
     const timeZone = given.timeZone ?? splitZone(cron).zone ?? hostZone()
     const options = { ...given, cron, timeZone, onError: given.onError ?? ((error: unknown) => log.error(error)) }
-    this.#schedules.push(schedule(leases, name, options, (lease, run) => this.#run(job, { ...run, lease })))
+    this.#schedules.push(schedule(leases, name, options, (lease, run) => this.#run(leases, job, { ...run, lease })))
     if (listsEveryDay(splitZone(cron).cron))
       throw new RangeError(`"${cron}" would run daily, but @Cron ignores a field that lists every day; write * for it`)
     const note = changesClocks(timeZone) ? ". When the clocks change, it follows Debian's cron and not @Cron" : ''
     log.log(`Scheduled ${title} for "${cron}" in ${timeZone}, one run at a time across all replicas${note}`)
   }
 
-  async #run(job: JobMethod, run: CronRun): Promise<void> {
+  async #run(leases: Leases, job: JobMethod, run: CronRun): Promise<void> {
     // An application may enable the hooks after it has started, so this cannot be checked earlier.
     if (!this.#hasRun && process.listenerCount('SIGTERM') === 0)
       logger.warn('SIGTERM would interrupt a running job. Call app.enableShutdownHooks() to let it finish.')
     this.#hasRun = true
-    logIfLate(job, run)
+    logIfLate(job, run, leases[JOBS].clock.wall())
     const args: CronRun[] = []
     for (const position of job.runParameters()) args[position] = run
     this.running.add(job)
@@ -62,8 +63,8 @@ export class MethodJobs {
 }
 
 /** `@Cron` would have skipped such a run, or let it overlap the previous one. */
-function logIfLate({ options }: JobMethod, { plannedAt, attempt, triggered }: CronRun): void {
-  const lateMs = systemEnvironment().clock.wall() - plannedAt.getTime()
+function logIfLate({ options }: JobMethod, { plannedAt, attempt, triggered }: CronRun, now: number): void {
+  const lateMs = now - plannedAt.getTime()
   if (triggered || attempt > 1 || lateMs < LATE_MS + (options.jitterMs ?? 0)) return
   loggerOf(options.name).log(
     `The run for ${plannedAt.toISOString()} starts ${Math.round(lateMs / 1000)} s late, as catchUpMs allows`,

@@ -4,7 +4,7 @@ import { sleep, systemEnvironment } from '../runtime/environment.js'
 import { findJobs, isCronTurnedOff } from './discovery.js'
 import { logger, type ModuleRef } from './framework.js'
 import { MethodJobs } from './jobs.js'
-import type { HoldfastModuleOptions } from './options.js'
+import { type HoldfastModuleOptions, isOwnedByModule } from './options.js'
 
 /** Kubernetes and Amazon ECS kill a container 30 s after SIGTERM by default. */
 const DEFAULT_DRAIN_MS = 25_000
@@ -44,7 +44,8 @@ export class Lifecycle {
   }
 
   /** Never rejects, because NestJS would skip the hooks of other modules. */
-  close(): Promise<void> {
+  async close(): Promise<void> {
+    if (!isOwnedByModule(this.#leases)) return
     this.#closed ??= this.#leases.close({ drainMs: this.#remainingMs() }).catch((error) => logger.error(error))
     return this.#closed
   }
@@ -52,10 +53,13 @@ export class Lifecycle {
   async #drain(): Promise<void> {
     const stopped = new AbortController()
     void this.#jobs.stop().then(() => stopped.abort())
+    // On a test's manual clock, a schedule may not end until the test advances it.
+    const isOwner = isOwnedByModule(this.#leases)
+    if (!isOwner && this.#jobs.running.size === 0) return
     await sleep(this.#clock, this.#remainingMs(), { signal: stopped.signal, keepAlive: true })
     const titles = [...this.#jobs.running].map(({ title }) => title)
     if (stopped.signal.aborted || titles.length === 0) return
-    logger.warn(`${titles.join(', ')} did not finish within drainMs, so all leases are aborted.`)
+    logger.warn(`${titles.join(', ')} did not finish within drainMs${isOwner ? ', so all leases are aborted' : ''}.`)
     await this.close()
   }
 

@@ -44,6 +44,12 @@ export function asyncOptionProviders(options: HoldfastModuleAsyncOptions): objec
   return [{ provide: OPTIONS, inject: [useClass ?? useExisting], useFactory: create }, ...(useClass ? [useClass] : [])]
 }
 
+/** A property, unlike the identity, survives the proxies that instrumentation puts around providers. */
+const OWNED = Symbol('ownedByModule')
+
+/** A test can override the provider with a mock or with `testLeases()`, which the module must not close. */
+export const isOwnedByModule = (leases: Leases): boolean => Reflect.get(leases, OWNED) === true
+
 export async function openLeases(options: HoldfastModuleOptions): Promise<Leases> {
   if (typeof options !== 'object' || options === null)
     throw new TypeError('HoldfastModule: the options must be an object, such as { url: process.env.LOCK_URL }')
@@ -52,5 +58,6 @@ export async function openLeases(options: HoldfastModuleOptions): Promise<Leases
   if (cronJobs !== undefined) check.boolean('cronJobs', cronJobs)
   if (store && url !== undefined) throw new TypeError('HoldfastModule: pass either url or store')
   others.onWarning ??= ({ code, message }) => logger.warn(`[${code}] ${message}`)
-  return store ? createLeases(store, others) : connect(url, others)
+  const leases = store ? createLeases(store, others) : await connect(url, others)
+  return Object.defineProperty(leases, OWNED, { value: true })
 }

@@ -218,6 +218,31 @@ export function nestjsCases(project: string): void {
     assert.match(events.join(' '), /^(?:opened ){3}started finished(?: destroyed){3}(?: ERR_LEASE_CLOSED){3}$/)
   })
 
+  test('a test can override Leases, and the module leaves the replacement open', { timeout: 20_000 }, async () => {
+    const overridden = (useValue) => {
+      const definition = holdfast()
+      return [{ ...definition, providers: [...definition.providers, { provide: nest.Leases, useValue }] }]
+    }
+    await start([], overridden({ run() {} }))
+    await apps.pop().close()
+
+    const { testLeases } = createRequire(join(project, 'package.json'))('holdfast/testing')
+    await using controls = testLeases({ now: new Date('2020-01-01'), onWarning() {} })
+    let runs = 0
+    await start([provider(() => runs++, job())], overridden(controls.leases))
+    await controls.advance(3_000)
+    assert.equal(runs, 3)
+    assert.deepEqual(logged('log', /s late/), [])
+    const lease = await controls.leases.acquire('key')
+    controls.disconnect()
+    await controls.advance(3_000)
+    await apps.pop().close()
+    controls.reconnect()
+    await controls.advance(3_000)
+    assert.equal(runs, 3)
+    assert.equal(lease.signal.aborted, false)
+  })
+
   test('after drainMs, a job is aborted before the providers are destroyed', async () => {
     const events = []
     class Tasks {
