@@ -131,6 +131,7 @@ async function describeConflict(error: AcquireTimeoutError, { leases, request }:
   // The key may have changed hands since the last attempt. Report the holder that the attempt saw.
   const status =
     holding && holding.label === error.holder ? describeHolding(holding) : `${JSON.stringify(key)} was held${by}`
-  const revokeHint = holding?.state === 'kept' ? forceRevokeAdvice(target, key) : revokeAdvice(target, key)
+  const needsForce = holding?.state === 'kept' || holding?.isForeign
+  const revokeHint = needsForce ? forceRevokeAdvice(target, key) : revokeAdvice(target, key)
   return `${status}${advice}, or ${revokeHint}`
 }

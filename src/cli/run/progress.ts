@@ -133,8 +133,8 @@ export class Progress {
     // Skip the message if the wait ended or the holder changed during the lookup.
     if (this.#obstacle?.kind !== 'held' || this.#obstacle.holder !== holder) return
     const status = holding ? describeHolding(holding) : `${this.#name} is held${by}`
-    const hasHolder = holding === null || holding.state === 'held'
-    const revokeHint = hasHolder ? `; ${revokeAdvice(this.#target, this.#key)}` : ''
+    const isRevocable = holding === null || (holding.state === 'held' && !holding.isForeign)
+    const revokeHint = isRevocable ? `; ${revokeAdvice(this.#target, this.#key)}` : ''
     say(`${status}; ${waiting}${this.#upTo} (${formatStore(this.#target)})${revokeHint}${this.#reentrancyHint()}`)
   }
 

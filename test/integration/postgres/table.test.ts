@@ -306,6 +306,7 @@ describe('refusals', () => {
       const limited = postgresTableStore(openPool(server, { user: 'Plain user' }), { schema })
       const message = await limited.acquire(claimOf('limited'), call).then(String, String)
       assert.match(message, /^StoreUnsafeError.*permission denied/)
+      if (schema === 'My locks') assert.match(message, /"holdfast schema" prints/)
       await server.sql(message.split('to run: ')[1] ?? '')
       await grant(limited, claimOf('limited'))
     }

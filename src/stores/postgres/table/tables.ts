@@ -61,7 +61,10 @@ interface SetupStep {
 
 function describeSetup(steps: readonly SetupStep[]): string {
   const statements = steps.flatMap(({ create, grant }) => (create ? [create, grant] : [grant]))
-  return `Ask an administrator to run: ${statements.join('; ')};`
+  const hint = steps.some(({ create }) => create)
+    ? '"holdfast schema" prints one migration for both leases and jobs. '
+    : ''
+  return `${hint}Ask an administrator to run: ${statements.join('; ')};`
 }
 
 /** Runs statements on a group of tables. A permission error contains the statements that fix it. */
