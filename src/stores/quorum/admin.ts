@@ -192,7 +192,7 @@ function collectFindings({ all, majority }: QuorumContext['members']): Finding[]
 /** Reports how many failures the quorum tolerates, and warns if an even size adds no tolerance. */
 function describeTolerance({ all: { length }, majority }: QuorumContext['members']): Finding {
   const tolerance = `${length - majority} of ${length} members may fail`
-  if (length % 2 === 1) return { level: 'info', message: tolerance }
+  if (length % 2 === 1) return { level: 'info', message: `${tolerance}, counting any that already have` }
   const remedy = length === 2 ? 'use one server or three' : 'add or remove a member'
   return { level: 'warning', message: `${tolerance}, the same as with ${length - 1}; ${remedy}` }
 }

@@ -99,7 +99,7 @@ describe('several Redis servers', () => {
   test('reports the fault tolerance and warns about an even number of members', async () => {
     for (const [count, message] of [
       [2, /warning: 0 of 2 members may fail, .*use one server or three/],
-      [3, /info: 1 of 3 members may fail$/m],
+      [3, /info: 1 of 3 members may fail, counting any that already have$/m],
       [4, /warning: 1 of 4 members may fail, the same as with 3; add or remove a member/],
     ] as const) {
       const { code, stdout, stderr } = await runDoctor(...urls.slice(0, count))
