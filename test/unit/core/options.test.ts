@@ -155,7 +155,7 @@ test('B012: every method rejects unknown options and lists the valid ones', asyn
   )
   await assert.rejects(
     leases.revoke('k', { forced: true } as never),
-    /^TypeError: revoke: unknown option "forced"\. Valid options: force$/,
+    /^TypeError: revoke: unknown option "forced"\. Valid options: force, fence$/,
   )
   await assert.rejects(leases.revoke('k', { force: 1 } as never), /^TypeError: force must be true or false, but got 1$/)
   for (const options of [5, 'x', null]) {
