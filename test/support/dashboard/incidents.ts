@@ -13,7 +13,8 @@ export const RARELY = { cron: `0 0 1 ${((new Date().getMonth() + 6) % 12) + 1} *
 export async function stageIncidents() {
   const server = await redisServer()
   const store = `redis://127.0.0.1:${server.port}?trust-restart=yes`
-  const open = (label: string) => connect(store, { label, onWarning() {} })
+  // Loading the browser's driver blocks this process, for seconds on a busy machine.
+  const open = (label: string) => connect(store, { label, ttlMs: 30_000, onWarning() {} })
   const [web, gone, admin] = [await open('web-2'), await open('web-9'), await open('laptop')]
   const details = (key: string) => admin.history(key, { details: true })
   schedule(web, 'nightly-backup', RARELY, () => Promise.reject(new Error('no space left on device')))
@@ -64,7 +65,8 @@ export async function assertIncidentsAnswered(page, url: string) {
   assert.doesNotMatch(policy, /unsafe/)
   await settled(page)
   assert.equal(await page.evaluate(() => getComputedStyle(document.body).margin), '0px')
-  assert.deepEqual(await page.locator('.key').allInnerTexts(), ['nightly-backup', 'report', 'export', 'index'])
+  const keys = await page.locator('.key').allInnerTexts()
+  assert.deepEqual(keys, ['nightly-backup', 'report', 'export', 'index'], await page.innerText('main'))
 
   await follow('nightly-backup')
   assert.match(await card('Last failure'), /web-2.*no space left on device/s)
