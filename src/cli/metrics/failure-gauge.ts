@@ -18,6 +18,8 @@ interface Reading {
   readonly at: number
   readonly isRunning: boolean
   readonly hasFailed: boolean
+  /** From then on, another replica can run the job without this one trying its key. */
+  readonly plannedAt?: Date | undefined
 }
 
 /** Reads `holdfast_job_failed` when it is scraped, because only the store shows that another replica's run has died. */
@@ -71,7 +73,8 @@ export class FailureGauge {
     if (isActive) return ageMs >= READ_INTERVAL_MS.active
     // A sleeping schedule wakes at multiples of its interval, and the store may sleep in between.
     const hasWoken = !sleepsWhenIdle(this.#idlePollMs) || ageMs > this.#clock.wall() % this.#idlePollMs
-    return hasWoken && ageMs >= READ_INTERVAL_MS.idle
+    const mayHaveRun = Number(reading.plannedAt) <= this.#clock.wall()
+    return (hasWoken || mayHaveRun) && ageMs >= READ_INTERVAL_MS.idle
   }
 
   /** Resolves with whether the store has answered. */
@@ -80,7 +83,8 @@ export class FailureGauge {
     try {
       const status = await this.#leases.history(key)
       const isRunning = status?.runs.some(({ outcome }) => outcome === 'running') ?? false
-      this.#readings.set(key, { at, isRunning, hasFailed: status !== null && healthOf(status).hasFailed })
+      const plannedAt = status?.retry?.plannedAt ?? status?.nextRunAt
+      this.#readings.set(key, { at, isRunning, plannedAt, hasFailed: status !== null && healthOf(status).hasFailed })
     } catch (error) {
       if ((error as LeaseError).code !== 'ERR_LEASE_BAD_RECORD') this.#readings.delete(key)
       else this.#readings.set(key, { at, isRunning: false, hasFailed: true })
