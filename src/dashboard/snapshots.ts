@@ -55,7 +55,7 @@ export class Snapshots {
   }
 
   /** Shows with a few requests whether the store answers. */
-  #probe(): Promise<Snapshot<unknown>> {
+  probe(): Promise<Snapshot<unknown>> {
     return this.#share('probe', () => this.#readJob(this.#settings.prefix || PROBE_KEY, false)).get()
   }
 
@@ -99,7 +99,7 @@ export class Snapshots {
 
   /** A listing that hangs looks like a long one, so the probe decides whether the previous one can be trusted. */
   async #list<T>(name: string, read: () => Promise<T>, patienceMs?: number): Promise<Snapshot<T>> {
-    const [{ last, doubt }, probe] = await Promise.all([this.#share(name, read, true).get(patienceMs), this.#probe()])
+    const [{ last, doubt }, probe] = await Promise.all([this.#share(name, read, true).get(patienceMs), this.probe()])
     return { last, doubt: doubt?.error === undefined ? (probe.doubt ?? doubt) : doubt }
   }
 

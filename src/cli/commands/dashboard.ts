@@ -34,10 +34,10 @@ export async function dashboard(parsed: Parsed): Promise<number> {
   const target = resolveTarget(parsed)
   const title = [target.namespace, prefix && `${prefix}*`, target.location].filter(Boolean).join(' · ')
   const settings = asUsage(() => resolveSettings('dashboard', { ...flags, prefix, title, commandArgs: target.args }))
-  return withLeases(target, async (leases, store) => {
+  return withLeases(target, async (leases) => {
     const page = new Dashboard(leases, settings)
     const servePage = toNodeHandler(page)
-    const isReady = watchReadiness(leases, store)
+    const isReady = watchReadiness(leases, async () => (await page.snapshots.probe()).last !== undefined)
     const intercept = async ({ url = '', headers }: IncomingMessage): Promise<Reply | undefined> => {
       const [path] = url.split('?')
       // Probes reveal nothing, and send no password.

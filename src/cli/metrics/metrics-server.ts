@@ -29,13 +29,10 @@ type Route = () => Promise<readonly [status: number, text: string]>
  * Serves the metrics and probes of `--metrics-listen` until the process exits, without keeping it running.
  * @throws CliError (exit 64) if the address is invalid or cannot be bound.
  */
-export async function openMetricsServer(
-  given: string,
-  { request, leases, store }: CommandSession,
-): Promise<MetricsServer> {
+export async function openMetricsServer(given: string, { request, leases }: CommandSession): Promise<MetricsServer> {
   const address = parseListenAddress(given, FLAG)
   const { render, ...metrics } = liveMetrics(leases, request.key)
-  const isReady = watchReadiness(leases, store)
+  const isReady = watchReadiness(leases)
   const routes = new Map<string, Route>([
     ['/metrics', async () => [200, await render()]],
     ['/healthz', async () => [200, 'ok\n']],

@@ -1,17 +1,26 @@
+import { historyRecord } from '../../core/jobs/history/format.js'
 import { JOBS } from '../../core/jobs/history/jobs.js'
 import { within } from '../../core/jobs/history/within.js'
 import type { Leases } from '../../core/leases.js'
-import type { Store } from '../../store.js'
 
 /** A probe of Kubernetes waits for one second by default. */
 const ANSWER_WITHIN_MS = 500
-const PROBE_TIMEOUT_MS = 30_000
+/** No history is written for this key, and the lease on a history appears in no list or metric. */
+const TRIAL_KEY = 'holdfast-ready'
+
+/** A server can accept the password of an account that has no privileges, so connecting proves too little. */
+async function takeTrialLease(leases: Leases): Promise<boolean> {
+  const { sideRecords, host } = leases[JOBS]
+  const locked = await sideRecords.acquire(historyRecord(TRIAL_KEY), host.options.resolve('try').options)
+  await locked.read().finally(() => sideRecords.release(locked))
+  return true
+}
 
 /**
  * Returns a function that tells whether the store has ever accepted this process. A later outage affects every replica
  * alike, so it is no reason to take one out of service.
  */
-export function watchReadiness(leases: Leases, store: Store): () => Promise<boolean> {
+export function watchReadiness(leases: Leases, trial = takeTrialLease): () => Promise<boolean> {
   const { clock } = leases[JOBS]
   let isReady = false
   let probing: Promise<void> | undefined
@@ -19,11 +28,7 @@ export function watchReadiness(leases: Leases, store: Store): () => Promise<bool
     if (event.type === 'attempt' && (event.outcome === 'granted' || event.outcome === 'held')) isReady = true
   })
   const probe = async (): Promise<void> => {
-    const ended = new AbortController()
-    const answer = store.probe({ signal: ended.signal, brief: true }).catch(() => undefined)
-    const report = await within(clock, PROBE_TIMEOUT_MS, answer)
-    ended.abort()
-    if (report?.findings.every(({ level }) => level !== 'unsafe')) isReady = true
+    if (await trial(leases).catch(() => false)) isReady = true
     probing = undefined
   }
   return async () => {

@@ -34,6 +34,28 @@ test('a process is ready once the store has accepted its password, and healthy t
   await replica.ended
 })
 
+test('a dashboard is ready once it may read, and a scheduler once it may also write', async (t) => {
+  const server = await establishedRedis()
+  t.after(() => server.end())
+  const allow = (...rules: string[]) => server.send('ACL', 'SETUSER', 'app', ...rules)
+  await allow('on', '>secret', '~other:*', '&*', '+@all')
+  const url = server.url().replace('//', '//app:secret@')
+  const page = cli.start(['dashboard', '--listen=0', '--interval=200ms'], { env: { HOLDFAST_STORE: url } })
+  const replica = await serve(url, 'k', '@yearly', '--', 'true')
+  const [origin] = await page.waitForOutput(/http:\/\/127\.0\.0\.1:\d+(?=\/)/)
+  const pageStatus = async () => (await fetch(`${origin}/readyz`)).status
+  await replica.waitForOutput(/permission denied/)
+  assert.deepEqual([await pageStatus(), await replica.probes()], [503, [200, 503]])
+  await allow('~*', '-@write')
+  await until('the page is ready', async () => (await pageStatus()) === 200, 50_000)
+  assert.deepEqual(await replica.probes(), [200, 503])
+  await allow('+@all')
+  await until('the scheduler is ready', async () => (await replica.probes())[1] === 200, 50_000)
+  assert.doesNotMatch(await (await fetch(origin)).text(), /holdfast-ready/)
+  for (const each of [page, replica]) each.process.kill()
+  await Promise.all([page.ended, replica.ended])
+})
+
 test("the gauge follows another replica's crash, the next success and an outage", async (t) => {
   const server = await establishedRedis()
   t.after(() => server.end())

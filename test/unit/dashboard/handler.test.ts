@@ -151,3 +151,16 @@ test('the event loop turns between the pages of viewers who have waited together
   )
   assert.notDeepEqual(order, ['page', 'page', 'page'])
 })
+
+test('absent replicas are a problem, and unknown ones are shown as unknown', async (t) => {
+  const list = async (state: string) => {
+    const { leases, get } = await setUp(t)
+    leases.jobs = async function* () {
+      yield { ...(await leases.history('a')), replicas: { state, list: [] } }
+    }
+    return (await get()).match(/needs attention|No replica is running|replicas unknown/g)
+  }
+  assert.deepEqual(await list('absent'), ['needs attention', 'No replica is running'])
+  assert.deepEqual(await list('unknown'), ['replicas unknown'])
+  assert.equal(await list('present'), null)
+})
