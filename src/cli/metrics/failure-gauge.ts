@@ -80,6 +80,8 @@ export class FailureGauge {
   /** Resolves with whether the store has answered. */
   async #read(key: string): Promise<boolean> {
     const at = this.#clock.now()
+    // The first read can precede the registration of the schedule.
+    if (!this.#activeUntil.has(key)) this.#activeUntil.set(key, at + SETTLE_MS)
     try {
       const status = await this.#leases.history(key)
       const isRunning = status?.runs.some(({ outcome }) => outcome === 'running') ?? false
