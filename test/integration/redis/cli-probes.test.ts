@@ -41,7 +41,7 @@ test('a dashboard is ready once it may read, and a scheduler once it may also wr
   await allow('on', '>secret', '~other:*', '&*', '+@all')
   const url = server.url().replace('//', '//app:secret@')
   const page = cli.start(['dashboard', '--listen=0', '--interval=200ms'], { env: { HOLDFAST_STORE: url } })
-  const replica = await serve(url, 'k', '@yearly', '--', 'true')
+  const replica = await serve(url, '--trust-restart', 'k', '@yearly', '--', 'true')
   const [origin] = await page.waitForOutput(/http:\/\/127\.0\.0\.1:\d+(?=\/)/)
   const pageStatus = async () => (await fetch(`${origin}/readyz`)).status
   await replica.waitForOutput(/permission denied/)
