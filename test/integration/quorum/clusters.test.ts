@@ -56,6 +56,20 @@ test('a Cluster does not get a second vote through another seed node, or through
   }
 })
 
+test('seeds of separate Clusters in one URL cause a warning, and another name for a node does not', async (t) => {
+  const [first, second] = clusters
+  const withSeed = (seed) => `redis+cluster://127.0.0.1:${first.ports[0]},${seed}?trust-restart=yes`
+  const mixed = withSeed(`127.0.0.1:${second.ports[0]}`)
+  const warnings = []
+  const leases = await connect(mixed, { onWarning: ({ message }) => warnings.push(message) })
+  t.after(() => leases.close())
+  await leases.run('mixed', () => {})
+  await until('the store has warned', async () => warnings.some((message) => message.includes('another cluster')))
+  assert.match((await cli.run(['doctor', '--store', mixed])).stdout, /warning: .* belongs to another cluster/)
+  const { code, stdout } = await cli.run(['doctor', '--store', withSeed(`localhost:${first.ports[1]}`)])
+  assert.deepEqual([code, stdout.includes('another cluster')], [0, false])
+})
+
 test('the clock of every master is checked', async (t) => {
   const store = await waitForAllVotes(openClusterQuorum(clusters))
   t.after(() => store.close())

@@ -60,6 +60,7 @@ export async function probeCluster(
     for (const { node, server } of masters) if (!server) replyTimes.delete(node)
   }
   await unlessAborted<unknown>(call.asMember ? awaitPromptReplies() : Promise.all(work), signal)
+  const foreignSeeds = call.brief ? [] : await unlessAborted(topology.describeForeignSeeds(), signal)
 
   const servers = masters.flatMap((master) => (master.server ? [{ ...master.server, address: master.location }] : []))
   const [first] = servers
@@ -81,6 +82,7 @@ export async function probeCluster(
     findings: [
       ...masters.flatMap((master) => master.server?.findings ?? describeMissing(location, master)),
       ...mismatch.findings,
+      ...foreignSeeds.map((message) => ({ level: 'warning', message }) as const),
       // Members of a quorum should have no replicas. Elsewhere, assume that a provider hides them.
       call.asMember && !topology.hasReplicas
         ? { level: 'info', message: summary }

@@ -51,6 +51,7 @@ export class ClusterTopology {
   #acceptedAt = Number.NEGATIVE_INFINITY
   #refreshedAt = Number.NEGATIVE_INFINITY
   #refreshing: { readonly map: Promise<SlotMap>; readonly unreachable: ClusterNode | undefined } | null = null
+  #seedCheck: Promise<readonly string[]> | undefined
   #rotation = 0
   #closed = false
 
@@ -142,6 +143,11 @@ export class ClusterTopology {
   /** Like `id`, but ignores nodes that have left the slot map, as a new process does. */
   get currentId(): string {
     return this.#map?.ids[0] ?? this.id
+  }
+
+  /** Describes the seeds that belong to another cluster. They are checked once, after the first slot map. */
+  async describeForeignSeeds(): Promise<readonly string[]> {
+    return this.#seedCheck ?? []
   }
 
   get hasReplicas(): boolean {
@@ -272,7 +278,25 @@ export class ClusterTopology {
     this.#acceptedAt = this.clock.now()
     this.#owners.clear()
     this.#removeDepartedNodes(map)
+    this.#seedCheck ??= this.#checkSeeds(map)
     return map
+  }
+
+  /** Each process uses the cluster of the seed that answers first, so seeds of several clusters allow two holders. */
+  async #checkSeeds({ masters, replicas, ids }: SlotMap): Promise<readonly string[]> {
+    const { seeds } = this.#source
+    if (seeds.length === 1 || ids.length === 0 || this.#closed) return []
+    const listed = new Set([...masters, ...replicas].map(formatAddress))
+    const check = async (seed: Address) => {
+      const other = await this.#fetchMap(this.#node(seed), this.#settings.connectTimeoutMs).catch(() => null)
+      if (!other?.ids.length || other.ids.some((id) => ids.includes(id))) return []
+      const message =
+        `${this.location}: ${formatAddress(seed)} belongs to another cluster, so a key can have two holders. ` +
+        'List the nodes of one cluster only; in a quorum, each cluster needs its own URL or client'
+      this.#settings.warnings.warn('HOLDFAST_CONFIG_MISMATCH', `${message}.`, formatAddress(seed))
+      return [message]
+    }
+    return (await Promise.all(seeds.filter((seed) => !listed.has(formatAddress(seed))).map(check))).flat()
   }
 
   #removeDepartedNodes({ masters, replicas }: SlotMap): void {
