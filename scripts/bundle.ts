@@ -59,7 +59,6 @@ export async function bundle(root: string): Promise<void> {
     build({
       ...programOptions,
       entryPoints: torture,
-      supported: { 'dynamic-import': false },
       plugins: [shareLibrary(root)],
     }),
     // Each driver is a separate file, which is read only when its store is used.

@@ -258,6 +258,8 @@ export interface StoreTraits {
 
 /** A diagnostic about a server setting or condition that affects the store's guarantees. */
 export interface Finding {
+  /** Marks a problem of the records that jobs need. `doctor` also reports it for each member of a quorum. */
+  readonly topic?: 'records'
   readonly level: 'info' | 'warning' | 'unsafe'
   /** One line that describes the condition, how it was detected and how to fix it. */
   readonly message: string

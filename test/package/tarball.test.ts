@@ -109,8 +109,9 @@ describe('the tarball', () => {
     assert.match((await run(main, ['simulate', '--seeds', '2'], app)).stdout, /No violation in 4 schedules/)
   })
 
-  test('has a CLI that finds its torture workers and report', async () => {
-    const args = 'torture --launch sqlite --cycles 1 --faults kill-holder --ttl 10s --report report.html'.split(' ')
+  test('has a CLI that finds its torture workers, their thread and driver, and the report', async () => {
+    const args = 'torture --launch redis --cycles 1 --faults kill-holder --ttl 10s --report report.html'.split(' ')
+    args.push('--heartbeat', 'thread')
     assert.match((await run(join(installed, manifest.bin.holdfast), args, app)).stdout, /^PASS/)
     assert.match(readFileSync(join(app, 'report.html'), 'utf8'), /uplot/)
   })

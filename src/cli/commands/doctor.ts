@@ -84,7 +84,9 @@ async function collectTrialFindings(target: Target, { kind, message }: Trial): P
     // The quorum's probe has already reported members that are unreachable or unsafe.
     const examined = await examine({ ...target, members: [member] }).catch(() => null)
     const { kind, message } = examined?.trial ?? {}
-    if (message === undefined || kind === 'not-ready') return []
+    // The quorum's own probes are too brief to check the records.
+    if (message === undefined || kind === 'not-ready')
+      return examined?.probe.findings.filter(({ topic }) => topic === 'records') ?? []
     return [{ level: 'warning', message: `${message}; this member has no vote` } as const]
   })
   return (await Promise.all(trials)).flat()

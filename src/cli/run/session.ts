@@ -14,7 +14,7 @@ import type { Request } from './request.js'
 
 const TRUST_RESTART_NOTICE =
   '--trust-restart skips the restart grace period: if the server lost its leases in a restart, ' +
-  'a key can have two holders; for development only'
+  'a key can have two holders'
 const SHORT_TTL_MS = 6_000
 const PRECONNECT_TIMEOUT_MS = 2_000
 

@@ -153,7 +153,7 @@ export const RUN_FLAGS = {
   },
   trustRestart: {
     name: 'trust-restart',
-    help: `${STORES_WITH.restartGrace}: skip the restart grace period; this can allow two holders (development only)`,
+    help: `${STORES_WITH.restartGrace}: skip the restart grace period; this can allow two holders`,
   },
   fenceFloor: {
     name: 'fence-floor',

@@ -20,7 +20,7 @@ export const TUNE_FLAGS = {
   },
   trustRestart: {
     name: 'trust-restart',
-    help: `${STORES_WITH.restartGrace}: skip the restart grace period (development only)`,
+    help: `${STORES_WITH.restartGrace}: skip the restart grace period; this can allow two holders`,
   },
 } satisfies Flags
 

@@ -1,4 +1,4 @@
-import { sleep } from '../../runtime/environment.js'
+import { sleep, type Timer } from '../../runtime/environment.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { deferred } from '../../util/async.js'
 import { onAbort } from '../../util/cancellation.js'
@@ -29,6 +29,8 @@ export const ELECT_OPTIONS = ['drainMs', 'onError', 'signal', 'ttlMs', 'label', 
 const DEFAULT_DRAIN_MS = 10_000
 /** The pause after resigning or losing the lease, in poll intervals. It lets a candidate that polls take over. */
 const HANDOVER_POLLS = 2
+/** The first campaign is lost once its first refusal has stood for `times` the time that it took to arrive. */
+const CONCEDE_AFTER = { times: 4, minMs: 250, maxMs: 2_000 }
 
 /** A candidate that campaigns for a key, and keeps the process running, until it is stopped. Created by `elect()`. */
 export class Election implements AsyncDisposable {
@@ -43,6 +45,7 @@ export class Election implements AsyncDisposable {
   readonly #stopped = new AbortController()
   readonly #finished: Promise<void>
   readonly #firstResult = deferred<boolean>()
+  #concession: Timer | undefined
   #term: Term | undefined
 
   /** Use `Leases.elect`. */
@@ -55,7 +58,8 @@ export class Election implements AsyncDisposable {
     host.assertNotClosing()
     // Waiting for another candidate in this process is not a deadlock.
     const warn: Warn = (code, ...details) => code === 'HOLDFAST_SELF_DEADLOCK' || host.settings.warn(code, ...details)
-    const onBehind = () => this.#firstResult.resolve(false)
+    const startedAt = host.settings.environment.clock.now()
+    const onBehind = () => this.#concedeSoon(startedAt)
     this.#request = { ...request, options: { ...request.options, warn }, signal: this.#stopped.signal, onBehind }
     this.#host = host
     this.#key = key
@@ -74,7 +78,7 @@ export class Election implements AsyncDisposable {
   }
 
   /**
-   * Resolves with `true` if this candidate wins its first campaign, and with `false` if another one is ahead or the
+   * Resolves with `true` if this candidate wins its first campaign, and with `false` if another stays ahead or the
    * election stops first. It stays pending while the store is unavailable or not ready. Never rejects.
    */
   get firstResult(): Promise<boolean> {
@@ -120,9 +124,18 @@ export class Election implements AsyncDisposable {
         await sleep(this.#host.settings.environment.clock, pauseMs, { signal, keepAlive: true })
       }
     }
+    this.#concession?.cancel()
     this.#failures.end()
     registration.remove()
     unsubscribe?.()
+  }
+
+  /** A refusal may be due to a contender that fails too, as in a split vote. Every candidate would then concede. */
+  #concedeSoon(startedAt: number): void {
+    const { clock } = this.#host.settings.environment
+    const { times, minMs, maxMs } = CONCEDE_AFTER
+    const delayMs = Math.min(Math.max(times * (clock.now() - startedAt), minMs), maxMs)
+    this.#concession ??= clock.timer(delayMs, () => this.#firstResult.resolve(false))
   }
 
   #close(): void {

@@ -33,6 +33,7 @@ export async function revokeByForce(host: PatternHost, key: string, revoker: Rev
   const outcome = await revoker.freeKey()
   if (revoker.fence !== undefined && outcome.kind !== 'freed') {
     if (outcome.kind === 'absent') await warnOfEstimate(host, key, revoker.fence)
+    else warnOfUnknownToken(host, key)
     // The slots may belong to a writer that still has the key.
     return outcome
   }
@@ -60,6 +61,13 @@ export async function revokeByForce(host: PatternHost, key: string, revoker: Rev
   else if (outcomes.length < slots.length) warn(`${host.storeName} has no revokeGrant()`)
   else if (outcomes.some(({ kind }) => kind === 'asked')) warn('its process did not respond, or runs an older release')
   return outcomes.some(({ kind }) => kind === 'freed') ? { ...outcome, kind: 'freed' } : outcome
+}
+
+function warnOfUnknownToken(host: PatternHost, key: string): void {
+  const message =
+    `${JSON.stringify(key)} may still be held, because ${host.storeName} could not compare its fencing token. ` +
+    `To free the key whoever holds it, leave out ${optionName('fence')}.`
+  host.settings.warn('HOLDFAST_NOT_REVOKED', message, 'unknown token')
 }
 
 async function warnOfEstimate(host: PatternHost, key: string, fence: bigint): Promise<void> {

@@ -115,7 +115,10 @@ export async function revokeGrant(
     requireMajority(replies, (holding) => (holding ? 'held' : 'free'))
     return mergeHoldings(replies.values, context)
   }
-  const lease = await fanOut(context, all, context.inspectTimeoutMs, read, merge, untilMajority)
+  // A member that cannot compare tokens must not shorten the wait for those that can.
+  const lease = await fanOut(context, all, context.inspectTimeoutMs, read, merge, {
+    isEnough: ({ values, majority }) => values.filter((grant) => grant?.fence !== 0n).length >= majority,
+  })
   if (lease?.fence !== fence) return { kind: 'absent' }
   // A young grant with a higher token may be the vote of a contender, which is about to count on it.
   const isOwn = (grant: Holding) =>
@@ -132,7 +135,9 @@ export async function revokeGrant(
     const kinds = replies.values.map(({ kind }) => kind).filter((kind) => kind !== 'asked')
     return { kind: kinds.length < replies.majority ? 'asked' : kinds.includes('freed') ? 'freed' : 'absent' }
   }
-  return fanOut(context, all, context.timeoutMs(), free, decide, untilMajority)
+  return fanOut(context, all, context.timeoutMs(), free, decide, {
+    isEnough: ({ values, majority }) => values.filter(({ kind }) => kind !== 'asked').length >= majority,
+  })
 }
 
 async function refuseUnlessFree(context: QuorumContext, key: Key, call: CallOptions): Promise<RevokeOutcome> {

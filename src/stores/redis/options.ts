@@ -34,8 +34,8 @@ export interface RedisOptions {
    */
   readonly maxTtlMs?: number
   /**
-   * Skips the restart grace period. If a restart loses a lease, the key can then have two holders. For development
-   * only. Default `false`.
+   * Skips the restart grace period. If a restart loses a lease, the key can then have two holders.
+   * Default `false`.
    */
   readonly trustRestart?: boolean
   /** Grants leases even if the server's eviction policy can delete them early. Default `false`. */

@@ -64,7 +64,7 @@ export function computeGracePeriod(
       ? `the server started ${Math.round(ageMs / 1000)} s ago, and ${cause}. ${describeWait(settings)}. ` +
         'To avoid this wait, ' +
         (canPersist ? 'configure appendonly yes and appendfsync always before the next restart, or ' : '') +
-        `use ${trustRestartName()} (development only)`
+        `use ${trustRestartName()} (a restart can then allow two holders)`
       : `the server's uptime is unreliable (${clockProblem}), so it may have just restarted. ` +
         `${describeWait(settings)}. Each new process may have to wait again. ` +
         'To avoid this wait, keep the clocks of this host and the server synchronized with NTP'
@@ -96,4 +96,5 @@ const describeWait = ({ maxTtlMs }: Settings): string =>
 export const describeRecordedRestart = (settings: Settings): string =>
   'restart grace period: this is the first use of the server since it started, failed over or lost its data, and ' +
   `scripts cannot read its uptime. ${describeWait(settings)}. To avoid this wait, use ${trustRestartName()} ` +
-  `(development only). If the wait keeps starting over, this server needs ${noServerChecksName()}`
+  '(a restart can then allow two holders). ' +
+  `If the wait keeps starting over, this server needs ${noServerChecksName()}`

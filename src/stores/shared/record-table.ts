@@ -59,7 +59,7 @@ export async function recordFindings(table: RecordTable, location: string): Prom
       remedy && `jobs and once() need the record table, which this user cannot create or fully use. ${remedy}`,
     (error: unknown) => `could not check the record table, which jobs and once() need: ${errorMessage(error)}`,
   )
-  return problem ? [{ level: 'warning', message: `${location}: ${problem}` }] : []
+  return problem ? [{ level: 'warning', topic: 'records', message: `${location}: ${problem}` }] : []
 }
 
 /** Keeps a statement under 1 MB. MySQL closes a connection that exceeds `max_allowed_packet`. */

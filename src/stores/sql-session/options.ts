@@ -14,8 +14,8 @@ export interface SessionStoreOptions {
    */
   readonly maxTtlMs?: number
   /**
-   * Skips the restart grace period. For development only: a holder that has not noticed the restart can overlap with a
-   * new one. Default `false`.
+   * Skips the restart grace period. A holder that has not noticed the restart can then overlap with a new one.
+   * Default `false`.
    */
   readonly trustRestart?: boolean
   /** `'none'` disables fencing tokens, so that no table is needed. Every `fence` is then 0. */

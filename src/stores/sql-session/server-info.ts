@@ -48,7 +48,7 @@ export function restartGrace(
     why:
       `the server ${event} ${Math.round(knownAgeMs / 1_000)} s ago and is in its restart grace period until all ` +
       `earlier leases have expired (${optionName('maxTtlMs')} ${optionMs(maxTtlMs)}). ` +
-      `In development, skip the wait with ${trustRestartName()}`,
+      `To avoid this wait, use ${trustRestartName()} (a restart can then allow two holders)`,
   }
 }
 

@@ -8,6 +8,7 @@ import { Redis } from 'ioredis'
 import { createClient } from 'redis'
 import { connect } from '../../../src/connect/index.js'
 import { schedule } from '../../../src/cron/index.js'
+import { tcpProxy } from '../../../src/faults/index.js'
 import { createLeases } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { openPool } from '../../support/postgres/table.js'
@@ -17,6 +18,7 @@ import { redisServer } from '../../support/servers/redis.js'
 const require = createRequire(new URL('../../../../tools/consumers/', import.meta.url))
 const { default: Redlock, ExecutionError } = require('redlock')
 const { Mutex, MultiSemaphore, Semaphore, TimeoutError } = require('redis-semaphore')
+const { RedlockMultiSemaphore, RedlockMutex, RedlockSemaphore } = require('redis-semaphore')
 
 const TTL = 2_000
 const [postgres, ...servers] = await Promise.all([postgresServer(), redisServer(), redisServer(), redisServer()])
@@ -146,6 +148,30 @@ describe('Redis', { concurrency: true }, () => {
     })
   })
 
+  test('semaphores on three servers admit the same callers', async () => {
+    const options = { acquireAttemptsLimit: 1, refreshInterval: 0 }
+    await using quorum = await connect(urls)
+    const semaphore = quorum.semaphore('spread', { limit: 3 })
+    await new RedlockMultiSemaphore(clients, 'spread', 3, 2, options).acquire()
+    await semaphore.runMany(2, async () => {
+      for (const expected of [true, false]) {
+        assert.equal(await new RedlockSemaphore(clients, 'spread', 3, options).tryAcquire(), expected)
+        assert.equal((await semaphore.tryAcquire()) !== null, expected)
+      }
+    })
+  })
+
+  test('RedlockMutex and a quorum with its plain key exclude each other', async () => {
+    await using quorum = await connect(urls.map((url) => `${url}&plain-key=mutex:{key}`))
+    const mutex = (options) => new RedlockMutex(clients, 'voted', { refreshInterval: 0, ...options })
+    await quorum.run('voted', async () => assert.equal(await mutex({ acquireAttemptsLimit: 1 }).tryAcquire(), false))
+    const old = mutex()
+    await old.acquire()
+    assert.equal(await quorum.tryAcquire('voted'), null)
+    await old.release()
+    assert.ok((await quorum.acquire('voted', { waitMs: 8_000 })).held)
+  })
+
   test('another client takes over a lock', async () => {
     const { identifier } = await holdMutex('passed', { lockTimeout: 60_000, refreshInterval: 0 })
     await (await holdMutex('passed', { identifier, acquiredExternally: true })).release()
@@ -207,6 +233,17 @@ for (const [name, url] of Object.entries({ Redis: urls[0], 'a quorum': urls, 'a 
     assert.equal((await other.revoke(name, { force: true, fence })).kind, 'absent')
     assert.equal(await other.tryAcquire(name), null)
   })
+
+test('a revocation by token reaches a permit on session locks, from a heartbeat thread at 60 ms', async (t) => {
+  const proxy = await tcpProxy({ port: postgres.port, latencyMs: 60 })
+  t.after(() => proxy.close())
+  await using holder = await connect(SESSION)
+  await using other = await connect(SESSION.replace(`:${postgres.port}`, `:${proxy.port}`), { heartbeat: 'thread' })
+  const permit = await holder.semaphore('named', { limit: 2 }).acquire()
+  const revoke = async (fence) => [(await other.revoke(permit.key, { force: true, fence })).kind, permit.held]
+  assert.deepEqual(await revoke(permit.fence - 1n), ['absent', true])
+  assert.deepEqual(await revoke(permit.fence), ['freed', false])
+})
 
 async function transaction(work) {
   const client = await pool.connect()

@@ -45,8 +45,8 @@ async function json(...args) {
   return JSON.parse(stdout)
 }
 
-const recordWarnings = async (url) =>
-  (await json('doctor', '--store', url)).findings.filter(({ message }) => message.includes('record table'))
+const recordWarnings = async (...args) =>
+  (await json('doctor', '--store', ...args)).findings.filter(({ message }) => message.includes('record table'))
 
 for (const { dialect, port, admin, role, records, sql } of SERVERS) {
   const urlOf = (user, path) => `${dialect}://${encodeURIComponent(user)}@127.0.0.1:${port}/${path}`
@@ -118,6 +118,17 @@ for (const { dialect, port, admin, role, records, sql } of SERVERS) {
     assert.match(await push(), /DROP TABLE .holdfast_fences.*DROP COLUMN .lock_version/s)
   })
 }
+
+test('doctor notices what jobs lack on each member of a quorum', async () => {
+  const stores = []
+  for (const { dialect, port, records, sql } of SERVERS) {
+    const url = `${dialect}://${encodeURIComponent(ROLE)}@127.0.0.1:${port}/member?locks=table`
+    await sql(['create database member'])
+    await sql([...(await json('schema', '--store', url)), `drop table ${records}`], 'member')
+    stores.push(url)
+  }
+  assert.equal((await recordWarnings(stores[0], '--store', stores[1], '--allow-fewer')).length, 2)
+})
 
 test('a custom schema stays an identifier', async () => {
   const url = `postgres://${encodeURIComponent(ROLE)}@127.0.0.1:${postgres.port}/postgres?holdfast-schema=A%22%3Bb`

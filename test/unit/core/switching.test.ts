@@ -70,12 +70,48 @@ test('a token that cannot be checked revokes nothing', async () => {
   await run(lease.renew())
 })
 
+test('a store that cannot compare tokens causes a warning', async () => {
+  const { open, run, server, warnings } = setUp()
+  const { fence } = await run(open().acquire('k'))
+  const operator = open({ ...server.connect(), revokeGrant: async () => ({ kind: 'asked' }) })
+  assert.equal((await run(operator.revoke('k', { force: true, fence }))).kind, 'asked')
+  assert.deepEqual(warnings, ['HOLDFAST_NOT_REVOKED'])
+})
+
+for (const operation of ['inspect', 'revoke'])
+  test(`a quorum awaits a slow ${operation} if another member cannot compare tokens`, async () => {
+    const { env, open, run } = setUp()
+    const servers = [1, 2, 3].map(() => memoryServer({ environment: env }))
+    const connect = () => servers.map((each) => faultyStore(each.connect(), { clock: env.clock }))
+    const join = (members) => open(quorumStore(members, { environment: env, allowLocalMembers: true }))
+    await run(join(connect()).acquire('k'))
+    const [near, far, tokenless] = connect()
+    const inspect = (...args) => tokenless.inspect(...args).then((found) => found && { ...found, fence: 0n })
+    const operator = join([near, far, { ...tokenless, inspect, revokeGrant: async () => ({ kind: 'asked' }) }])
+    const { fence } = await run(operator.inspect('k'))
+    far.delayReplies(120, operation)
+    assert.equal((await run(operator.revoke('k', { force: true, fence }))).kind, 'freed')
+    assert.equal(await run(operator.inspect('k')), null)
+  })
+
+for (const roundTripMs of [1, 60, 200])
+  test(`a contender that gives up does not decide the first result, at ${roundTripMs} ms`, async () => {
+    const { env, open, run, lead, server } = setUp()
+    const contender = await run(open().acquire('k'))
+    const store = faultyStore(server.connect(), { clock: env.clock })
+    store.delayReplies(roundTripMs)
+    const election = open(store).elect('k', lead)
+    await env.advance(2 * roundTripMs)
+    void contender.release()
+    assert.equal(await run(election.firstResult), true)
+  })
+
 test('every candidate learns its first result, also one that is queued in its process', async () => {
   const { open, run, lead, server } = setUp()
   const shared = open({ ...server.connect(), tuning: { maxWaitersPerKey: 1 } })
   const elections = [open(), open(), shared, shared].map((leases) => leases.elect('k', lead))
   const results = elections.map(async (each) => [await each.firstResult, each.isLeader].join())
-  assert.deepEqual(await run(Promise.all(results), 100), ['true,true', ...Array(3).fill('false,false')])
+  assert.deepEqual(await run(Promise.all(results), 500), ['true,true', ...Array(3).fill('false,false')])
 })
 
 test('on a quorum, one of several candidates wins the first campaign', async () => {
