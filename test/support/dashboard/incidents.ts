@@ -66,7 +66,7 @@ export async function assertIncidentsAnswered(page, url: string) {
   await settled(page)
   assert.equal(await page.evaluate(() => getComputedStyle(document.body).margin), '0px')
   const keys = await page.locator('.key').allInnerTexts()
-  assert.deepEqual(keys, ['nightly-backup', 'report', 'export', 'index'], await page.innerText('main'))
+  assert.deepEqual(keys, ['nightly-backup', 'report', 'export', 'index'], await page.textContent('main'))
 
   await follow('nightly-backup')
   assert.match(await card('Last failure'), /web-2.*no space left on device/s)

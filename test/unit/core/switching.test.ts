@@ -91,7 +91,7 @@ for (const operation of ['inspect', 'revoke'])
     const { fence } = await run(operator.inspect('k'))
     far.delayReplies(120, operation)
     assert.equal((await run(operator.revoke('k', { force: true, fence }))).kind, 'freed')
-    assert.equal(await run(operator.inspect('k')), null)
+    assert.equal(await run(join(connect()).inspect('k')), null)
   })
 
 for (const roundTripMs of [1, 60, 200])
