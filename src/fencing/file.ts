@@ -26,7 +26,8 @@ export interface FileGuard {
  * database that stores the highest token. Readers need no guard.
  *
  * `resource` defaults to the real path. Set it if writers see the file under different paths, as with a container
- * volume. A writer that is killed may leave a `NAME.*.tmp` file, which can be deleted.
+ * volume. An explicit `undefined` selects the lease's key, as for other guards.
+ * A writer that is killed may leave a `NAME.*.tmp` file, which can be deleted.
  *
  * @param database An open `better-sqlite3` or `node:sqlite` database that all writers share. The caller closes it.
  * @example
@@ -47,7 +48,8 @@ export function fileGuard(
 ): FileGuard {
   checkName('path', path)
   const file = realPath(path)
-  const guard = sqliteGuard(database, { ...options, resource: options?.resource ?? file })
+  // Stored tokens depend on an explicit `undefined` selecting the lease's key.
+  const guard = sqliteGuard(database, { resource: file, ...options })
   return {
     advance: (lease) => guard.advance(lease),
     async write(lease, data) {

@@ -91,10 +91,14 @@ describe('fileGuard', () => {
     await guard.write(lease(5n), 'first')
     await guard.write(lease(6n), Buffer.from('second'))
     await assert.rejects(guard.write(lease(5n), 'late'), StaleFenceError)
-    await assert.rejects(fileGuard(database, path, { resource: undefined }).write(lease(5n), 'late'), StaleFenceError)
     await assert.rejects(guard.write(lease(9n, 'eu'), 'foreign'), FenceScopeError)
     assert.equal(readFileSync(path, 'utf8'), 'second')
     assert.deepEqual(left(), [])
+  })
+
+  test("an explicit undefined resource finds the token that is stored under the lease's key", async () => {
+    fileGuard(database, path, { resource: lease(6n).key }).advance(lease(60n))
+    await assert.rejects(fileGuard(database, path, { resource: undefined }).write(lease(50n), 'late'), StaleFenceError)
   })
 
   test('worker threads never share a temporary file', async () => {

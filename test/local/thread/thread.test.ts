@@ -160,6 +160,9 @@ test('heartbeat: false leaves renewals to the caller, and list() can end early',
   await using here = await open()
   await using manual = await here.leases.acquire('manual', { heartbeat: false })
   await using _automatic = await here.leases.acquire('automatic')
+  // The thread renews every grant until the application has read it, which can take a while on a busy machine.
+  await until('a renewal', async () => here.events.some(({ type, key }) => type === 'renewed' && key === 'automatic'))
+  here.events.length = 0
   await until('renewals', async () => here.count('renewed') >= 3)
   await manual.renew()
   assert.equal(here.events.filter(({ type, key }) => type === 'renewed' && key === 'manual').length, 1)
