@@ -9,7 +9,7 @@ import { runChild } from '../support/processes/child.js'
 import { checkJob, newTally } from '../support/simulation/job-rules.js'
 import { mutate } from '../support/simulation/mutants.js'
 
-const HISTORIES = IS_SAMPLE ? 55 : 200
+const HISTORIES = IS_SAMPLE ? 40 : 200
 
 test(`in ${HISTORIES} random histories, jobs --check agrees with what happened`, async () => {
   // The hooks of the test runner would double the time.

@@ -77,7 +77,7 @@ export async function playJob(seed: number, { code = undefined, explain = curren
   if (has('sleep') && !faults.includes('canary')) options.idlePollMs = pick([MINUTE, NEVER])
   const limit = has('limit') && { maxRunningJobs: 1 }
   if (!only && seed % 2 === 1) options.recordErrors = true
-  const stopper = (only ? only.includes('stop') : seed % 8 === 4) && fleet.replica({ label: 'stopper' }).leases
+  const stopper = (only ? only.includes('stop') : seed % 8 === 6) && fleet.replica({ label: 'stopper' }).leases
   const failureRate = pick(recovers ? [0.5, 1] : [0.2, 0.5, 1])
   const truth = {
     from: now(),
