@@ -7,7 +7,7 @@
  * found the database file busy.
  *
  * A definite result, positive or negative, resolves the promise. A failure rejects it with a `StoreError` whose
- * `effect` states what may have happened. The rationale is in `docs/internals/decisions/0001-store-interface.md`.
+ * `effect` states what may have happened. The rationale is in `docs/internals/decisions.md`.
  */
 
 /** Identifies a lease. Stores must keep the two parts distinct: (`a`, `b:c`) and (`a:b`, `c`) are different keys. */

@@ -33,7 +33,7 @@ const MARKS: Record<keyof Drivers, string> = {
 
 /**
  * Gives `connect()` the drivers that a bundled application has imported. They apply to every later call on this thread,
- * and take precedence over installed copies. See "Bundlers" in `docs/installation.md`.
+ * and take precedence over installed copies. See "Bundlers" in `docs/guides/nextjs.md`.
  *
  * @throws TypeError if a name is unknown, or its value is not that module.
  * @example

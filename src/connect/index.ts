@@ -39,7 +39,7 @@ interface UrlObject {
 /**
  * Creates a `Leases` from a store URL, or from an array of URLs for a quorum. It uses the application's driver if one
  * is installed, and otherwise a bundled copy. Connections open on first use, and `close()` closes them.
- * See `docs/reference/store-urls.md`.
+ * See `docs/stores/README.md`.
  *
  * @throws TypeError if a URL is missing or invalid, RangeError if an option is out of range.
  * @example

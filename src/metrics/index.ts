@@ -1,3 +1,3 @@
-/** Prometheus metrics for leases. See `docs/reference/metrics.md`. */
+/** Prometheus metrics for leases. See `docs/reference/monitoring.md`. */
 export type { PrometheusRegistry } from './prom-client.js'
 export { type PrometheusOptions, prometheus } from './prometheus.js'

@@ -1,4 +1,4 @@
-/** OpenTelemetry metrics and spans for leases. See `docs/reference/metrics.md`. */
+/** OpenTelemetry metrics and spans for leases. See `docs/reference/monitoring.md`. */
 import type { Leases } from '../core/leases.js'
 import { SET_TRACER } from '../core/tracing.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'

@@ -90,7 +90,7 @@ export function mysqlStore(connect: MysqlConnect, options: AllowUndefined<MysqlO
  * Creates a store that keeps leases in a table on MySQL or MariaDB. It has no session state, so it works on the
  * application's pool and through proxies, and leases survive a restart of the server. The first acquisition creates
  * `holdfast_leases` and `holdfast_pruned_fence` in the pool's database. Its leases do not exclude those of
- * `mysqlStore`. See `docs/stores/sql-table.md`.
+ * `mysqlStore`. See `docs/stores/mysql.md`.
  *
  * @param pool Must have autocommit on and be outside a transaction. Closing the store leaves it open.
  * @throws TypeError if `pool` cannot run queries or an option is invalid, RangeError if an option is out of range.

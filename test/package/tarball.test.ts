@@ -237,6 +237,7 @@ describe("heartbeat: 'thread'", () => {
 describe('test runners with their default configuration', () => {
   const spec = `${SCENARIO}\ntest('leases', async () => expect(await scenario()).toBe('${EXPECTED}'), 60000)\n`
   const guide = codeBlocks('testing.md', readFileSync(join(ROOT, 'docs/guides/testing.md'), 'utf8'))
+    .filter(({ language }) => language !== 'sh')
     .map(({ code }) => code)
     .join('\n')
   const guideTests = guide.match(/^test\(/gm)?.length ?? assert.fail('the guide has no tests')

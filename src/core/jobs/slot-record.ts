@@ -1,4 +1,4 @@
-/** The record in which `once()` remembers slots. See `docs/internals/formats/once.md`. */
+/** The record in which `once()` remembers slots. See `docs/internals/formats.md`. */
 import { createHash } from 'node:crypto'
 import { LeaseError } from '../../errors.js'
 

@@ -1,4 +1,4 @@
-/** The stored value, as described in `docs/internals/formats/cas.md`. Times are on the server's clock. */
+/** The stored value, as described in `docs/internals/stores/cas.md`. Times are on the server's clock. */
 
 import type { Holding, Key } from '../../store.js'
 import { markPermanent } from '../../util/permanent-error.js'

@@ -1,4 +1,4 @@
-/** The items are described in `docs/internals/formats/dynamodb.md`. */
+/** The items are described in `docs/internals/stores/cas.md`. */
 import { type Environment, systemEnvironment } from '../../runtime/environment.js'
 import type { Key } from '../../store.js'
 import type { CasBackend, CasRead } from '../cas/backend.js'

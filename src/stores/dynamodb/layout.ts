@@ -1,4 +1,4 @@
-/** Where entries are in a table, as described in `docs/internals/formats/dynamodb.md`. */
+/** Where entries are in a table, as described in `docs/internals/stores/cas.md`. */
 import type { Key } from '../../store.js'
 import * as check from '../../util/validate.js'
 import { keyHash, sha256 } from '../shared/key-hash.js'

@@ -1,4 +1,4 @@
-/** Encodes and decodes the JSON value of an entry. See docs/internals/formats/etcd.md. */
+/** Encodes and decodes the JSON value of an entry. See docs/internals/stores/etcd.md. */
 import { StoreError } from '../../errors.js'
 import type { Entry } from './client/messages.js'
 

@@ -1,4 +1,4 @@
-/** Converts between entries and Lease objects, as described in `docs/internals/formats/kubernetes.md`. */
+/** Converts between entries and Lease objects, as described in `docs/internals/stores/cas.md`. */
 import type { Key } from '../../store.js'
 import type { CasEntry, CasWrite } from '../cas/backend.js'
 import { keyHash, sha256 } from '../shared/key-hash.js'

@@ -1,4 +1,4 @@
-/** One document per key, as described in `docs/internals/formats/mongodb.md`. */
+/** One document per key, as described in `docs/internals/stores/cas.md`. */
 import type { Clock } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
 import { isPermanent, markPermanent } from '../../util/permanent-error.js'

@@ -4,7 +4,7 @@ import type { Lock } from '../sql-session/operations.js'
 
 /**
  * Maps a key to advisory lock numbers. All clients must agree on this mapping; see
- * `docs/internals/formats/postgres.md`. A hash collision causes needless contention, never two holders.
+ * `docs/internals/stores/sql-session.md`. A hash collision causes needless contention, never two holders.
  *
  * `id` is an even, signed 64-bit number; waiters hold `id | 1` in shared mode. `queueId` has 31 bits and is the first
  * half of each queue entry's two-part lock.

@@ -1,4 +1,4 @@
-/** Passes a lease to another process. See `docs/internals/quorum-algorithm.md`. */
+/** Passes a lease to another process. See `docs/internals/stores/quorum.md`. */
 import { createHash } from 'node:crypto'
 import { StoreError } from '../../errors.js'
 import type { Adoption, CallOptions, HeldRef, RenewOutcome } from '../../store.js'

@@ -69,7 +69,7 @@ const isSameOwner = (a: Rival, b: Rival): boolean =>
  * whether that owner holds the key or is another contender, which may be about to give up. So the attempt keeps its
  * votes and asks again, and gives way only to a lease that lasts. Between contenders that both stay, the lower fencing
  * token wins; all of them see the same tokens, even if they reach different members or select different arbiters.
- * "Split votes" in `docs/internals/quorum-algorithm.md` lists the rules and their reasons.
+ * "Split votes" in `docs/internals/stores/quorum.md` lists the rules and their reasons.
  */
 export class SplitVote {
   /** How long the attempt may continue without a verdict. */

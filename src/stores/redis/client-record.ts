@@ -1,4 +1,4 @@
-/** The stored list of the configurations that are in use. It is described in docs/internals/formats/redis.md. */
+/** The stored list of the configurations that are in use. It is described in docs/internals/stores/redis.md. */
 import type { Key } from '../../store.js'
 import type { Roster, SeenServer } from '../shared/roster.js'
 

@@ -1,4 +1,4 @@
-/** The statements that a table store needs from its database. See `docs/internals/formats/sql-table.md`. */
+/** The statements that a table store needs from its database. See `docs/internals/stores/sql-table.md`. */
 
 import type { StoreUnsafeError } from '../../errors.js'
 import type {

@@ -5,7 +5,7 @@ import type { Connection } from './driver.js'
 
 export const SCHEMA_VERSION = 1
 
-/** See docs/internals/formats/sqlite.md for the meaning of each column. */
+/** See docs/internals/stores/sqlite.md for the meaning of each column. */
 const TABLES: Record<string, { columns: string; constraint: string }> = {
   holdfast_meta: {
     columns:

@@ -1,4 +1,4 @@
-/** Paths and data of znodes: `root/namespace/name/owner-sequence`. See docs/internals/formats/zookeeper.md. */
+/** Paths and data of znodes: `root/namespace/name/owner-sequence`. See docs/internals/stores/zookeeper.md. */
 
 import type { Key } from '../../store.js'
 import { sha256 } from '../shared/key-hash.js'

@@ -75,7 +75,7 @@ describe('many schedules', () => {
 })
 
 test('the documented output matches, except for the speed', async () => {
-  const page = 'docs/reference/simulator.md'
+  const page = 'docs/internals/simulator.md'
   const blocks = codeBlocks(page, readFileSync(new URL(`../../../../${page}`, import.meta.url), 'utf8'))
   const withoutSpeed = (line: string) => line.replace(/\d+( +[0-9a-f]{8})$/, '$1').replace(/ +/g, ' ')
   let shown = 0

@@ -1,4 +1,4 @@
-/** Compiles and runs the example store of docs/guides/writing-a-store.md. */
+/** Compiles and runs the example store of docs/reference/store-interface.md. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -18,8 +18,8 @@ for (const name of ['@types/node', 'undici-types']) {
   symlinkSync(join(root, 'node_modules', name), join(directory, 'node_modules', name))
 }
 
-const page = readFileSync(join(root, 'docs/guides/writing-a-store.md'), 'utf8')
-const [store = '', suite = ''] = codeBlocks('docs/guides/writing-a-store.md', page)
+const page = readFileSync(join(root, 'docs/reference/store-interface.md'), 'utf8')
+const [store = '', suite = ''] = codeBlocks('docs/reference/store-interface.md', page)
   .filter(({ language }) => language === 'ts')
   .map(({ code }) => code)
 

@@ -178,6 +178,9 @@ export const noStoreBranches: Rule = (files) => {
   return linesMatching(code, mention, 'depends on a particular store; ask the store or its adapter')
 }
 
+/** These stores have no server, so each is a section of another page. */
+const SECTIONS = { memory: 'docs/guides/testing.md', observed: 'docs/reference/monitoring.md' }
+
 export const storesComplete: Rule = (files) => {
   const names = storeNames(files)
   const { exports } = JSON.parse(files.get('package.json') ?? '{}') as { exports?: Record<string, unknown> }
@@ -190,7 +193,9 @@ export const storesComplete: Rule = (files) => {
     const missing: string[] = []
     const test = `${name}/conformance.test.ts`
     if (![...files.keys()].some((path) => path.endsWith(`/${test}`))) missing.push(`a test ${test}`)
-    if (!pages.some(([path, text]) => path === `docs/stores/${name}.md` || named(text))) missing.push('a docs page')
+    const hasPage = pages.some(([path, text]) => path === `docs/stores/${name}.md` || named(text))
+    const hasSection = new RegExp(`^#+ .*\\b${name} ?store`, 'im').test(files.get(SECTIONS[name]) ?? '')
+    if (!hasPage && !hasSection) missing.push('a docs page')
     if (!exports?.[`./${name}`]) missing.push(`an export ./${name} in package.json`)
     if (!rows.some((row) => new RegExp(`holdfast/${name}\\b|\\b${name}Store\\b`).test(row)))
       missing.push('a README row')

@@ -1,4 +1,4 @@
-/** Checks the metric list in `docs/reference/metrics.md`, and the example alert rules. */
+/** Checks the metric list in `docs/reference/monitoring.md`, and the example alert rules. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -10,7 +10,7 @@ import { JOB_METRICS } from '../../../src/metrics/job-table.js'
 import { METRICS, type Metric } from '../../../src/metrics/table.js'
 import { withPromtool } from '../../support/checks/promtool.js'
 
-const page = readFileSync(new URL('../../../../docs/reference/metrics.md', import.meta.url), 'utf8')
+const page = readFileSync(new URL('../../../../docs/reference/monitoring.md', import.meta.url), 'utf8')
 const rules = readFileSync(new URL('../../../../examples/prometheus-alerts.yml', import.meta.url), 'utf8')
 const metrics: Metric[] = [...Object.values(METRICS), ...Object.values(RUN_METRICS), ...Object.values(JOB_METRICS)]
 

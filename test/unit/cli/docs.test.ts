@@ -35,7 +35,7 @@ describe('docs/reference/cli.md', () => {
     assert.ok(page.includes('--help'))
     for (const { name, options } of COMMANDS) {
       assert.ok(page.includes(`holdfast ${name}`), name)
-      const text = name === 'simulate' ? readFileSync(file('docs/reference/simulator.md'), 'utf8') : page
+      const text = name === 'simulate' ? readFileSync(file('docs/internals/simulator.md'), 'utf8') : page
       for (const option of options.filter((each) => each.name !== 'help'))
         assert.ok(text.includes(`--${option.name}`), `${name} --${option.name}`)
     }

@@ -39,7 +39,7 @@ test('the list of regression cases matches the tests that cite them', () => {
       .map((path) => `${directory}/${path}`),
   ).filter((path) => path !== SELF)
   const files = new Map(paths.map((path) => [path, readFileSync(join(root, path), 'utf8')]))
-  const page = readFileSync(join(root, 'docs/internals/regression-cases.md'), 'utf8')
+  const page = readFileSync(join(root, 'test/unit/repository/regression-cases.md'), 'utf8')
   assert.deepEqual(problems(page, files), [])
   assert.ok((page.match(/^\| B\d{3} /gm) ?? []).length >= 110)
 })

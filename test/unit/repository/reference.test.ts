@@ -14,7 +14,12 @@ const readAll = (directory: string) =>
     .map((path) => readFileSync(join(root, directory, path), 'utf8'))
     .join('\n')
 
-const code = `${readAll('docs/reference')}\n${readAll('docs/stores')}`.match(/```.*?```|`[^`]+`/gs) ?? []
+/** These pages are also the reference for their subjects. */
+const OTHER_PAGES = ['guides/crontab', 'guides/testing', 'internals/simulator', 'internals/torture'].map((page) =>
+  readFileSync(join(root, `docs/${page}.md`), 'utf8'),
+)
+const reference = [readAll('docs/reference'), readAll('docs/stores'), ...OTHER_PAGES].join('\n')
+const code = reference.match(/```.*?```|`[^`]+`/gs) ?? []
 const documented = new Set(code.join(' ').match(/\w+/g))
 const undocumented = (names: string[]) => [...new Set(names)].filter((name) => !documented.has(name))
 

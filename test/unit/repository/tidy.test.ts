@@ -162,6 +162,7 @@ rule('every store has its test, page, export and README row', storesComplete, {
   invalid: [
     ['src/stores/planted.ts', 'export const plantedStore = 1'],
     ['src/stores/planted/index.ts', 'export const plantedStore = 1'],
+    ['docs/guides/testing.md', '# Testing'],
   ],
 })
 

@@ -1,4 +1,4 @@
-/** The record that keeps what leaves a job's history. See `docs/internals/formats/once.md`. */
+/** The record that keeps what leaves a job's history. See `docs/internals/formats.md`. */
 import { redactText } from '../../../util/redact.js'
 import { MAX_VALUE_LENGTH, OUTCOMES, type StoredRun } from '../history/format.js'
 import type { HistoryRecord } from '../history/record.js'

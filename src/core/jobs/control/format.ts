@@ -1,4 +1,4 @@
-/** The record that holds a job's pauses and triggers. See `docs/internals/formats/once.md`. */
+/** The record that holds a job's pauses and triggers. See `docs/internals/formats.md`. */
 import { LeaseError } from '../../../errors.js'
 import { type SideRecord, sideRecord, stringify } from '../side-record.js'
 

@@ -1,4 +1,4 @@
-/** The stored form of a job's history. See `docs/internals/formats/once.md`. */
+/** The stored form of a job's history. See `docs/internals/formats.md`. */
 
 import { LeaseError } from '../../../errors.js'
 import type { Holding, RecordFilter } from '../../../store.js'

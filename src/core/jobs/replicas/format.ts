@@ -1,6 +1,6 @@
 /**
  * The records in which replicas report. They are numbered and reused, so that their number is bounded, readers need no
- * listing, and replicas do not wait for each other. See `docs/internals/formats/once.md`.
+ * listing, and replicas do not wait for each other. See `docs/internals/formats.md`.
  */
 import { createHash } from 'node:crypto'
 import { latestValue, type SideRecord } from '../side-record.js'

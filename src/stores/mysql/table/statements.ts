@@ -1,5 +1,5 @@
 /**
- * The SQL of the MySQL table store. See `docs/internals/formats/sql-table.md` for why it is safe.
+ * The SQL of the MySQL table store. See `docs/internals/stores/sql-table.md` for why it is safe.
  *
  * Values are written only as hexadecimal literals and integers. Drivers escape parameters on the client, which is wrong
  * under `NO_BACKSLASH_ESCAPES` and depends on the character set. No assignment reads a column that another one sets.

@@ -1,4 +1,4 @@
-/** The SQL of the table store. `docs/internals/formats/sql-table.md` explains the locking. */
+/** The SQL of the table store. `docs/internals/stores/sql-table.md` explains the locking. */
 
 import { MAX_PAGE_HOLDINGS } from '../../shared/record-table.js'
 import { MAX_PROMOTIONS, PROMOTION_US } from '../../sql-table/promotions.js'

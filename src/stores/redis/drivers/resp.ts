@@ -1,6 +1,6 @@
 /**
  * Sends commands and parses replies directly on a socket that the driver has connected and authenticated. The driver's
- * command path adds about a quarter to the CPU time of a lease (docs/internals/decisions/0005-redis.md).
+ * command path adds about a quarter to the CPU time of a lease (docs/internals/stores/redis.md).
  * See https://redis.io/docs/latest/develop/reference/protocol-spec/
  */
 

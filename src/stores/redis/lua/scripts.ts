@@ -1,6 +1,6 @@
 /**
  * Assembles the Lua scripts. A script handles a batch of requests atomically; one request can fail without affecting
- * the others. Stored values are described in docs/internals/formats/redis.md.
+ * the others. Stored values are described in docs/internals/stores/redis.md.
  * Scripts must also run on Dragonfly's Lua 5.4, where `math.max` and `math.min` do not convert strings.
  *
  * KEYS: the leases, then their queues or records, then the fence counter, as far as the script needs them.

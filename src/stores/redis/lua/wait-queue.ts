@@ -1,5 +1,5 @@
 /**
- * The server side of the FIFO wait queue, a hash described in docs/internals/formats/redis.md. Mutual exclusion does
+ * The server side of the FIFO wait queue, a hash described in docs/internals/stores/redis.md. Mutual exclusion does
  * not depend on it: the lease is a separate key and is granted only if that key is free.
  *
  * A free key is reserved for the first waiter, and only that waiter is notified. If it does not acquire the key in
