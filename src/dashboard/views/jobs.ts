@@ -91,7 +91,8 @@ export function jobsView(listing: Listing<Job>, context: ViewContext): View {
       ? html`<p class="verdict bad">${plural(problems, 'job')} ${problems === 1 ? 'needs' : 'need'} attention</p>`
       : items.length > 0 && !gap && html`<p class="verdict good">No problems</p>`
   const advice = html`Jobs of <code>schedule()</code>, <code>once()</code> and <code>holdfast cron</code> appear here.
-    If you expected some, check the store, the namespace and the prefix.`
+    If you expected some, check the store, the namespace and the prefix. A replica that cannot write to the store
+    does not appear: read its log, or run <code>holdfast doctor</code> with its URL.`
   return {
     title: problems > 0 ? `Jobs (${plural(problems, 'problem')})` : 'Jobs',
     content: [
