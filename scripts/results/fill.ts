@@ -16,6 +16,9 @@ export const manualPages = (): string[] =>
     .filter((file) => file.endsWith('.md'))
     .map((file) => join(ROOT, 'docs', file))
 
+/** Returns the names of the result files that a page links to. */
+export const linkedResults = (page: string): string[] => page.match(/(?<=\/results\/)[\w-]+\.md/g) ?? []
+
 /** @throws Error if a result is that of a failed run, or lacks the table. */
 export function fillTables(page: string, resultOf: (command: string) => string): string {
   return page.replace(MARKED, (_all, command: string, old: string) => {

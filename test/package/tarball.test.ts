@@ -1,15 +1,15 @@
 /** The contents of the tarball, and small projects that use it. */
 
 import assert from 'node:assert/strict'
-import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { build } from 'esbuild'
 import { consumerTool, linkPackage, manifest, npm, pack, ROOT, run, writeFiles } from '../support/host/packaging.js'
 import { IS_SAMPLE } from '../support/host/sample.js'
 import { toolchainBin } from '../support/host/toolchains.js'
-import { codeBlocks } from '../support/repository/markdown.js'
+import { codeBlocks, links } from '../support/repository/markdown.js'
 import { redisServer } from '../support/servers/redis.js'
 
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-package-'))
@@ -77,7 +77,8 @@ ${specifiers.map((specifier, index) => `export * as part${index} from '${specifi
 describe('the tarball', () => {
   test('contains only the library, the CLI and documentation', () => {
     const allowed = [
-      /^(?:package\.json|README\.md|CHANGELOG\.md|LICENSE|docs\/.+\.(?:md|png|svg)|examples\/.+)$/,
+      /^(?:package\.json|README\.md|CHANGELOG\.md|LICENSE|examples\/.+|results\/[\w-]+\.md)$/,
+      /^docs\/(?!internals\/).+\.(?:md|png|svg)$/,
       /^dist\/(?:src|cjs)\/(?!cli\/).+\.(?:c?js|d\.m?ts)$/,
       /^dist\/(?:cjs|bundle\/cli)\/package\.json$/,
       /^dist\/bundle\/lib\/[\w-]+\.js$/,
@@ -88,6 +89,18 @@ describe('the tarball', () => {
       packed.files.filter((file) => !allowed.some((pattern) => pattern.test(file))),
       [],
     )
+  })
+
+  test('has every page that its manual links to, unless the paragraph refers to the repository', () => {
+    const missing = (page, text) =>
+      text
+        .split('\n\n')
+        .filter((paragraph) => !paragraph.includes('repository'))
+        .flatMap(links)
+        .filter((link) => !/^[a-z]+:/.test(link) && !existsSync(join(installed, dirname(page), link.split('#')[0])))
+    for (const page of packed.files.filter((file) => file.endsWith('.md')))
+      assert.deepEqual(missing(page, readFileSync(join(installed, page), 'utf8')), [], page)
+    assert.equal(missing('README.md', '[a](docs/internals/architecture.md)').length, 1)
   })
 
   test('installs only croner and the SQLite driver with it', () => {

@@ -3,8 +3,8 @@ import { keyHash } from '../shared/key-hash.js'
 import type { Lock } from '../sql-session/operations.js'
 
 /**
- * Maps a key to a lock name. All clients must agree on this mapping; see `docs/internals/stores/sql-session.md`. Keys are
- * hashed because lock names are limited to 64 characters and are case-insensitive on some servers.
+ * Maps a key to a lock name. All clients must agree on this mapping; see `docs/internals/stores/sql-session.md`. Keys
+ * are hashed because lock names are limited to 64 characters and are case-insensitive on some servers.
  */
 export const lockOf = (key: Key): Lock => ({ id: `hf:${keyHash(key).slice(0, 60)}`, queueId: '' })
 

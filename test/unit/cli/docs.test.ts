@@ -35,7 +35,8 @@ describe('docs/reference/cli.md', () => {
     assert.ok(page.includes('--help'))
     for (const { name, options } of COMMANDS) {
       assert.ok(page.includes(`holdfast ${name}`), name)
-      const text = name === 'simulate' ? readFileSync(file('docs/internals/simulator.md'), 'utf8') : page
+      const own = { simulate: 'docs/internals/simulator.md', torture: 'docs/internals/torture.md' }[name]
+      const text = own ? readFileSync(file(own), 'utf8') : page
       for (const option of options.filter((each) => each.name !== 'help'))
         assert.ok(text.includes(`--${option.name}`), `${name} --${option.name}`)
     }

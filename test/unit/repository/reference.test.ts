@@ -1,6 +1,6 @@
 /** Checks that the written reference covers the whole public API. The generated pages in docs/api/ do not count. */
 import assert from 'node:assert/strict'
-import { readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
@@ -65,4 +65,13 @@ test('every error code, warning code and environment variable is documented', ()
   const names = readAll('src').match(/(?<=')(?:ERR_LEASE|HOLDFAST)_\w+(?=')/g) ?? []
   assert.ok(names.length > 15)
   assert.deepEqual(undocumented(names), [])
+})
+
+test('every page that a message or a comment names exists', () => {
+  const pages = readAll('src').match(/\bdocs\/[\w/-]+\.md/g) ?? []
+  assert.ok(pages.includes('docs/stores/redis.md'))
+  assert.deepEqual(
+    pages.filter((page) => !existsSync(join(root, page))),
+    [],
+  )
 })

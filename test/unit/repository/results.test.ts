@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { readFileSync, rmSync } from 'node:fs'
+import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { fillTables, manualPages } from '../../../scripts/results/fill.js'
+import { fillTables, linkedResults, manualPages } from '../../../scripts/results/fill.js'
 import { fileNameOf, LATEST, PUBLISHED, ROOT } from '../../../scripts/results/record.js'
 
 test("the manual's tables are those of the published results", () => {
@@ -15,6 +15,8 @@ test("the manual's tables are those of the published results", () => {
   const pages = manualPages().map((file) => readFileSync(file, 'utf8'))
   for (const page of pages) assert.equal(fillTables(page, resultOf), page, 'run "npm run docs:results"')
   assert.equal(commands.length, pages.join('').match(/<!-- result:/g).length)
+  const cited = new Set([...commands.map(fileNameOf), ...pages.flatMap(linkedResults)])
+  assert.deepEqual(new Set(readdirSync(join(ROOT, PUBLISHED)).filter((name) => name.endsWith('.md'))), cited)
 })
 
 function record(body: string): string {

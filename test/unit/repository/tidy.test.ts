@@ -162,7 +162,6 @@ rule('every store has its test, page, export and README row', storesComplete, {
   invalid: [
     ['src/stores/planted.ts', 'export const plantedStore = 1'],
     ['src/stores/planted/index.ts', 'export const plantedStore = 1'],
-    ['docs/guides/testing.md', '# Testing'],
   ],
 })
 
@@ -183,6 +182,11 @@ test('control: each missing part of a store is named', () => {
     path === 'docs/stores/planted.md' ? ['docs/stores/other.md', '# Other and planted'] : [path, text],
   )
   assert.deepEqual(storesComplete(new Map(shared)), [])
+})
+
+test('control: a store without a server needs its section', () => {
+  const without = new Map([...files, ['docs/guides/testing.md', '# Testing']])
+  assert.deepEqual(storesComplete(without), ['src/stores/memory: lacks a docs page'])
 })
 
 rule('the core and the CLI do not branch on a store', noStoreBranches, {
