@@ -5,7 +5,6 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
-import { SEARCH_PATH } from '../scripts/test/prerequisites.js'
 import { keepTemporaryFilesInMemory } from '../scripts/test/temporary-files.js'
 import { tcpProxy } from '../src/faults/tcp-proxy.js'
 import { SERVERS } from '../test/integration/all-stores/network-stores.js'
@@ -64,7 +63,6 @@ export async function run(args: string[]): Promise<void> {
     thread: { type: 'boolean', default: false },
   } as const
   const { values, positionals } = parseArgs({ args, options, allowPositionals: true })
-  process.env.PATH = SEARCH_PATH
   keepTemporaryFilesInMemory()
   const libraries = new Map([['this', new URL('../src/connect/index.js', import.meta.url)]])
   if (values.against) libraries.set('other', pathToFileURL(join(values.against, 'dist/src/connect/index.js')))

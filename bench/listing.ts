@@ -2,7 +2,6 @@ import assert from 'node:assert/strict'
 import { loadavg } from 'node:os'
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { parseArgs } from 'node:util'
-import { SEARCH_PATH } from '../scripts/test/prerequisites.js'
 import { connect } from '../src/connect/index.js'
 import { tcpProxy } from '../src/faults/tcp-proxy.js'
 import { exposeGc } from '../test/support/checks/expose-gc.js'
@@ -111,7 +110,6 @@ export async function run(args: readonly string[]): Promise<void> {
   const counts = (jobs ?? sizes).split(',').map(Number)
   if (!counts.every((count, i) => Number.isInteger(count) && count > (counts[i - 1] ?? 0)))
     throw new Error('--sizes and --jobs take whole numbers above 0, in rising order')
-  process.env.PATH = SEARCH_PATH
   const rows: string[][] = []
   const missed: string[] = []
   for (const name of names) {

@@ -1,5 +1,4 @@
 import { availableParallelism, loadavg } from 'node:os'
-import { SEARCH_PATH } from '../scripts/test/prerequisites.js'
 import { launchDeployment } from '../src/torture/deployments/launch.js'
 import { KINDS, type Kind } from '../src/torture/names.js'
 import { shutDown } from '../src/torture/servers/process.js'
@@ -28,7 +27,6 @@ export async function run(args: readonly string[]): Promise<void> {
   const unknown = args.find((name) => !NETWORK_KINDS.includes(name as Kind))
   if (unknown) throw new Error(`unknown kind ${JSON.stringify(unknown)}. Valid names: ${NETWORK_KINDS.join(', ')}`)
   const kinds = args.length > 0 ? (args as Kind[]) : NETWORK_KINDS
-  process.env.PATH = SEARCH_PATH
   const results = new Map<Kind, Timings>()
   const queue = kinds.values()
   const lane = async () => {

@@ -4,6 +4,7 @@
  */
 import { readdirSync } from 'node:fs'
 import { recordResult } from './results/record.js'
+import { SEARCH_PATH } from './test/prerequisites.js'
 
 export interface Entry {
   /** One line for the list. */
@@ -24,6 +25,7 @@ export async function menu(what: string, directory: URL, defaultName?: string): 
   if (name === undefined || given.includes('--help')) {
     for (const each of names) console.log(`${each.padEnd(24)}${(await load(each)).summary}`)
   } else if (names.includes(name)) {
+    process.env.PATH = SEARCH_PATH
     const entry = await load(name)
     await recordResult([what, name, ...args].join(' '), () => entry.run(args))
   } else {

@@ -4,7 +4,6 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import type { Leases } from '../../src/index.js'
 import { KINDS, type Kind } from '../../src/torture/names.js'
-import { SEARCH_PATH } from '../test/prerequisites.js'
 import { keepTemporaryFilesInMemory } from '../test/temporary-files.js'
 import { RETAIN_MS, SITES, type Site } from './growth/sites.js'
 import { inParallel, markdown, select } from './torture/runs.js'
@@ -37,7 +36,6 @@ export async function run(args: readonly string[]): Promise<void> {
   if (!(Number(values.seconds) >= 30)) throw new Error('--seconds must be at least 30')
   if (!/^[1-9]\d*$/.test(values.rate ?? '1')) throw new Error('--rate must be a positive integer')
   keepTemporaryFilesInMemory()
-  process.env.PATH = SEARCH_PATH
   const kinds = select(KINDS, positionals)
   const rows = new Map<Kind, unknown[]>()
   await inParallel(kinds, values.jobs, async (kind) => {

@@ -9,7 +9,6 @@ import { KINDS } from '../../src/torture/names.js'
 import { shutDown } from '../../src/torture/servers/process.js'
 import { now } from '../../src/torture/time.js'
 import { errorMessage } from '../../src/util/error-message.js'
-import { SEARCH_PATH } from '../test/prerequisites.js'
 import { keepTemporaryFilesInMemory } from '../test/temporary-files.js'
 import { drawPlan, drawSite } from './swarm/draw.js'
 import { ROUNDS_PER_SITE } from './swarm/plan.js'
@@ -47,7 +46,6 @@ export async function run(args: readonly string[]): Promise<void> {
   const library = resolve(values.library ?? ROOT)
   const [startedAt, durationMs] = [now(), 60_000 * wholeNumber('minutes', values.minutes)]
   keepTemporaryFilesInMemory()
-  process.env.PATH = SEARCH_PATH
 
   const log = (text: string) => console.log(`[${((now() - startedAt) / 60_000).toFixed(1)} min] ${text}`)
   const coverage = new Coverage()
