@@ -12,6 +12,7 @@ import {
 } from '../core/jobs/replicas/format.js'
 import { stringify } from '../core/jobs/side-record.js'
 import { MAX_RETAIN_MS } from '../core/jobs/slot-record.js'
+import { closedError } from '../core/messages.js'
 import { MAX_MS } from '../core/options.js'
 import type { Timer } from '../runtime/environment.js'
 import { PACKAGE_VERSION } from '../util/package-version.js'
@@ -151,6 +152,8 @@ export class Presence {
   /** Resolves with whether the place was this replica's, or free. */
   async #writeIf(place: number, report: Report, isFree: (other?: StoredReplica) => boolean): Promise<boolean> {
     const { companions, host } = this.#jobs
+    // The last report waits for the previous one, which can outlast close().
+    if (companions.isClosed) throw closedError('closed')
     // In an outage a read fails at once, whereas an acquisition would keep trying and delay a shutdown.
     await companions.peek(replicaRecord(place))
     const locked = await companions.acquire(replicaRecord(place), host.options.resolve('try').options)

@@ -19,6 +19,13 @@ test('drawn stores, patterns, options and faults keep every promise', async () =
   assert.deepEqual(missing('Leases by pattern', Object.keys(PATTERNS)), ['pause', 'trigger', 'leaders', 'revoke'])
 })
 
+test("a replica's last report does not use the store after close() has given up on it", async () => {
+  for (const first of [1120, 4618]) {
+    const { failures } = await runInWorker<Report>(support('swarm'), 'runSwarm', { first, seeds: 1 })
+    assert.deepEqual(failures, [])
+  }
+})
+
 test('each check finds a mutant', async () => {
   const names = MUTANTS.filter((each, index) => MUTANTS.findIndex(({ promise }) => promise === each.promise) === index)
   const found = await runInWorker(

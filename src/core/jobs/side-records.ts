@@ -36,6 +36,10 @@ export class SideRecords {
     this.registry = new Registry(store, host.settings.environment.clock)
   }
 
+  get isClosed(): boolean {
+    return this.#isClosed
+  }
+
   /** Takes no lease and writes nothing. See `ReadOptions` for `sinceGrantTo`. */
   peek({ name, title }: SideRecord, sinceGrantTo?: string): Promise<readonly string[]> {
     const { settings } = this.#host
