@@ -8,7 +8,7 @@ export interface ExitCode {
   readonly meaning: string
 }
 
-/** The commands that use a store, other than `run`, `cron` and `elect`. */
+/** The commands that use a store, other than `run`, `cron`, `elect` and `dashboard`. */
 const STORE_COMMANDS = [
   'jobs',
   'history',
@@ -27,7 +27,7 @@ const STORE_COMMANDS = [
   'tune',
   'torture',
 ]
-const OFFLINE_COMMANDS = ['fence', 'simulate', 'completion', 'help']
+const OFFLINE_COMMANDS = ['schema', 'fence', 'simulate', 'completion', 'help']
 
 /** Exit codes for `--help` and the manual page. A test compares docs/reference/cli.md with this table. */
 export const EXIT_CODES: readonly ExitCode[] = [
@@ -56,7 +56,7 @@ export const EXIT_CODES: readonly ExitCode[] = [
   },
   {
     code: `${EXIT.ok}`,
-    commands: ['cron', 'elect', ...STORE_COMMANDS, ...OFFLINE_COMMANDS],
+    commands: ['cron', 'elect', 'dashboard', ...STORE_COMMANDS, ...OFFLINE_COMMANDS],
     meaning: 'success',
   },
   { code: `${EXIT.no}`, commands: ['jobs'], meaning: '`--check` failed' },
@@ -68,7 +68,7 @@ export const EXIT_CODES: readonly ExitCode[] = [
     meaning:
       'the job has no schedule, its hosts sleep too long or, with `--wait`, the run failed or the trigger expired',
   },
-  { code: `${EXIT.no}`, commands: ['stop'], meaning: 'the job is not running, or its runner is too old' },
+  { code: `${EXIT.no}`, commands: ['stop'], meaning: 'the job is not running, or its runner is older than 0.5.0' },
   { code: `${EXIT.no}`, commands: ['leader', 'show'], meaning: 'the key is not held' },
   {
     code: `${EXIT.no}`,
@@ -114,7 +114,7 @@ export const EXIT_CODES: readonly ExitCode[] = [
     commands: ['run', 'cron', 'elect', ...STORE_COMMANDS],
     meaning:
       'the store is unsafe: for example, a corrupt or foreign file, a network file system, a replica, ' +
-      'Redis with eviction, or a connection pooler',
+      'Redis with eviction, or session locks behind a pooler',
   },
   {
     code: `${EXIT.notExecutable}, ${EXIT.notFound}`,

@@ -26,6 +26,6 @@ export const SCHEMA: CommandSpec = {
   ],
   examples: [
     ["holdfast schema --store 'postgres://app@db/shop?locks=table'", 'print the migration for the role app'],
-    ['holdfast schema --store mysql://db/shop --grant-to app@10.%', 'name a MySQL account'],
+    ["holdfast schema --store 'mysql://db/shop?locks=table' --grant-to app@10.%", 'name a MySQL account'],
   ],
 }

@@ -51,6 +51,11 @@ test('every exit code has a description', () => {
   )
 })
 
+test('every command has an exit code for success', () => {
+  const succeeding = EXIT_CODES.filter(({ code }) => /^0$|own/.test(code)).flatMap(({ commands }) => commands)
+  for (const { name } of COMMANDS) assert.ok(succeeding.includes(name), name)
+})
+
 test('every recipe that treats a held key as success sets --not-ready-exit-code', () => {
   const read = (path: string) => readFileSync(file(path), 'utf8')
   const lines = ['README.md', 'docs/reference/cli.md', 'docs/guides/running-commands.md', 'examples/crontab'].flatMap(
