@@ -182,7 +182,10 @@ describe('a lease on etcd (serial tests)', () => {
   test('leases, waiters and token order survive a server crash', async (t) => {
     const leases = fixture.leases(t)
     const lease = await leases.acquire('k')
-    const waiting = fixture.leases(t).acquire('k')
+    const waiter = fixture.leases(t)
+    // A wait fails at once if its store has never responded, and the crash can come before the reply to its request.
+    await waiter.inspect('k')
+    const waiting = waiter.acquire('k')
     await until('the waiter is queued', async () => (await fixture.cluster.count('holdfast/default/k/')) === 2)
     const [member] = fixture.cluster.members
     await member?.kill()
