@@ -1,5 +1,6 @@
 /** Real members hang, refuse writes, crash or lose data. Operations must succeed unless a majority is affected. */
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { type Leases, StoreUnavailableError } from '../../../src/index.js'
@@ -104,13 +105,14 @@ describe('members that fail', { concurrency: 5 }, () => {
     const leases = await quorum.connected()
     await quorum.held(leases, 'k', { heartbeat: false })
     for (const server of quorum.servers.slice(1)) server.pause()
+    const states = () => execFileSync('ps', ['-o', 'stat=,args=', '-p', quorum.servers.map(({ pid }) => pid).join()])
     for (const request of [
       () => leases.inspect('k'),
       () => leases.revoke('k'),
       () => leases.revoke('k', { force: true }),
     ]) {
       const error = await request().then(
-        () => assert.fail('succeeded with one of three members'),
+        () => assert.fail(`${request} succeeded, although two servers should be stopped (T):\n${states()}`),
         (reason) => reason,
       )
       assert.ok(error instanceof StoreUnavailableError)
