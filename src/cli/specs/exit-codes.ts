@@ -68,7 +68,11 @@ export const EXIT_CODES: readonly ExitCode[] = [
     meaning:
       'the job has no schedule, its hosts sleep too long or, with `--wait`, the run failed or the trigger expired',
   },
-  { code: `${EXIT.no}`, commands: ['stop'], meaning: 'the job is not running, or its runner is older than 0.5.0' },
+  {
+    code: `${EXIT.no}`,
+    commands: ['stop'],
+    meaning: 'the job is not running, or its runner is older than 0.5.0 or has not recorded its start',
+  },
   { code: `${EXIT.no}`, commands: ['leader', 'show'], meaning: 'the key is not held' },
   {
     code: `${EXIT.no}`,
