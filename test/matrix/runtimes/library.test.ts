@@ -11,10 +11,15 @@ import { establishedRedis } from '../../support/servers/redis.js'
 import { BUN, DENO, LIMITED_DENO, NODE, outputOf, Project } from './project.js'
 
 const project = new Project()
-const [redis, postgres] = await Promise.all([establishedRedis(), establishedPostgres()])
-after(() => Promise.all([redis.end(), postgres.end()]))
+// The tests run concurrently, and a table store warns if it meets session locks in its database.
+const [redis, postgres, tableServer] = await Promise.all([
+  establishedRedis(),
+  establishedPostgres(),
+  establishedPostgres(),
+])
+after(() => Promise.all([redis.end(), postgres.end(), tableServer.end()]))
 
-const STORES = { Redis: redis.url(), 'session locks': postgres.url(), table: `${postgres.url()}?locks=table` }
+const STORES = { Redis: redis.url(), 'session locks': postgres.url(), table: `${tableServer.url()}?locks=table` }
 
 const pages = ['README.md', 'docs/getting-started.md'].map((path) => readFileSync(join(ROOT, path), 'utf8')).join('')
 
