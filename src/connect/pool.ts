@@ -1,7 +1,8 @@
 /** What the connection pools behind `locks=table` have in common. */
 import type { Socket } from 'node:net'
-import { sleep, systemEnvironment } from '../runtime/environment.js'
+import { systemEnvironment } from '../runtime/environment.js'
 import * as check from '../util/validate.js'
+import { finishWithin } from '../util/within.js'
 import type { SqlParameters } from './sql-parameters.js'
 
 const CLOSE_TIMEOUT_MS = 500
@@ -22,10 +23,7 @@ export class PoolSockets {
 
   /** Waits briefly for the pool to end, then destroys the sockets that remain. */
   async close(ended: Promise<unknown>, reason?: Error): Promise<void> {
-    const timer = new AbortController()
-    const timeout = sleep(systemEnvironment().clock, CLOSE_TIMEOUT_MS, { keepAlive: true, signal: timer.signal })
-    await Promise.race([ended.catch(() => {}), timeout])
-    timer.abort()
+    await finishWithin(systemEnvironment().clock, CLOSE_TIMEOUT_MS, ended)
     for (const socket of this.#open) socket.destroy(reason)
   }
 }

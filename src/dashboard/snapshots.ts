@@ -2,6 +2,7 @@
 import { type Entry, groupSlots, inspectWithReaders, withoutRepeatedSlots } from '../display/read-write.js'
 import type { Holding, LeaseError, Leases } from '../index.js'
 import { systemEnvironment } from '../runtime/environment.js'
+import { BoundedMap } from '../util/bounded-map.js'
 import { Steps } from '../util/steps.js'
 import type { Job } from './health.js'
 import type { Settings } from './options.js'
@@ -46,8 +47,7 @@ async function collect<T>(source: AsyncIterable<T>): Promise<Listing<T>> {
 export class Snapshots {
   readonly #leases: Leases
   readonly #settings: Settings
-  /** The least recently used comes first. */
-  readonly #reads = new Map<string, SharedRead<unknown>>()
+  readonly #reads = new BoundedMap<string, SharedRead<unknown>>(MAX_SHARED_READS)
 
   constructor(leases: Leases, settings: Settings) {
     this.#leases = leases
@@ -106,9 +106,7 @@ export class Snapshots {
   #share<T>(name: string, read: () => Promise<T>, isCostly = false): SharedRead<T> {
     const { refreshMs } = this.#settings
     const shared = this.#reads.get(name) ?? new SharedRead(systemEnvironment().clock, refreshMs, read, isCostly)
-    this.#reads.delete(name)
-    const [oldest = name] = this.#reads.set(name, shared).keys()
-    if (this.#reads.size > MAX_SHARED_READS) this.#reads.delete(oldest)
+    this.#reads.setNewest(name, shared)
     return shared as SharedRead<T>
   }
 

@@ -3,6 +3,7 @@
  * to tell a former holder from the holder of another key, such as a second semaphore permit.
  */
 import { StaleFenceError } from '../errors.js'
+import { BoundedMap } from '../util/bounded-map.js'
 
 interface Token {
   readonly resource: string
@@ -11,18 +12,12 @@ interface Token {
 }
 
 const MAX_TOKENS = 1_000
-const keys = new Map<string, string>()
+const keys = new BoundedMap<string, string>(MAX_TOKENS)
 
 const tokenId = (resource: string, fence: bigint): string => `${fence} ${resource}`
 
 export function rememberKey({ resource, key, fence }: Token): void {
-  const id = tokenId(resource, fence)
-  keys.delete(id)
-  keys.set(id, key)
-  for (const oldest of keys.keys()) {
-    if (keys.size <= MAX_TOKENS) break
-    keys.delete(oldest)
-  }
+  keys.setNewest(tokenId(resource, fence), key)
 }
 
 /** Creates the error for a token below `current`. It names both keys if they are known to differ. */

@@ -1,9 +1,10 @@
 /** Runs `--on-failure` and `--on-success`. What a hook learns is in its environment and stdin, never in its text. */
-import { within } from '../../core/jobs/history/within.js'
+
 import type { JobAlert } from '../../cron/alerts/failure.js'
 import type { ScheduledRun } from '../../cron/options.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { formatDuration } from '../../util/format-duration.js'
+import { within } from '../../util/within.js'
 import { say } from '../output/output.js'
 import { startCommand } from '../process/child.js'
 import { storeVariables } from '../run/runner.js'

@@ -1,11 +1,11 @@
 /** Runs the jobs of one `holdfast cron` process on one session, from its start until its exit. */
 import { isDeepStrictEqual } from 'node:util'
-import { within } from '../../core/jobs/history/within.js'
 import { StoreUnsafeError } from '../../errors.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { onAbort } from '../../util/cancellation.js'
 import { errorMessage, stripLocation } from '../../util/error-message.js'
 import { formatDuration } from '../../util/format-duration.js'
+import { within } from '../../util/within.js'
 import { CliError, EXIT, signalExitCode, signalName } from '../exit.js'
 import { say } from '../output/output.js'
 import type { InterruptedError } from '../process/signals.js'

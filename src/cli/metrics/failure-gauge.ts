@@ -1,11 +1,11 @@
 import { healthOf } from '../../core/jobs/history/events.js'
 import { JOBS } from '../../core/jobs/history/jobs.js'
-import { within } from '../../core/jobs/history/within.js'
 import { DEFAULT_IDLE_POLL_MS, sleepsWhenIdle } from '../../core/jobs/idle-poll.js'
 import type { Leases } from '../../core/leases.js'
 import type { LeaseError } from '../../errors.js'
 import { JOB_METRICS } from '../../metrics/job-table.js'
 import { type Clock, nextLoopIteration } from '../../runtime/environment.js'
+import { within } from '../../util/within.js'
 import { type Family, formatSeries } from './textfile.js'
 
 const READ_INTERVAL_MS = { active: 1_000, idle: 60_000 }

@@ -1,7 +1,7 @@
 import { historyRecord } from '../../core/jobs/history/format.js'
 import { JOBS } from '../../core/jobs/history/jobs.js'
-import { within } from '../../core/jobs/history/within.js'
 import type { Leases } from '../../core/leases.js'
+import { within } from '../../util/within.js'
 
 /** A probe of Kubernetes waits for one second by default. */
 const ANSWER_WITHIN_MS = 500

@@ -1,7 +1,8 @@
 import { createLeases } from '../../core/leases.js'
+import { systemEnvironment } from '../../runtime/environment.js'
 import type { Deployment } from '../../torture/deployments/deployment.js'
-import { delay } from '../../torture/time.js'
 import { openWorkerStore } from '../../torture/worker/holdfast-client.js'
+import { within } from '../../util/within.js'
 import { closeWithTimeout } from '../commands/common.js'
 import { asUsage, CliError, EXIT, usageError } from '../exit.js'
 import { muteLibraries } from '../output/output.js'
@@ -17,7 +18,7 @@ export async function probeVersion(deployment: Deployment): Promise<string | nul
   const leases = asUsage(() => createLeases(store, { ttlMs: deployment.ttlMs, onWarning() {} }))
   const done = new AbortController()
   try {
-    const probe = await Promise.race([store.probe({ signal: done.signal }), delay(PROBE_TIMEOUT_MS, done.signal)])
+    const probe = await within(systemEnvironment().clock, PROBE_TIMEOUT_MS, store.probe({ signal: done.signal }))
     if (!probe) throw new CliError('the store timed out; check it with holdfast doctor', { exitCode: EXIT.unavailable })
     const unsafe = probe.findings.find(({ level }) => level === 'unsafe')
     if (unsafe) throw new CliError(unsafe.message, { exitCode: EXIT.unsafe })

@@ -3,6 +3,7 @@
  * the clock ends that: the counter is then the only record of the tokens that have been used.
  */
 import type { CallOptions, Finding, Key } from '../../store.js'
+import { BoundedMap } from '../../util/bounded-map.js'
 import type { Entries } from './entries.js'
 import { keyHash, micros, type Snapshot } from './entry.js'
 
@@ -22,7 +23,7 @@ export class Floors<V> {
   readonly #entries: Entries<V>
   readonly #location: string
   /** The highest counters of the keys that were last seen ahead of the clock. */
-  readonly #counters = new Map<string, bigint>()
+  readonly #counters = new BoundedMap<string, bigint>(MAX_KEYS)
   #published = 0n
   #lastingEntries = 0
 
@@ -39,10 +40,7 @@ export class Floors<V> {
   /** Remembers a counter that the server has stored. */
   remember(key: Key, counter: bigint, now: number): void {
     if (!this.#isAhead(counter, now) || counter <= this.highestSeen(key)) return
-    const name = keyHash(key)
-    this.#counters.delete(name)
-    this.#counters.set(name, counter)
-    if (this.#counters.size > MAX_KEYS) this.#counters.delete(this.#counters.keys().next().value as string)
+    this.#counters.setNewest(keyHash(key), counter)
   }
 
   /** Counts a new entry. It must stay until the clock has passed its counter, or its next token would be lower. */

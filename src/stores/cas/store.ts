@@ -19,6 +19,7 @@ import type {
   WriteRecordOutcome,
 } from '../../store.js'
 import { deferred } from '../../util/async.js'
+import { BoundedMap } from '../../util/bounded-map.js'
 import { unlessAborted } from '../../util/cancellation.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { Steps } from '../../util/steps.js'
@@ -69,10 +70,6 @@ const countedFrom = (lease: StoredLease, time: number): StoredLease => ({
   countsFrom: Math.max(lease.countsFrom ?? 0, Math.ceil(time)),
 })
 
-function dropOldest(owners: Set<string> | Map<string, unknown>): void {
-  if (owners.size > MAX_UNSETTLED) owners.delete(owners.keys().next().value as string)
-}
-
 /** Returns why the caller does not hold the lease, or `undefined` if it does. */
 function lossOf({ lease }: State, fence: bigint, ...owners: string[]): Lost | undefined {
   if (!lease || lease.owner === null) return lost('missing')
@@ -87,9 +84,9 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
   const turns = new Turns(entries, environment, backend.clockResolutionMs)
   const traits = { ...TRAITS, listsNames: backend.list !== undefined }
   /** The owners whose acquire request may still take effect. */
-  const unsettled = new Set<string>()
+  const unsettled = new BoundedMap<string, true>(MAX_UNSETTLED)
   /** By owner. */
-  const guessedTokens = new Map<string, GuessedToken>()
+  const guessedTokens = new BoundedMap<string, GuessedToken>(MAX_UNSETTLED)
   /** The releases in flight, by key. */
   const releases = new Map<string, { readonly done: Promise<void>; readonly hasSuccessor: boolean }>()
   /** The end of each owner's latest call. */
@@ -127,9 +124,9 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
     let guessed: GuessedToken | undefined
     const grant = (snapshot: Snapshot, lease: StoredLease, change?: Partial<State>) => {
       const { state, guess, version } = snapshot
-      dropOldest(unsettled.add(claim.owner))
+      unsettled.set(claim.owner, true)
       const aheadMs = version === undefined ? marginMs : 0
-      if (guess) dropOldest(guessedTokens.set(claim.owner, { fence: lease.fence, aheadMs }))
+      if (guess) guessedTokens.set(claim.owner, { fence: lease.fence, aheadMs })
       guessed = guessedTokens.get(claim.owner)
       const fence = BigInt(lease.fence)
       const countsFrom = startOf(snapshot)

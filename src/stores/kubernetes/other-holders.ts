@@ -1,5 +1,6 @@
 /** Finds out when a program other than holdfast last changed a Lease, on the server's clock. */
 import type { Finding } from '../../store.js'
+import { BoundedMap } from '../../util/bounded-map.js'
 import type { CasEntry } from '../cas/backend.js'
 import type { ApiClient } from './client.js'
 import { type Lease, toEntry } from './lease.js'
@@ -11,7 +12,7 @@ const MAX_OBSERVATIONS = 1_024
 export class OtherHolders {
   readonly #client: ApiClient
   /** When the current version of each Lease was first seen, by name. */
-  readonly #observations = new Map<string, { readonly version: string; readonly atMs: number }>()
+  readonly #observations = new BoundedMap<string, { readonly version: string; readonly atMs: number }>(MAX_OBSERVATIONS)
   #minor: number | undefined
 
   constructor(client: ApiClient) {
@@ -44,10 +45,7 @@ export class OtherHolders {
     const version = `${uid} ${resourceVersion}`
     const known = this.#observations.get(name)
     const observation = known?.version === version ? known : { version, atMs: nowMs }
-    this.#observations.delete(name)
-    this.#observations.set(name, observation)
-    if (this.#observations.size > MAX_OBSERVATIONS)
-      this.#observations.delete(this.#observations.keys().next().value as string)
+    this.#observations.setNewest(name, observation)
     return observation.atMs
   }
 

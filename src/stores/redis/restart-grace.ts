@@ -2,6 +2,8 @@
  * Computes the restart grace period: a server that may have lost leases grants none until all of them have expired. See
  * "Performance, crash recovery and fsync" in "Distributed Locks" on redis.io.
  */
+
+import { BoundedMap } from '../../util/bounded-map.js'
 import { optionMs, optionName, trustRestartName } from '../../util/message-style.js'
 import { noServerChecksName } from './obstacles.js'
 import type { Settings } from './options.js'
@@ -36,12 +38,11 @@ export interface UptimeReading {
 
 /** Records when each `run_id` was first seen, which gives a lower bound on uptime without the server's clock. */
 export class FirstSeen {
-  readonly #seen = new Map<string, UptimeReading>()
+  readonly #seen = new BoundedMap<string, UptimeReading>(MAX_TRACKED_RUN_IDS)
 
   first(runId: string, now: UptimeReading): UptimeReading {
     const known = this.#seen.get(runId)
     if (known) return known
-    if (this.#seen.size >= MAX_TRACKED_RUN_IDS) this.#seen.delete(this.#seen.keys().next().value as string)
     this.#seen.set(runId, now)
     return now
   }

@@ -1,6 +1,7 @@
 import type { Timer } from '../../runtime/environment.js'
 import type { CallOptions, Watch } from '../../store.js'
 import { backoff } from '../../util/backoff.js'
+import { BoundedMap } from '../../util/bounded-map.js'
 import { cancellationOf, cancelledError, unlessAborted } from '../../util/cancellation.js'
 import { formatMs } from '../../util/message-style.js'
 import { closedError } from '../shared/outcomes.js'
@@ -84,7 +85,7 @@ export class Subscriber {
   readonly #settings: Settings
   /** The channels that have listeners. */
   readonly #channels = new Map<string, Channel>()
-  readonly #earlyMessages = new Set<string>()
+  readonly #earlyMessages = new BoundedMap<string, true>(MAX_EARLY_MESSAGES)
   readonly #subscriptions = new Map<string, Promise<unknown>>()
   /** Channels whose subscription the server has confirmed, with the time of that or of their last message. */
   readonly #confirmed = new Map<string, number>()
@@ -222,9 +223,7 @@ export class Subscriber {
     for (const listener of group) listener.hint()
     if (this.#confirmed.has(channel)) this.#markActive(channel)
     if (group.length > 0) return
-    if (this.#earlyMessages.size >= MAX_EARLY_MESSAGES)
-      this.#earlyMessages.delete(this.#earlyMessages.keys().next().value as string)
-    this.#earlyMessages.add(`${channel} ${message}`)
+    this.#earlyMessages.set(`${channel} ${message}`, true)
   }
 
   /** Clears the subscriptions, and schedules a reconnect if any listeners remain. */

@@ -3,7 +3,7 @@
 import type { Clock } from '../../runtime/environment.js'
 import type { Finding, Key, ProbeOptions } from '../../store.js'
 import type { Warn } from '../../util/warnings.js'
-import { finishWithin } from './within.js'
+import { finishWithin } from '../../util/within.js'
 
 const EVERY_MS = 60_000
 const RECENT_KEYS = 32

@@ -1,7 +1,7 @@
 import type { Clock } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
 import type { Warn } from '../../util/warnings.js'
-import { finishWithin } from './within.js'
+import { finishWithin } from '../../util/within.js'
 
 /** The number of writes doubles while nothing has expired, because a search may scan every live row. */
 const EVERY = { writes: 250, maxWrites: 16_000, ms: 60_000 }

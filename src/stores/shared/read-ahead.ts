@@ -3,6 +3,7 @@
  * `peekRecord`, so a wrapper that rewrites keys or values, or a quorum, needs to know nothing about them.
  */
 import type { AcquireOutcome, Claim, Key, ReadOptions, Store } from '../../store.js'
+import { BoundedMap } from '../../util/bounded-map.js'
 import { cancellationOf, unlessAborted } from '../../util/cancellation.js'
 import { keyId } from './key-id.js'
 
@@ -33,14 +34,13 @@ type RecordStore = Store & Required<Pick<Store, 'readRecord' | 'peekRecord' | 'w
 /** Changes the store in place. Each record answers one read, so a repeated read reaches the server. */
 export function serveReadsFromGrants(store: RecordStore): Store {
   const { acquire, release, readRecord, peekRecord, writeRecord } = store
-  const byOwner = new Map<string, Kept>()
+  const byOwner = new BoundedMap<string, Kept>(MAX_KEPT)
 
   async function acquireAndKeep(claim: Claim, outcome: Promise<OutcomeWithRecords>): Promise<AcquireOutcome> {
     const { owner } = claim
     const unread = new Map(keysToRead(claim).map((key, position) => [keyId(key), position]))
     // If two requests of an owner overlap, either may be the one whose grant the caller accepts.
     if (!byOwner.delete(owner)) byOwner.set(owner, { unread, outcome })
-    if (byOwner.size > MAX_KEPT) byOwner.delete(byOwner.keys().next().value as string)
     let isUseful = false
     try {
       const { records, ...result } = await outcome

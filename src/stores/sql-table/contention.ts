@@ -1,7 +1,7 @@
 import { type Clock, sleep } from '../../runtime/environment.js'
 import type { Claim, Key } from '../../store.js'
+import { resultWithin } from '../../util/within.js'
 import { keyId } from '../shared/key-id.js'
-import { resultWithin } from '../shared/within.js'
 import type { Connections } from './connections.js'
 import { heldBy, type TableGrant } from './dialect.js'
 import type { Poller } from './poller.js'

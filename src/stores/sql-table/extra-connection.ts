@@ -1,6 +1,6 @@
 import type { Clock, Timer } from '../../runtime/environment.js'
 import type { ClaimRef, HeldRef } from '../../store.js'
-import { resultWithin } from '../shared/within.js'
+import { resultWithin } from '../../util/within.js'
 import { type ConnectionPool, type ExtraPool, onReturn, type PooledConnection } from './client.js'
 import { claimId } from './dialect.js'
 import { OPEN_TIMEOUT_MS, type Opening, openExtra } from './open-extra.js'

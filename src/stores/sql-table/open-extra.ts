@@ -1,5 +1,5 @@
 import type { Clock, Timer } from '../../runtime/environment.js'
-import { resultWithin } from '../shared/within.js'
+import { resultWithin } from '../../util/within.js'
 import type { ExtraPool, PooledConnection } from './client.js'
 
 export const OPEN_TIMEOUT_MS = 10_000

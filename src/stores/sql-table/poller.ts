@@ -1,7 +1,7 @@
 import type { Environment, Timer } from '../../runtime/environment.js'
 import type { Claim, Holding, Key, Watch } from '../../store.js'
+import { resultWithin } from '../../util/within.js'
 import { keyId } from '../shared/key-id.js'
-import { resultWithin } from '../shared/within.js'
 import type { Connections } from './connections.js'
 import { MAX_BATCH, reservationKey } from './dialect.js'
 import { NextTurn, type PolledKey } from './next-turn.js'

@@ -1,6 +1,6 @@
 import type { Clock } from '../../runtime/environment.js'
+import { resultWithin } from '../../util/within.js'
 import { IDLE_MS } from '../shared/responsiveness.js'
-import { resultWithin } from '../shared/within.js'
 import type { ConnectionPool, PooledConnection } from './client.js'
 
 const PING = { minMs: 400, inLatencies: 4 }

@@ -1,4 +1,5 @@
 import type { Clock } from '../../runtime/environment.js'
+import { BoundedMap } from '../../util/bounded-map.js'
 import { pollInterval } from './poller.js'
 
 /** A pause must outlast the poll interval of other processes, and the attempt that follows their poll. */
@@ -23,7 +24,7 @@ interface Streak {
  */
 export class Streaks {
   readonly #clock: Clock
-  readonly #streaks = new Map<string, Streak>()
+  readonly #streaks = new BoundedMap<string, Streak>(MAX_KEYS)
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -41,10 +42,7 @@ export class Streaks {
     if (last?.mustPause && sentAt < last.noticedAt + pollInterval(0))
       limit = Math.min(last.limit * 2, STREAK_IN_PAUSES.max)
     else if (last && sentAt < last.noticedAt) ({ startedAt, limit } = last)
-    this.#streaks.delete(id)
-    this.#streaks.set(id, { startedAt, limit, grantedAt: sentAt, noticedAt: sentAt, mustPause: false })
-    const [oldest = id] = this.#streaks.keys()
-    if (this.#streaks.size > MAX_KEYS) this.#streaks.delete(oldest)
+    this.#streaks.setNewest(id, { startedAt, limit, grantedAt: sentAt, noticedAt: sentAt, mustPause: false })
   }
 
   onRelease(id: string): void {

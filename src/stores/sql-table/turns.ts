@@ -1,7 +1,7 @@
 import type { Environment } from '../../runtime/environment.js'
 import type { Claim, Holding, Key } from '../../store.js'
+import { finishWithin } from '../../util/within.js'
 import { keyId } from '../shared/key-id.js'
-import { finishWithin } from '../shared/within.js'
 import { PoolBatcher } from './batcher.js'
 import type { Connections } from './connections.js'
 import { MAX_BATCH, type Reservation, type TableClaim } from './dialect.js'

@@ -7,7 +7,7 @@
 import { type Clock, sleep } from '../../../runtime/environment.js'
 import type { Key } from '../../../store.js'
 import { LazyAbortController } from '../../../util/cancellation.js'
-import { resultWithin } from '../../shared/within.js'
+import { resultWithin } from '../../../util/within.js'
 import type { ConnectionPool, PooledConnection } from '../../sql-table/client.js'
 import type { LocatedLock } from '../../sql-table/dialect.js'
 import { ERRNO, serverErrno } from '../errors.js'

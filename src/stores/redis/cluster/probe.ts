@@ -5,7 +5,7 @@ import type { Cancellation, Finding, Probe, ProbeOptions } from '../../../store.
 import { formatAddress } from '../../../util/address.js'
 import { cancellationOf, unlessAborted } from '../../../util/cancellation.js'
 import { errorMessage } from '../../../util/error-message.js'
-import { resultWithin } from '../../shared/within.js'
+import { resultWithin } from '../../../util/within.js'
 import type { MismatchCheck } from '../mismatch.js'
 import type { ServerInfo } from '../server-info.js'
 import type { ClusterNode, ClusterTopology } from './topology.js'

@@ -24,8 +24,8 @@ import type {
   WriteRecordOutcome,
 } from '../../../store.js'
 import { cancellationOf, NEVER_CANCELLED, unlessAborted } from '../../../util/cancellation.js'
+import { resultWithin } from '../../../util/within.js'
 import { MAX_TTL_ADVICE } from '../../shared/options.js'
-import { resultWithin } from '../../shared/within.js'
 import { DEFAULT_STALL_MS } from '../connection.js'
 import { type KeySearch, KeySpace } from '../keys.js'
 import { type FindNames, readHoldings, readRecords, scanKeys } from '../listing.js'
