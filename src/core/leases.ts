@@ -20,6 +20,7 @@ import {
   optionsAndWork,
   type PatternHost,
 } from './host.js'
+import { type ClearHistoryOptions, clearHistory } from './jobs/clear.js'
 import {
   type PauseOptions,
   pauseJob,
@@ -32,10 +33,12 @@ import type { JobPause } from './jobs/control/status.js'
 import { type StopOptions, type StopResult, stopJob } from './jobs/control/stop.js'
 import type { JobEvent } from './jobs/history/events.js'
 import { isHistoryLease } from './jobs/history/format.js'
-import { type ClearHistoryOptions, detailLevel, type HistoryOptions, JOBS, Jobs } from './jobs/history/jobs.js'
 import type { JobStatus } from './jobs/history/status.js'
+import { Jobs } from './jobs/jobs.js'
 import { type OnceOptions, type OnceResult, once } from './jobs/once.js'
+import { detailLevel, type HistoryOptions, listJobs, readReplicas, readStatus } from './jobs/queries.js'
 import type { Replica } from './jobs/replicas/status.js'
+import { JOBS } from './jobs/shared.js'
 import { withJson } from './json.js'
 import { Lease } from './lease.js'
 import { readListing } from './listing.js'
@@ -296,22 +299,22 @@ export class Leases implements AsyncDisposable {
    * ```
    */
   async history(key: string, options: HistoryOptions = {}): Promise<JobStatus | null> {
-    return this.#jobs.status(key, undefined, detailLevel('history', options))
+    return readStatus(this.#jobs, key, detailLevel('history', options))
   }
 
   /** Yields the `history()` of each job in this namespace whose key starts with `prefix`, sorted by key. */
   jobs(prefix = '', options: HistoryOptions = {}): AsyncGenerator<JobStatus, void, undefined> {
-    return this.#jobs.list(prefix, detailLevel('jobs', options))
+    return listJobs(this.#jobs, prefix, detailLevel('jobs', options))
   }
 
   /** Returns the processes that have schedules in this namespace, or lately had. Takes no lease and writes nothing. */
   replicas(): Promise<Replica[]> {
-    return this.#jobs.replicas()
+    return readReplicas(this.#jobs)
   }
 
   /** Removes a job's runs and schedule, but not its slots or attempt counts. Resolves with whether it had any. */
   clearHistory(key: string, options: AllowUndefined<ClearHistoryOptions> = {}): Promise<boolean> {
-    return this.#jobs.clear(key, options)
+    return clearHistory(this.#jobs, key, options)
   }
 
   /**

@@ -1,6 +1,7 @@
 /** Computes planned times. Croner runs no timers here. */
 import { Cron, type CronPattern } from 'croner'
 import { dateFormatOf } from '../core/jobs/slot-plan.js'
+import { BoundedMap } from '../util/bounded-map.js'
 import { optionName } from '../util/message-style.js'
 import * as check from '../util/validate.js'
 import { CRONER_OPTIONS, otherMeaning, splitZone, toCronerPattern } from './expression.js'
@@ -11,7 +12,7 @@ const MAX_PERIODS = 8
 const MAX_SHARED = 256
 const HALF_YEAR_MS = 182 * 86_400_000
 
-const shared = new Map<string, Calendar>()
+const shared = new BoundedMap<string, Calendar>(MAX_SHARED)
 
 /** Times are in milliseconds since the Unix epoch. */
 export class Calendar {
@@ -19,7 +20,7 @@ export class Calendar {
   readonly timeZone: string
   readonly #croner: Cron
   /** Recent planned times, each with its successor, because a computation in a time zone is slow. */
-  readonly #periods = new Map<number, number>()
+  readonly #periods = new BoundedMap<number, number>(MAX_PERIODS)
   readonly #hasDefaultZone: boolean
   #ambiguity: { readonly latest: number; readonly text: string } | undefined
   #hostZone: { readonly variable: string | undefined; readonly name: string | undefined } | undefined
@@ -30,8 +31,7 @@ export class Calendar {
     if (timeZone !== undefined) check.text('timeZone', timeZone, 64)
     const id = JSON.stringify([cron, timeZone])
     const calendar = shared.get(id) ?? new Calendar(cron, timeZone, wallMs)
-    const [oldest = id] = shared.set(id, calendar).keys()
-    if (shared.size > MAX_SHARED) shared.delete(oldest)
+    shared.set(id, calendar)
     // This remembers the current period.
     calendar.latest(wallMs)
     return calendar
@@ -56,7 +56,7 @@ export class Calendar {
   next(time: number): number {
     for (const [from, to] of this.#periods) if (time >= from && time < to) return to
     const next = this.#croner.nextRun(new Date(time))?.getTime() ?? Number.MAX_SAFE_INTEGER
-    if ([...this.#periods.values()].includes(time)) this.#remember(time, next)
+    if ([...this.#periods.values()].includes(time)) this.#periods.set(time, next)
     return next
   }
 
@@ -66,7 +66,7 @@ export class Calendar {
     // Croner excludes the second of the reference.
     const [previous] = this.#croner.previousRuns(1, new Date(Math.floor(time / 1000) * 1000 + 1000))
     const latest = previous?.getTime() ?? Number.MIN_SAFE_INTEGER
-    this.#remember(latest, this.next(time))
+    this.#periods.set(latest, this.next(time))
     return latest
   }
 
@@ -104,11 +104,6 @@ export class Calendar {
     } catch {
       return false
     }
-  }
-
-  #remember(from: number, to: number): void {
-    const [oldest = from] = this.#periods.set(from, to).keys()
-    if (this.#periods.size > MAX_PERIODS) this.#periods.delete(oldest)
   }
 }
 

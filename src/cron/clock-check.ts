@@ -5,22 +5,22 @@
  */
 import { confirmationOf, DEFAULT_SILENCE_MS, isFromFuture } from '../core/jobs/history/deadline.js'
 import type { Registration } from '../core/jobs/history/format.js'
-import type { Jobs } from '../core/jobs/history/jobs.js'
 import { MAX_SKEW_MS } from '../core/jobs/history/record.js'
+import type { SharedJobs } from '../core/jobs/shared.js'
 import { DAY_MS } from '../core/jobs/slot-record.js'
 
 /** A live scheduler has written this long after a window has closed. */
 const WRITE_MS = 60_000
 
 export class ClockCheck {
-  readonly #jobs: Jobs
+  readonly #jobs: SharedJobs
   readonly #key: string
   #state: 'unchecked' | 'behind' | 'accepted' = 'unchecked'
   /** When a live scheduler will have replaced this version of the registration, on the monotonic clock. */
   #seen: { readonly order: number; until: number } | undefined
   #hasStoreFailed = false
 
-  constructor(jobs: Jobs, key: string) {
+  constructor(jobs: SharedJobs, key: string) {
     this.#jobs = jobs
     this.#key = key
   }

@@ -1,5 +1,6 @@
 /** Turns the errors that no listener receives into warnings. */
-import type { Jobs } from '../core/jobs/history/jobs.js'
+import type { SharedJobs } from '../core/jobs/shared.js'
+import { BoundedMap } from '../util/bounded-map.js'
 import { errorMessage } from '../util/error-message.js'
 
 /** An identical error is logged at most this often. */
@@ -9,11 +10,10 @@ const MAX_DEPTH = 4
 const MAX_CAUSES = 4
 
 export class ErrorLog {
-  readonly #jobs: Jobs
-  /** The least recently logged comes first. */
-  readonly #recent = new Map<string, { readonly loggedAt: number; repeats: number }>()
+  readonly #jobs: SharedJobs
+  readonly #recent = new BoundedMap<string, { readonly loggedAt: number; repeats: number }>(MAX_REMEMBERED)
 
-  constructor(jobs: Jobs) {
+  constructor(jobs: SharedJobs) {
     this.#jobs = jobs
   }
 
@@ -22,9 +22,7 @@ export class ErrorLog {
     const text = `${subject}: ${describe(error)}`
     const known = this.#recent.get(text)
     if (known && clock.now() < known.loggedAt + REPEAT_MS) return void known.repeats++
-    this.#recent.delete(text)
-    const [oldest = text] = this.#recent.set(text, { loggedAt: clock.now(), repeats: 0 }).keys()
-    if (this.#recent.size > MAX_REMEMBERED) this.#recent.delete(oldest)
+    this.#recent.setNewest(text, { loggedAt: clock.now(), repeats: 0 })
     const repeats = known?.repeats ? `\nRepeats that were not logged: ${known.repeats}` : ''
     host.settings.warn(code, text + repeats, text, true)
   }

@@ -1,7 +1,7 @@
 /** Jobs that run on a calendar, once across all replicas, and late if necessary. See `docs/reference/jobs.md`. */
 import type { ActiveLease } from '../core/active-lease.js'
 import { acquireUnlessClosing } from '../core/host.js'
-import { JOBS, JOBS_REVISION } from '../core/jobs/history/jobs.js'
+import { JOBS, JOBS_REVISION, type SharedJobs } from '../core/jobs/shared.js'
 import { finishRun, slotText } from '../core/jobs/slot-run.js'
 import { Lease } from '../core/lease.js'
 import type { Leases } from '../core/leases.js'
@@ -49,7 +49,7 @@ export function schedule(
       "schedule: pass the expression in the options, as in schedule(leases, key, { cron: '@daily' }, work)",
     )
   check.callable('work', work)
-  const jobs = leases[JOBS]
+  const jobs: SharedJobs = leases[JOBS]
   if ((jobs?.revision ?? 1) < JOBS_REVISION)
     throw new LeaseError(
       'ERR_LEASE_UNSUPPORTED',

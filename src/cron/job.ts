@@ -2,31 +2,36 @@ import type { ActiveLease } from '../core/active-lease.js'
 import { FailureStreak } from '../core/failure-streak.js'
 import { type StoredTrigger, triggerSlot } from '../core/jobs/control/format.js'
 import { shorten } from '../core/jobs/history/format.js'
-import type { Jobs } from '../core/jobs/history/jobs.js'
 import { summarize } from '../core/jobs/history/run.js'
 import { sleepsWhenIdle } from '../core/jobs/idle-poll.js'
+import type { SharedJobs } from '../core/jobs/shared.js'
 import type { SlotRun } from '../core/jobs/slot-run.js'
+import { UnsavedEnds } from '../core/jobs/unsaved-ends.js'
 import { coreOf, type Lease } from '../core/lease.js'
 import { graceWarningOf } from '../core/messages.js'
 import type { AcquireRequest } from '../core/options.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
-import { onAbort } from '../util/cancellation.js'
+import { BoundedMap } from '../util/bounded-map.js'
+import { LazyAbortController, onAbort } from '../util/cancellation.js'
 import { errorMessage } from '../util/error-message.js'
 import * as check from '../util/validate.js'
 import type { FailureId } from './alerts/failure.js'
 import { AlertMonitor } from './alerts/monitor.js'
+import type { ScheduleContext } from './context.js'
+import { nextAction } from './decisions.js'
 import { ErrorLog } from './error-log.js'
+import { ScheduleGroup } from './group.js'
+import { HistoryView } from './history-view.js'
 import { warnOfMistakes } from './mistakes.js'
-import { nextAction } from './next-action.js'
 import { resolveOptions, type ScheduledRun, type ScheduleOptions } from './options.js'
-import { delayRetry, type PlannedTime, planTime, type ScheduleContext } from './planned-time.js'
-import { Presence } from './presence.js'
-import { ScheduleHistory } from './schedule-history.js'
-import { StartQueue } from './start-queue.js'
-import { begin, recordsToRead } from './starter.js'
+import { type PlannedTime, planTime } from './planned-time.js'
+import { Registrar } from './registrar.js'
+import { type Schedule, windowEnd } from './schedule.js'
+import type { StartQueue } from './start-queue.js'
+import { begin, delayRetry, recordsToRead } from './starter.js'
 import { Triggers } from './triggers.js'
 import { Upkeep } from './upkeep.js'
-import { Sleeper, Tries } from './waiting.js'
+import { Sleeper, Tries, unsavedPauseMs } from './waiting.js'
 
 /** One try at a planned time or a trigger. */
 export interface DueRun {
@@ -49,64 +54,71 @@ export interface DueRun {
 export type Runner = (due: DueRun) => Promise<void>
 
 /** What differs between a try at a planned time and at a trigger. */
-interface Occasion extends Omit<DueRun, 'request' | 'begin' | 'working'> {
+interface StartCandidate extends Omit<DueRun, 'request' | 'begin' | 'working'> {
   readonly readAhead: AcquireRequest['readAhead']
-  begin(lease: ActiveLease): Promise<Begun | null>
+  begin(lease: ActiveLease): Promise<StartedRun | null>
 }
 
-interface Begun {
+interface StartedRun {
   readonly id: FailureId
   readonly plannedAt: number
   readonly attempt: number
   readonly run: SlotRun
 }
 
-interface Tried {
-  readonly time: PlannedTime
-  /** Set if the work ran. */
-  readonly run?: SlotRun | undefined
-}
-
 /** While the same run holds the key, the history is read only once in this many tries. */
 const TRIES_PER_READ = 16
 const MAX_REMEMBERED_TIMES = 64
+/** A try usually reads or writes the history. If it has done so this recently, the upkeep need not read it again. */
+const JUST_SEEN_MS = 1_000
 
 /** A schedule that runs, and keeps the process running, until it is stopped. Created by `schedule()`. */
 export class ScheduledJob implements AsyncDisposable {
   readonly #context: ScheduleContext
-  readonly #key: string
   readonly #runner: Runner
   readonly #onError: ScheduleOptions['onError']
-  readonly #errorLog: ErrorLog
   readonly #triggers: Triggers
   readonly #failures: FailureStreak
   readonly #alerts: AlertMonitor | undefined
   readonly #stop = new AbortController()
   readonly #finished: Promise<void>
   /** Several, because the wall clock can step back. */
-  readonly #times = new Map<number, PlannedTime>()
+  readonly #times = new BoundedMap<number, PlannedTime>(MAX_REMEMBERED_TIMES)
   readonly #upkeep: Upkeep
   readonly #sleeper: Sleeper
   readonly #queue: StartQueue
   readonly #timeTries: Tries
   readonly #triggerTries: Tries
   #current: PlannedTime | undefined
+  #errorLog: ErrorLog | undefined
 
   /** Use `schedule()`. */
-  constructor(jobs: Jobs, key: string, options: AllowUndefined<ScheduleOptions>, runner: Runner) {
+  constructor(jobs: SharedJobs, key: string, options: AllowUndefined<ScheduleOptions>, runner: Runner) {
     check.key(key)
     const { onError, onAlert, request, ...timing } = resolveOptions(jobs, options)
     jobs.assertSupported('schedule()')
     jobs.host.assertNotClosing()
+    const { environment } = jobs.host.settings
     const stopped = this.#stop.signal
-    const history = new ScheduleHistory(jobs, key, timing.calendar, timing, request.options)
-    this.#context = { jobs, key, history, ...timing, request: { ...request, signal: stopped }, stopped }
+    const ended = new LazyAbortController()
+    const schedule: Schedule = { jobs, key, ...timing, request: { ...request, signal: stopped }, stopped }
+    const group = ScheduleGroup.of(jobs)
+    const poller = group.poller(timing.idlePollMs)
+    const history: HistoryView = new HistoryView(schedule, (record) => {
+      if (registrar.examine(record)) this.#alerts?.examine(record)
+    })
+    const registrar = new Registrar(schedule, history, poller)
+    const unsavedEnds = new UnsavedEnds(jobs, {
+      signal: ended,
+      pauseMs: (tries, refusals) => unsavedPauseMs(tries, refusals, environment.random),
+      onSaved: () => this.#upkeep.request(),
+    })
+    const recording = { request, recordErrors: timing.recordErrors, unsavedEnds, onSaved: history.accept.bind(history) }
+    this.#context = Object.assign(schedule, { history, registrar, recording })
     this.#triggers = new Triggers(this.#context)
     this.#failures = new FailureStreak(request.options)
     this.#alerts = onAlert && new AlertMonitor(this.#context, this.#times, onAlert)
-    history.onRecord = (record) => this.#alerts?.examine(record)
-    history.onBehind = () => this.#upkeep.request()
-    this.#upkeep = new Upkeep(this.#context, {
+    this.#upkeep = new Upkeep(this.#context, poller, {
       currentTime: () => this.#current ?? this.#timeAt(jobs.clock.wall()),
       onUpdate: (isComplete) => {
         if (!isComplete) this.#alerts?.historyFailed()
@@ -115,15 +127,13 @@ export class ScheduledJob implements AsyncDisposable {
       },
     })
     this.#sleeper = new Sleeper(jobs.clock)
-    this.#queue = StartQueue.of(jobs)
-    this.#timeTries = new Tries(jobs.host.settings.environment)
-    this.#triggerTries = new Tries(jobs.host.settings.environment)
-    this.#key = key
+    this.#queue = group.queue
+    this.#timeTries = new Tries(environment)
+    this.#triggerTries = new Tries(environment)
     this.#runner = runner
     this.#onError = onError
-    this.#errorLog = new ErrorLog(jobs)
-    this.#finished = this.#run(request.signal)
-    if (!stopped.aborted) warnOfMistakes(this.#context)
+    this.#finished = this.#join(group, ended, request.signal)
+    if (!stopped.aborted) warnOfMistakes(schedule, group.schedulesPerKey)
   }
 
   /** The next planned time, or `null` once the schedule has been stopped. */
@@ -146,50 +156,42 @@ export class ScheduledJob implements AsyncDisposable {
     await this.stop()
   }
 
-  async #run(userSignal: AbortSignal | undefined): Promise<void> {
+  async #join(group: ScheduleGroup, ended: LazyAbortController, userSignal: AbortSignal | undefined): Promise<void> {
     if (userSignal?.aborted) return this.#stop.abort()
-    const { jobs, stopped } = this.#context
-    const unsubscribe = userSignal && onAbort(userSignal, () => void this.stop())
-    const registration = jobs.host.cancelOnClosing({ cancel: () => void this.stop() })
-    const unwatch = jobs.watch(this.#key)
-    // Neither the job nor a listener may run before `schedule()` has returned.
-    await undefined
-    // The upkeep goes on during a run that outlasts `stop()`.
-    const ended = new AbortController()
-    const upkeep = this.#upkeep.run(ended.signal)
-    this.#watchInbox()
-    const presence = Presence.of(jobs)
-    presence.join(this.#context)
-    while (!stopped.aborted) await this.#step()
-    this.#queue.leave(this.#sleeper)
-    this.#failures.end()
-    ended.abort()
-    await Promise.all([upkeep, this.#alerts?.stop(), presence.leave(this.#context)])
-    unwatch()
-    registration.remove()
+    const stop = () => void this.stop()
+    const unsubscribe = userSignal && onAbort(userSignal, stop)
+    await group.run(this.#context, {
+      ended,
+      upkeep: this.#upkeep,
+      alerts: this.#alerts,
+      stop,
+      runStarts: () => this.#runStarts(),
+      readControls: () => this.#readControls(),
+    })
     unsubscribe?.()
   }
 
-  #watchInbox(): void {
-    const { jobs, key, stopped, idlePollMs } = this.#context
-    if (stopped.aborted || idlePollMs === Number.POSITIVE_INFINITY) return
-    const refresh = async () => {
-      if (!stopped.aborted) await jobs.controls.load(key)
-      this.#alerts?.examineTriggers()
-      if (this.#triggers.next()) this.#sleeper.wake()
-    }
-    // A run can outlast `close()`, and no poll may.
-    onAbort(stopped, jobs.controls.inbox.watch(key, refresh, idlePollMs))
+  async #runStarts(): Promise<void> {
+    while (!this.#context.stopped.aborted) await this.#step()
+    this.#queue.leave(this.#sleeper)
+    this.#failures.end()
+  }
+
+  async #readControls(): Promise<void> {
+    const { jobs, key, stopped } = this.#context
+    if (!stopped.aborted) await jobs.controls.load(key)
+    this.#alerts?.examineTriggers()
+    if (this.#triggers.next()) this.#sleeper.wake()
   }
 
   async #step(): Promise<void> {
-    const { jobs, calendar, history, retries } = this.#context
+    const { jobs, calendar, history, registrar, retries } = this.#context
     const wallMs = jobs.clock.wall()
     const time = this.#timeAt(wallMs)
-    const trigger = history.clockCheck.isBehind ? undefined : this.#triggers.next()
-    if (retries > 0 && history.record) time.learn(history.record, retries)
+    const trigger = registrar.clockCheck.isBehind ? undefined : this.#triggers.next()
+    if (retries > 0) time.learn(history.record, retries)
     if (!trigger) this.#triggerTries.reset()
-    if (!trigger && time.isFinished) this.#failures.end()
+    if (!trigger && time.ending) this.#failures.end()
     const action = nextAction({
       now: jobs.clock.now(),
       wallMs,
@@ -202,8 +204,8 @@ export class ScheduledJob implements AsyncDisposable {
       action.kind === 'sleep' ? action.ms : this.#enterQueue(time, wallMs, action.kind === 'try-trigger' && trigger)
     const sleeps = action.kind === 'sleep' || sleepMs > 0
     this.#upkeep.yieldToStart(!sleeps && action.kind === 'try-time' && this.#timeTries.count === 0)
-    if (sleeps) return this.#sleeper.sleep(sleepMs, { keepAlive: true, prompt: true })
-    if (action.kind === 'try-time') this.#afterTry(await this.#tryTime(time))
+    if (sleeps) return this.#sleeper.sleep(sleepMs, { keepAlive: true })
+    if (action.kind === 'try-time') await this.#tryTime(time)
     else if (trigger) {
       await this.#tryTrigger(trigger)
       this.#triggerTries.add()
@@ -214,21 +216,21 @@ export class ScheduledJob implements AsyncDisposable {
 
   /** Returns 0 if the trigger, or else the time, may be tried now. Otherwise returns the longest wait. */
   #enterQueue(time: PlannedTime, wallMs: number, trigger: StoredTrigger | false | undefined): number {
-    const { calendar, history } = this.#context
+    const { calendar, registrar } = this.#context
     const isOpen = this.#isOpen(time, wallMs)
-    const windowEnd = isOpen ? history.windowEnd(time.at, time.aliveAt) : Number.POSITIVE_INFINITY
+    const closesAt = isOpen ? windowEnd(this.#context, time.at, time.aliveAt) : Number.POSITIVE_INFINITY
     const waitMs = this.#queue.enter(this.#sleeper, {
-      deadline: trigger ? Math.min(trigger.expiresAt, windowEnd) : windowEnd,
+      deadline: trigger ? Math.min(trigger.expiresAt, closesAt) : closesAt,
       isPoll: (trigger ? this.#triggerTries : this.#timeTries).count > 0,
     })
     const error = waitMs > 0 && isOpen && this.#queue.obstacle
-    if (error) history.noteObstacle(time.at, { error })
+    if (error) registrar.misses.obstacles.set(time.at, { error })
     return Math.min(waitMs, calendar.next(wallMs) - wallMs)
   }
 
   #isOpen(time: PlannedTime, wallMs: number): boolean {
-    const { history } = this.#context
-    return history.isPlanned(time.at) && !time.isFinished && wallMs <= history.windowEnd(time.at, time.aliveAt)
+    const context = this.#context
+    return context.registrar.isPlanned(time.at) && !time.ending && wallMs <= windowEnd(context, time.at, time.aliveAt)
   }
 
   #timeAt(wallMs: number): PlannedTime {
@@ -236,34 +238,29 @@ export class ScheduledJob implements AsyncDisposable {
     if (this.#current?.at === at) return this.#current
     this.#current = this.#times.get(at) ?? planTime(this.#context, at)
     this.#times.set(at, this.#current)
-    const [oldest = at] = this.#times.keys()
-    if (this.#times.size > MAX_REMEMBERED_TIMES) this.#times.delete(oldest)
     this.#timeTries.reset()
     if (!this.#isOpen(this.#current, wallMs) || sleepsWhenIdle(this.#context.idlePollMs)) this.#upkeep.request()
     return this.#current
   }
 
-  async #tryTime(due: PlannedTime): Promise<Tried> {
+  async #tryTime(due: PlannedTime): Promise<void> {
     let time = due
     const context = this.#context
-    const { history, retries, stopped } = context
+    const { history, registrar, retries, stopped } = context
     // The history often shows that another replica has the time, which saves taking the key.
     const { count } = this.#timeTries
-    if (count > 0 && (!time.isHeldByRunner || count % TRIES_PER_READ === 0)) {
-      await history.read().then(
-        (record) => time.learn(record, retries),
-        () => {},
-      )
-      if (time.isFinished || stopped.aborted) return { time }
+    if (count === 0 ? this.#queue.expectsRival : !time.isHeldByRunner || count % TRIES_PER_READ === 0) {
+      time.learn(await history.read().catch(() => undefined), retries)
+      if (time.ending || stopped.aborted) return this.#afterTry(time)
     }
     const advance = (): PlannedTime => {
       time = this.#timeAt(context.jobs.clock.wall())
       return time
     }
-    const run = await this.#offer({
+    const run = await this.#tryStart({
       plannedAt: new Date(time.at),
       // A poll is usually refused, and Redis would read the records all the same.
-      readAhead: count === 0 ? recordsToRead(this.#key) : undefined,
+      readAhead: count === 0 ? recordsToRead(context.key) : undefined,
       async begin(lease) {
         const begun = await begin(context, time, lease, advance)
         return begun && { run: begun, id: time.at, plannedAt: time.at, attempt: time.attempts }
@@ -271,35 +268,36 @@ export class ScheduledJob implements AsyncDisposable {
       failed(error) {
         const summary = shorten(summarize(error))
         time.sawFailure(summary)
-        history.noteObstacle(time.at, { error: summary })
+        registrar.misses.obstacles.set(time.at, { error: summary })
       },
       held(holder) {
-        history.noteObstacle(time.at, { holder: shorten(holder ?? 'another process') })
+        registrar.misses.obstacles.set(time.at, { holder: shorten(holder ?? 'another process') })
         time.sawHolder(holder, context.jobs.clock)
       },
     })
-    return { time, run }
+    this.#afterTry(time, run)
   }
 
-  #afterTry({ time, run }: Tried): void {
+  /** `run` is set if the work ran. */
+  #afterTry(time: PlannedTime, run?: SlotRun): void {
     const context = this.#context
     const tries = this.#timeTries
-    if (run?.recordsLater && !run.hasSucceeded) {
+    if (run?.usesSlotOnSuccess && !run.hasSucceeded) {
       time.sawAlive(context.jobs.clock.wall())
       delayRetry(context, time, true)
-    } else if (run) time.isFinished = true
+    } else if (run) time.finish(run.hasSucceeded ? 'succeeded' : 'used')
     tries.add()
-    if (time.retryAt !== undefined && time.retryAt > context.jobs.clock.now()) tries.tryAt = time.retryAt
+    if (time.retryAt > context.jobs.clock.now()) tries.tryAt = time.retryAt
     // A job that is kept from starting still has its earlier misses recorded.
-    if (!context.stopped.aborted && (run || time.isFinished || tries.count === 2)) this.#upkeep.request()
+    if (!context.stopped.aborted && (run || time.ending || tries.count === 2)) this.#upkeep.request(JUST_SEEN_MS)
   }
 
   async #tryTrigger(trigger: StoredTrigger): Promise<void> {
     const triggers = this.#triggers
-    // Whoever has taken it may die.
+    // If another replica took this trigger, check later, so that its crash raises an alert.
     if (await triggers.isTaken(trigger)) return this.#alerts?.expectRun()
     if (this.#context.stopped.aborted) return
-    const run = await this.#offer({
+    const run = await this.#tryStart({
       plannedAt: new Date(trigger.plannedAt),
       triggered: true,
       readAhead: this.#triggerTries.count === 0 ? [] : undefined,
@@ -315,10 +313,10 @@ export class ScheduledJob implements AsyncDisposable {
   }
 
   /** Lets the runner try once, and reports how that ends. Resolves with the run, if it started. */
-  async #offer({ begin: beginRun, readAhead, ...due }: Occasion): Promise<SlotRun | undefined> {
-    const { request, stopped } = this.#context
+  async #tryStart({ begin: beginRun, readAhead, ...due }: StartCandidate): Promise<SlotRun | undefined> {
+    const { key, request, stopped } = this.#context
     const { triggered } = due
-    let started: (Begun & { readonly scheduled: ScheduledRun }) | undefined
+    let started: (StartedRun & { readonly scheduled: ScheduledRun }) | undefined
     let failure: { readonly error: unknown } | undefined
     const beginWith: DueRun['begin'] = async (lease) => {
       const begun = await beginRun(coreOf(lease) as ActiveLease)
@@ -346,13 +344,14 @@ export class ScheduledJob implements AsyncDisposable {
     if (!started) return undefined
     const { id, run, scheduled } = started
     const { outcome = 'failed', summary } = run.result ?? {}
-    const details = { key: this.#key, ...scheduled, label: request.label, ...(summary && { summary }), ...failure }
+    const details = { key, ...scheduled, label: request.label, ...(summary && { summary }), ...failure }
     this.#alerts?.ended(id, outcome === 'succeeded' ? undefined : { ...details, outcome })
     return run
   }
 
   async #report(error: unknown, run: ScheduledRun): Promise<void> {
-    const job = `The job ${JSON.stringify(this.#key)}`
+    const job = `The job ${JSON.stringify(this.#context.key)}`
+    this.#errorLog ??= new ErrorLog(this.#context.jobs)
     if (!this.#onError) return this.#errorLog.write(`${job} failed`, error)
     try {
       await this.#onError.call(undefined, error, run)
@@ -362,10 +361,10 @@ export class ScheduledJob implements AsyncDisposable {
   }
 
   #warnOfFailedStart(error: unknown, triedAt: number): void {
-    const { jobs, key, history } = this.#context
+    const { jobs, key, registrar } = this.#context
     // The acquisition has given the one warning that a restart grace period needs.
     if (graceWarningOf(error)) {
-      history.noteRestartGrace()
+      registrar.misses.noteRestartGrace()
       return this.#failures.end()
     }
     this.#failures.onFailure(triedAt, () => error)

@@ -1,12 +1,10 @@
 /** Warns about a schedule that is valid, but probably not what its author meant. */
 import { onAbort } from '../util/cancellation.js'
-import type { ScheduleContext } from './planned-time.js'
+import type { Schedule } from './schedule.js'
 
-/** The number of schedules that each `Leases` instance has for each key. */
-const liveSchedules = new WeakMap<object, Map<string, number>>()
-
-export function warnOfMistakes(context: ScheduleContext): void {
-  const { jobs, calendar } = context
+/** `counts` has the number of schedules that the `Leases` instance has for each key. */
+export function warnOfMistakes(schedule: Schedule, counts: Map<string, number>): void {
+  const { jobs, calendar } = schedule
   const { warn } = jobs.host.settings
   const ambiguity = calendar.describeAmbiguity(jobs.clock.wall())
   if (ambiguity) warn('HOLDFAST_CRON_AMBIGUOUS', ambiguity, calendar.cron)
@@ -16,13 +14,12 @@ export function warnOfMistakes(context: ScheduleContext): void {
       'HOLDFAST_DEFAULT_TIME_ZONE',
       `"${calendar.cron}" is read in UTC, but this host's zone is ${zone}. Set timeZone to '${zone}' or 'UTC'.`,
     )
-  checkDuplicate(context)
+  checkDuplicate(schedule, counts)
 }
 
-function checkDuplicate({ jobs, key, stopped }: ScheduleContext): void {
-  const counts = liveSchedules.get(jobs) ?? new Map<string, number>()
+function checkDuplicate({ jobs, key, stopped }: Schedule, counts: Map<string, number>): void {
   const others = counts.get(key) ?? 0
-  liveSchedules.set(jobs, counts.set(key, others + 1))
+  counts.set(key, others + 1)
   onAbort(stopped, () => {
     const left = (counts.get(key) ?? 1) - 1
     if (left > 0) counts.set(key, left)

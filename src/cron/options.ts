@@ -1,5 +1,5 @@
-import type { Jobs } from '../core/jobs/history/jobs.js'
 import { DEFAULT_IDLE_POLL_MS } from '../core/jobs/idle-poll.js'
+import type { SharedJobs } from '../core/jobs/shared.js'
 import { MAX_RETAIN_MS } from '../core/jobs/slot-record.js'
 import { type AcquireRequest, checkCallOptions, MAX_MS, type TryAcquireOptions } from '../core/options.js'
 import { LeaseError } from '../errors.js'
@@ -71,7 +71,7 @@ interface ResolvedOptions extends Required<Pick<ScheduleOptions, 'catchUpMs' | '
 }
 
 /** Checks the options, and fills in the defaults. */
-export function resolveOptions(jobs: Jobs, options: AllowUndefined<ScheduleOptions>): ResolvedOptions {
+export function resolveOptions(jobs: SharedJobs, options: AllowUndefined<ScheduleOptions>): ResolvedOptions {
   checkCallOptions('schedule', options, SCHEDULE_OPTIONS)
   const { cron, timeZone, catchUpMs = DEFAULT_CATCH_UP_MS, retries = 0, onError, onAlert, ...others } = options
   const { jitterMs = 0, idlePollMs = DEFAULT_IDLE_POLL_MS, recordErrors = false, ...rest } = others
@@ -89,7 +89,7 @@ export function resolveOptions(jobs: Jobs, options: AllowUndefined<ScheduleOptio
   return { calendar, catchUpMs, retries, jitterMs, idlePollMs, recordErrors, request, onError, onAlert }
 }
 
-function checkIdlePoll(jobs: Jobs, ms: number): void {
+function checkIdlePoll(jobs: SharedJobs, ms: number): void {
   if (ms !== Number.POSITIVE_INFINITY) check.duration('idlePollMs', ms, MAX_MS, MIN_IDLE_POLL_MS, ', or Infinity')
   if (!jobs.controls.inbox.hasIntervals) throw olderCopyError('idlePollMs')
 }

@@ -1,7 +1,5 @@
 /** Reports that a `Leases` instance has schedules, with one write a minute however many it has. */
 import { shorten } from '../core/jobs/history/format.js'
-import type { Jobs } from '../core/jobs/history/jobs.js'
-import { within } from '../core/jobs/history/within.js'
 import { sleepsWhenIdle, testClockPause, untilWake } from '../core/jobs/idle-poll.js'
 import {
   BLOCK_SIZES,
@@ -10,13 +8,15 @@ import {
   replicaRecord,
   type StoredReplica,
 } from '../core/jobs/replicas/format.js'
+import type { SharedJobs } from '../core/jobs/shared.js'
 import { stringify } from '../core/jobs/side-record.js'
 import { MAX_RETAIN_MS } from '../core/jobs/slot-record.js'
-import { closedError } from '../core/messages.js'
+import { Alarm } from '../core/jobs/tasks.js'
 import { MAX_MS } from '../core/options.js'
-import type { Timer } from '../runtime/environment.js'
+import type { Cancellation } from '../store.js'
 import { PACKAGE_VERSION } from '../util/package-version.js'
-import type { ScheduleContext } from './planned-time.js'
+import { within } from '../util/within.js'
+import type { Schedule } from './schedule.js'
 
 const REPORT_MS = 60_000
 /** A replica is silent when a report is this late. */
@@ -27,55 +27,47 @@ const RETRY_DELAYS_MS = [2_000, 10_000, 30_000, 30_000]
 /** How long the last report may delay a shutdown. */
 const LAST_REPORT_MS = 750
 
-type Member = Pick<ScheduleContext, 'key' | 'calendar' | 'idlePollMs'>
 type Report = Omit<StoredReplica, 'order'>
 
-const instances = new WeakMap<Jobs, Presence>()
-
 export class Presence {
-  readonly #jobs: Jobs
+  readonly #jobs: SharedJobs
   readonly #identity: Pick<Report, 'id' | 'label' | 'version' | 'startedAt'>
-  readonly #members = new Set<Member>()
+  readonly #members = new Set<Schedule>()
   /** The keys that were stopped within the last minute, with when. The last report has them. */
   readonly #left = new Map<string, number>()
   #keys: Pick<Report, 'keys' | 'jobCount'> | undefined
   #place: number | undefined
   #order = 0
-  #next: { readonly at: number; readonly timer: Timer } | undefined
+  readonly #alarm: Alarm
   #writing: Promise<unknown> | undefined
   #changedAt = 0
   #failures = 0
 
-  static of(jobs: Jobs): Presence {
-    const presence = instances.get(jobs) ?? new Presence(jobs)
-    instances.set(jobs, presence)
-    return presence
-  }
-
-  private constructor(jobs: Jobs) {
+  constructor(jobs: SharedJobs, closing: Cancellation) {
     this.#jobs = jobs
+    this.#alarm = new Alarm(jobs.clock, closing, () => {
+      this.#writing = Promise.resolve(this.#writing).then(() => this.#report())
+    })
     this.#identity = {
       id: jobs.host.settings.environment.random.id().slice(0, 12),
       label: shorten(jobs.host.options.resolve('try').label),
       version: PACKAGE_VERSION,
       startedAt: Math.floor(jobs.clock.wall()),
     }
-    jobs.beforeClose?.add(() => Promise.all([...this.#members].map((member) => this.leave(member))))
   }
 
-  join(member: Member): void {
+  join(member: Schedule): void {
     this.#members.add(member)
     this.#noteChange()
   }
 
   /** After the last member, waits briefly for the report that the replica has stopped. Never rejects. */
-  async leave(member: Member): Promise<void> {
+  async leave(member: Schedule): Promise<void> {
     if (!this.#members.delete(member)) return
     const jobs = this.#jobs
     this.#left.set(member.key, jobs.clock.now())
     if (this.#members.size > 0) return this.#noteChange()
-    this.#next?.timer.cancel()
-    this.#next = undefined
+    this.#alarm.clear()
     const keys = new Set(this.#left.keys())
     this.#left.clear()
     if (!this.#writing) return
@@ -94,20 +86,12 @@ export class Presence {
   }
 
   #plan(delayMs: number): void {
-    const { clock } = this.#jobs
-    const at = clock.now() + delayMs
-    if (this.#members.size === 0 || (this.#next && this.#next.at <= at)) return
-    this.#next?.timer.cancel()
-    const timer = clock.timer(delayMs, () => {
-      this.#writing = Promise.resolve(this.#writing).then(() => this.#report())
-    })
-    this.#next = { at, timer }
+    if (this.#members.size > 0) this.#alarm.within(delayMs)
   }
 
   async #report(): Promise<void> {
     const { clock } = this.#jobs
-    this.#next?.timer.cancel()
-    this.#next = undefined
+    this.#alarm.clear()
     const members = [...this.#members]
     if (members.length === 0) return
     for (const [key, leftAt] of this.#left) if (clock.now() > leftAt + REPORT_MS) this.#left.delete(key)
@@ -128,7 +112,7 @@ export class Presence {
   }
 
   /** A replica that sleeps reports only when it uses the store anyway: at a poll or a planned time. */
-  #untilAwake(members: readonly Member[]): number {
+  #untilAwake(members: readonly Schedule[]): number {
     const { clock } = this.#jobs
     const wallMs = clock.wall()
     let pauseMs = MAX_MS
@@ -152,8 +136,6 @@ export class Presence {
   /** Resolves with whether the place was this replica's, or free. */
   async #writeIf(place: number, report: Report, isFree: (other?: StoredReplica) => boolean): Promise<boolean> {
     const { companions, host } = this.#jobs
-    // The last report waits for the previous one, which can outlast close().
-    if (companions.isClosed) throw closedError('closed')
     // In an outage a read fails at once, whereas an acquisition would keep trying and delay a shutdown.
     await companions.peek(replicaRecord(place))
     const locked = await companions.acquire(replicaRecord(place), host.options.resolve('try').options)

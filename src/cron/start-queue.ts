@@ -3,8 +3,8 @@
  * uses up its planned time before the work begins, so a stall or a crash loses every start in progress. A schedule that
  * waits here holds no key, and its time stays open for any replica.
  */
-import type { Jobs } from '../core/jobs/history/jobs.js'
-import type { Clock, Timer } from '../runtime/environment.js'
+import type { Environment, Timer } from '../runtime/environment.js'
+import { type Entry, TimerHeap } from '../runtime/timer-heap.js'
 
 /** Enough to hide the round trips to a distant store. */
 const MAX_STARTING = 32
@@ -12,8 +12,8 @@ const MAX_STARTING = 32
 const LAST_CHANCE_MS = 10_000
 /** Lets the timers of all the jobs that are due together fire, so that their deadlines can be compared. */
 const GATHER_MS = 10
-
-const queues = new WeakMap<Jobs, StartQueue>()
+/** Reading a history first pays if other replicas take this share of the times. Each try has this weight in the share. */
+const RIVALRY = { share: 0.4, weight: 1 / 8 }
 
 /** A schedule. The queue wakes it when it may start. */
 export interface Starter {
@@ -27,28 +27,35 @@ export interface StartRequest {
   readonly isPoll: boolean
 }
 
+/** `due` is the deadline, with a random fraction of a millisecond that breaks ties. */
+interface Place extends Entry, StartRequest {
+  readonly starter: Starter
+}
+
 export class StartQueue {
   readonly #maxRunning: number
   /** Off for commands, which are spawned one by one, however many hold their keys. */
   hasLastChance = true
-  readonly #clock: Clock
-  /** In order of arrival. */
-  readonly #waiting = new Map<Starter, StartRequest>()
+  readonly #environment: Environment
+  readonly #waiting = new Map<Starter, Place>()
+  readonly #byDeadline = new TimerHeap<Place>()
+  /** The polls of refused schedules, in order of arrival. They go last, or jobs that run elsewhere could take every place. */
+  readonly #last = new Set<Place>()
   readonly #starting = new Set<Starter>()
   readonly #running = new Set<Starter>()
-  /** Their polls go last, or jobs that run elsewhere could take every place. */
   #refused = new WeakSet<Starter>()
+  /** The share of recent tries that led to no run, since the queue was last empty. */
+  #refusedShare = 0
   #gathering: Timer | undefined
 
-  static of(jobs: Jobs): StartQueue {
-    const queue = queues.get(jobs) ?? new StartQueue(jobs.clock, jobs.host.settings.maxRunningJobs)
-    queues.set(jobs, queue)
-    return queue
+  constructor(environment: Environment, maxRunning = Number.POSITIVE_INFINITY) {
+    this.#environment = environment
+    this.#maxRunning = maxRunning
   }
 
-  constructor(clock: Clock, maxRunning = Number.POSITIVE_INFINITY) {
-    this.#clock = clock
-    this.#maxRunning = maxRunning
+  /** Whether schedules are waiting, and another replica has probably started the next one's time meanwhile. */
+  get expectsRival(): boolean {
+    return this.#waiting.size > 0 && this.#refusedShare > RIVALRY.share
   }
 
   /** What keeps a schedule waiting, as the history stores it with a miss. */
@@ -68,19 +75,20 @@ export class StartQueue {
   /** Returns 0 if the schedule may start. Otherwise it must ask again when it is woken, or after that many ms. */
   enter(starter: Starter, request: StartRequest): number {
     if (this.#starting.has(starter)) return 0
-    const leftMs = request.deadline - this.#clock.wall()
+    const { clock } = this.#environment
+    const leftMs = request.deadline - clock.wall()
     const isLastChance = this.hasLastChance && leftMs <= LAST_CHANCE_MS
     const isLimited = Number.isFinite(this.#maxRunning)
     if (isLimited ? isLastChance && !this.#hasRoom && !this.#isAtRunningLimit : isLastChance || this.#hasRoom) {
       this.#admit(starter)
       return 0
     }
-    this.#waiting.set(starter, request)
+    this.#wait(starter, request)
     if (this.#hasRoom)
-      this.#gathering ??= this.#clock.timer(GATHER_MS, () => {
+      this.#gathering ??= clock.timer(GATHER_MS, () => {
         this.#gathering = undefined
         this.#admitWaiting()
-        // The rest have only now met an obstacle.
+        // The schedules that found no place must ask again, so that they note the limit as the cause of a later miss.
         for (const each of this.#waiting.keys()) each.wake()
       })
     return leftMs > LAST_CHANCE_MS ? leftMs - LAST_CHANCE_MS : Math.max(leftMs, 0) + 1
@@ -88,38 +96,61 @@ export class StartQueue {
 
   /** Call this when the work begins. */
   markRunning(starter: Starter): void {
-    if (this.#starting.delete(starter)) this.#running.add(starter)
+    if (this.#endStart(starter, 0)) this.#running.add(starter)
     this.#admitWaiting()
   }
 
   /** Call this after each try, and when the schedule no longer wants to start. */
   leave(starter: Starter): void {
-    this.#waiting.delete(starter)
+    this.#stopWaiting(starter)
     const wasAtLimit = this.#isAtRunningLimit
-    if (this.#starting.delete(starter)) this.#refused.add(starter)
+    if (this.#endStart(starter, 1)) this.#refused.add(starter)
     else if (!this.#running.delete(starter)) return
-    // The next run may keep the place for long, so every deadline counts again.
-    else if (wasAtLimit) this.#refused = new WeakSet()
+    else if (wasAtLimit) {
+      // The next run may keep the place for long, so every deadline counts again.
+      this.#refused = new WeakSet()
+      for (const place of this.#last) this.#byDeadline.add(place)
+      this.#last.clear()
+    }
     this.#admitWaiting()
   }
 
-  #admit(starter: Starter): void {
+  #endStart(starter: Starter, refused: 0 | 1): boolean {
+    if (!this.#starting.delete(starter)) return false
+    this.#refusedShare += RIVALRY.weight * (refused - this.#refusedShare)
+    if (this.#waiting.size + this.#starting.size === 0) this.#refusedShare = 0
+    return true
+  }
+
+  #wait(starter: Starter, { deadline, isPoll }: StartRequest): void {
+    const known = this.#waiting.get(starter)
+    if (known?.deadline === deadline && known.isPoll === isPoll) return
+    this.#stopWaiting(starter)
+    const due = deadline + this.#environment.random.next()
+    const place = { starter, deadline, isPoll, due, sequence: 0, callback: () => starter.wake() }
+    this.#waiting.set(starter, place)
+    if (isPoll && this.#refused.has(starter)) this.#last.add(place)
+    else this.#byDeadline.add(place)
+  }
+
+  #stopWaiting(starter: Starter): void {
+    const place = this.#waiting.get(starter)
+    if (place && !this.#last.delete(place)) this.#byDeadline.cancel(place)
     this.#waiting.delete(starter)
+  }
+
+  #admit(starter: Starter): void {
+    this.#stopWaiting(starter)
     this.#refused.delete(starter)
     this.#starting.add(starter)
   }
 
   #admitWaiting(): void {
     while (this.#hasRoom) {
-      let next: Starter | undefined
-      let earliest = Number.POSITIVE_INFINITY
-      for (const [starter, { deadline, isPoll }] of this.#waiting) {
-        const rank = isPoll && this.#refused.has(starter) ? Number.POSITIVE_INFINITY : deadline
-        if (!next || rank < earliest) [next, earliest] = [starter, rank]
-      }
+      const [next] = this.#byDeadline.first ? [this.#byDeadline.first] : this.#last
       if (!next) return
-      this.#admit(next)
-      next.wake()
+      this.#admit(next.starter)
+      next.starter.wake()
     }
   }
 }

@@ -3,16 +3,23 @@
 import type { ActiveLease } from '../core/active-lease.js'
 import { controlRecord, wasPaused } from '../core/jobs/control/format.js'
 import { historyRecord } from '../core/jobs/history/format.js'
-import { within } from '../core/jobs/history/within.js'
 import { DAY_MS, DEFAULT_RETAIN_MS, MAX_RETAIN_MS, type SlotRecord } from '../core/jobs/slot-record.js'
 import { type SlotRun, slotText } from '../core/jobs/slot-run.js'
 import { type RunPlan, startRun } from '../core/jobs/start.js'
-import { mayStart, type PlannedTime, type ScheduleContext } from './planned-time.js'
+import { backoff } from '../util/backoff.js'
+import { within } from '../util/within.js'
+import type { ScheduleContext } from './context.js'
+import { decideStart, START_MS } from './decisions.js'
+import type { PlannedTime } from './planned-time.js'
+import { type Schedule, windowEnd } from './schedule.js'
 
 /** How long a job that has not used retries lately waits for its history, after its slots have been read. */
 const HISTORY_PATIENCE_MS = 50
 /** A run that can be retried reports that it is alive four times in each catch-up window, within these limits. */
 const LIFE_REPORT = { perWindow: 4, minMs: 15_000, maxMs: 900_000 }
+const RETRY_BACKOFF = { baseMs: 2_000, capMs: 60_000 }
+/** The replica that failed draws its pause from this share at the top of the range, the others at the bottom. */
+const RETRY_SHARE = 0.2
 
 /** The `readAhead` of the lease that is passed to `begin`. */
 export const recordsToRead = (key: string): string[] => [controlRecord(key).name, historyRecord(key).name]
@@ -28,25 +35,58 @@ export async function begin(
   lease: ActiveLease,
   advance: () => PlannedTime,
 ): Promise<SlotRun | null> {
-  const { jobs, history, retries } = context
   const waitForHistory = readHistory(context, due, lease)
   let time = due
-  const run = await startRun<null>(jobs, lease, {
+  const run = await startRun<null>(context.jobs, lease, {
     slot: due.at,
     readsPause: true,
     async decide(slots) {
       await waitForHistory()
-      if (history.record) due.learn(history.record, retries)
-      if (mayStart(context, due, slots)) return planRun(context, due, slots)
-      if (!lease.isHeld || !mayAdvance(context, due)) return null
+      const plan = planIfDue(context, due, slots)
+      if (plan || !lease.isHeld || !mayAdvance(context, due)) return plan
       time = advance()
       lease.trace?.slot?.(slotText(time.at))
-      if (history.record) time.learn(history.record, retries)
-      return history.isPlanned(time.at) && mayStart(context, time, slots) ? planRun(context, time, slots) : null
+      return context.registrar.isPlanned(time.at) ? planIfDue(context, time, slots) : null
     },
   })
-  if (run && retries === 0) time.attempts = 1
+  if (run && context.retries === 0) time.sawAttempt(1)
   return run
+}
+
+/** Tells the time what the records show, and applies the decision about it. The caller holds the job's key. */
+function planIfDue(context: ScheduleContext, time: PlannedTime, slots: SlotRecord): RunPlan | null {
+  const { jobs, key, history, registrar, retries, stopped } = context
+  const wallMs = jobs.clock.wall()
+  time.learn(history.record, retries)
+  if (registrar.clockCheck.isBehind) return null
+  slots.checkFloor(time.at, wallMs)
+  time.sawFreeKey(slots.hasRun(time.at, wallMs), jobs.clock)
+  if (time.state === 'attempted') delayRetry(context, time, false)
+  const control = jobs.controls.known(key)
+  const { state } = time
+  const decision = decideStart(time, {
+    now: jobs.clock.now(),
+    leftMs: windowEnd(context, time.at, time.aliveAt) - wallMs,
+    isInSlots: slots.has(time.at),
+    isPassed: registrar.isPassed(time.at),
+    wasStopped: control.stop?.plannedAt === time.at,
+    wasPaused: wasPaused(control, time.at, Number.POSITIVE_INFINITY),
+    isScheduleStopped: stopped.aborted,
+  })
+  if (decision.kind === 'finished') time.finish(decision.reason)
+  if (state === 'due' && decision.reason === 'paused') jobs.emit(key, time.at, { outcome: 'skipped' })
+  return decision.kind === 'start' ? planRun(context, time, slots) : null
+}
+
+/** The host of a failed attempt may be broken, so with `isOwn` the other replicas get to go first. */
+export function delayRetry(schedule: Schedule, time: PlannedTime, isOwn: boolean): void {
+  const { clock, random } = schedule.jobs.host.settings.environment
+  const share = random.next() * RETRY_SHARE
+  const earlyMs = backoff(time.attempts - 1, share, RETRY_BACKOFF)
+  const lateMs = backoff(time.attempts - 1, 1 - share, RETRY_BACKOFF)
+  const spareMs = windowEnd(schedule, time.at, time.aliveAt) - START_MS - clock.wall()
+  const pauseMs = isOwn ? Math.max(Math.min(lateMs, spareMs), earlyMs) : earlyMs - time.sinceEndMs(clock)
+  time.awaitRetry(clock.now() + pauseMs)
 }
 
 /** Starts to read the history, and returns a function that waits for it. Only counted attempts depend on it. */
@@ -62,33 +102,30 @@ function readHistory(
 }
 
 function planRun(context: ScheduleContext, time: PlannedTime, slots: SlotRecord): RunPlan {
-  const { jobs, calendar, history, retries, catchUpMs, request } = context
+  const { jobs, calendar, registrar, retries, catchUpMs } = context
   const attempt = time.attempts + 1
-  const recordsLater = attempt <= retries
+  const mayBeRetried = attempt <= retries
   const twoPeriodsMs = calendar.next(calendar.next(time.at)) - time.at
   const { perWindow, minMs, maxMs } = LIFE_REPORT
+  const reportLifeMs = Math.min(Math.max(Math.ceil(catchUpMs / perWindow), minMs), maxMs)
   return {
+    ...context.recording,
     slot: time.at,
     attempt,
-    request,
     wallMs: jobs.clock.wall(),
     retainMs: Math.min(Math.max(DEFAULT_RETAIN_MS, twoPeriodsMs + DAY_MS), MAX_RETAIN_MS),
-    recordsLater,
-    recordErrors: context.recordErrors,
-    retryTerms: recordsLater ? (aliveAt) => [retries + 1, history.windowEnd(time.at, aliveAt)] : undefined,
+    usesSlotOnSuccess: mayBeRetried,
+    retryTerms: mayBeRetried ? (aliveAt) => [retries + 1, windowEnd(context, time.at, aliveAt)] : undefined,
     countsAttempt: retries > 0,
     repeatsWrites: true,
-    reportLifeMs: recordsLater ? Math.min(Math.max(Math.ceil(catchUpMs / perWindow), minMs), maxMs) : undefined,
-    describe: history.describeRun(time.at, slots),
-    onUnsaved: history.onUnsaved,
-    onSlotAdded() {
-      if (retries > 0) [time.attempts, time.retryAt] = [attempt, undefined]
-    },
+    reportLifeMs: mayBeRetried ? reportLifeMs : undefined,
+    describe: (record) => registrar.register(record, slots, time.at - 1, time.at),
+    onSlotAdded: () => retries > 0 && time.sawAttempt(attempt),
   }
 }
 
 /** A pause that was read before the next time arrived may have ended since, so that time needs a try of its own. */
-function mayAdvance({ jobs, key, calendar }: ScheduleContext, due: PlannedTime): boolean {
+function mayAdvance({ jobs, key, calendar }: Schedule, due: PlannedTime): boolean {
   const next = calendar.next(due.at)
   return jobs.clock.wall() >= next && !wasPaused(jobs.controls.known(key), next, Number.POSITIVE_INFINITY)
 }

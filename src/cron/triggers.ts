@@ -4,7 +4,7 @@ import { type StoredTrigger, triggerSlot } from '../core/jobs/control/format.js'
 import { DEFAULT_RETAIN_MS } from '../core/jobs/slot-record.js'
 import type { SlotRun } from '../core/jobs/slot-run.js'
 import { startRun } from '../core/jobs/start.js'
-import type { ScheduleContext } from './planned-time.js'
+import type { ScheduleContext } from './context.js'
 
 export class Triggers {
   readonly #context: ScheduleContext
@@ -59,7 +59,7 @@ export class Triggers {
 
   /** Resolves with `null` if the trigger must not start. Does not release the lease. */
   async begin(trigger: StoredTrigger, lease: ActiveLease): Promise<SlotRun | null> {
-    const { jobs, history, request, stopped } = this.#context
+    const { jobs, registrar, recording, stopped } = this.#context
     const { id, by, plannedAt } = trigger
     const slot = triggerSlot(trigger)
     const run = await startRun<null>(jobs, lease, {
@@ -68,17 +68,17 @@ export class Triggers {
       decide: (slots) => {
         if (slots.has(slot)) this.#finished.add(id)
         if (this.#finished.has(id) || stopped.aborted || this.#hasExpired(trigger)) return null
+        const closedUpTo = registrar.latestClosed()
         return {
+          ...recording,
           slot,
           trigger: { id, by, plannedAt },
           attempt: 1,
-          request,
           wallMs: jobs.clock.wall(),
           retainMs: DEFAULT_RETAIN_MS,
-          recordErrors: this.#context.recordErrors,
           repeatsWrites: true,
-          describe: history.describeTrigger(slots),
-          onUnsaved: history.onUnsaved,
+          // The earlier misses are recorded first, so that a successful trigger ends their problem.
+          describe: (record) => registrar.register(record, slots, Math.min(closedUpTo, registrar.latestClosed())),
         }
       },
     })

@@ -3,18 +3,17 @@
  * and a long run cannot delay the report of a miss. An update is due on request, after a failed one, and when a
  * catch-up window has closed.
  */
+import { addUnrecordedStart, type HistoryRecord } from '../core/jobs/history/record.js'
+import type { Change } from '../core/jobs/history/writer.js'
 import { sleepsWhenIdle } from '../core/jobs/idle-poll.js'
 import type { LeaseError } from '../errors.js'
-import { onAbort } from '../util/cancellation.js'
-import { HistoryPoller } from './history-poller.js'
-import type { PlannedTime, ScheduleContext } from './planned-time.js'
-import { Sleeper, START_POLL, Tries } from './waiting.js'
+import type { Cancellation } from '../store.js'
+import type { ScheduleContext } from './context.js'
+import { type HistoryPoller, VISIT } from './history-poller.js'
+import type { PlannedTime } from './planned-time.js'
+import { windowEnd } from './schedule.js'
+import { HISTORY_POLL, Sleeper, START_POLL, Tries } from './waiting.js'
 
-const HISTORY_POLL = { baseMs: 500, capMs: 30_000 }
-/** Until the end of a run is stored, the other replicas may take it for dead. */
-const UNSAVED_POLL = { baseMs: 500, capMs: 1_000 }
-/** A store that can be read and has refused this many writes is not recovering from an outage. */
-const MAX_PROMPT_WRITES = 60
 /** Replicas that start together queue to write the same registration. Those that give up find it at their next read. */
 const QUIET_WRITES = 3
 /** How often a sleeping schedule looks at the run of another replica, so that its gauges show the result. */
@@ -27,26 +26,48 @@ export interface UpkeepOwner {
   onUpdate(isComplete: boolean): void
 }
 
+interface Request {
+  /** A view from this moment or later needs no new read. It is on the monotonic clock. */
+  readonly seenSince: number
+  /** Whether a confirmation that has grown old is reason enough to write. */
+  readonly mayConfirm: boolean
+}
+
 export class Upkeep {
   readonly #context: ScheduleContext
+  readonly #poller: HistoryPoller
   readonly #owner: UpkeepOwner
   readonly #sleeper: Sleeper
   readonly #failures: Tries
-  #request: { readonly mayConfirm: boolean } | undefined
+  #request: Request | undefined
   #isYielding = false
   #failedWrites = 0
 
-  constructor(context: ScheduleContext, owner: UpkeepOwner) {
+  constructor(context: ScheduleContext, poller: HistoryPoller, owner: UpkeepOwner) {
     this.#context = context
+    this.#poller = poller
     this.#owner = owner
     this.#sleeper = new Sleeper(context.jobs.clock)
     this.#failures = new Tries(context.jobs.host.settings.environment)
   }
 
-  /** With `mayConfirm`, a confirmation that has grown old is reason enough to write. */
-  request(mayConfirm = false): void {
-    if (!this.#request?.mayConfirm) this.#request = { mayConfirm }
+  /** The update reads the history, unless the view is younger than `maxAgeMs` and shows that nothing is missing. */
+  request(maxAgeMs = 0, mayConfirm = false): void {
+    const seenSince = maxAgeMs > 0 ? this.#context.jobs.clock.now() - maxAgeMs : Number.POSITIVE_INFINITY
+    const earlier = this.#request ?? { seenSince, mayConfirm }
+    this.#request = { seenSince: Math.max(seenSince, earlier.seenSince), mayConfirm: mayConfirm || earlier.mayConfirm }
     this.#sleeper.wake()
+  }
+
+  /** A visit needs no read of its own if the next planned time brings one soon enough after the last. */
+  visit(mayConfirm: boolean): void {
+    const { jobs, calendar, jitterMs } = this.#context
+    const wallMs = jobs.clock.wall()
+    this.request(VISIT.everyMs - (calendar.next(wallMs) + jitterMs - wallMs), mayConfirm)
+  }
+
+  hasRival(): boolean {
+    return (this.#context.history.record?.schedules.length ?? 0) > 1
   }
 
   /** A start updates the history itself, and on a slow store it would have to queue behind this loop. */
@@ -56,52 +77,70 @@ export class Upkeep {
   }
 
   /** Resolves once `ended` has aborted and no update is in progress. */
-  async run(ended: AbortSignal): Promise<void> {
-    const { jobs, history, idlePollMs } = this.#context
+  async run(ended: Cancellation): Promise<void> {
+    const { jobs } = this.#context
     const { clock } = jobs
-    const leave = HistoryPoller.of(jobs, idlePollMs).join({
-      visit: (mayConfirm) => this.request(mayConfirm),
-      hasRival: () => (history.record?.schedules.length ?? 0) > 1,
-    })
-    onAbort(ended, () => this.#sleeper.wake())
+    ended.addEventListener('abort', () => this.#sleeper.wake())
     let dueAt = Number.POSITIVE_INFINITY
     while (!ended.aborted && !jobs.isClosed) {
       const waitMs = this.#failures.count > 0 ? this.#failures.tryAt - clock.now() : dueAt - clock.wall()
-      const mayWait = !this.#request?.mayConfirm && !history.hasUnsaved
-      if (this.#isYielding && mayWait) await this.#sleeper.sleep(Number.POSITIVE_INFINITY)
+      if (this.#isYielding && !this.#request?.mayConfirm) await this.#sleeper.sleep(Number.POSITIVE_INFINITY)
       else if (waitMs > 0 && !this.#request) await this.#sleeper.sleep(waitMs)
       else dueAt = await this.#update()
     }
-    leave()
   }
 
   /** Resolves with when the next update is due if this one has succeeded, on the wall clock. */
   async #update(): Promise<number> {
-    const { jobs, history, stopped, idlePollMs } = this.#context
+    const { jobs, registrar, stopped, idlePollMs } = this.#context
     const startedAt = jobs.clock.wall()
     const time = this.#owner.currentTime()
-    const mayConfirm = this.#request?.mayConfirm ?? false
+    const request = this.#request ?? { seenSince: Number.POSITIVE_INFINITY, mayConfirm: false }
     this.#request = undefined
     let isComplete = false
     let isRunning = false
     try {
-      const isSaved = await history.update(
-        time.isSlotUsed ? time.at : undefined,
-        mayConfirm,
-        this.#failedWrites < QUIET_WRITES,
-      )
+      const isSaved = await this.#writeIfNeeded(time.isSlotUsed ? time.at : undefined, request)
       this.#failedWrites = isSaved ? 0 : this.#failedWrites + 1
       if (sleepsWhenIdle(idlePollMs) && !stopped.aborted) isRunning = await this.#readBeforeSleep()
       isComplete = isSaved
     } catch (error) {
       if (isBadRecord(error)) this.#failedWrites++
       if (!stopped.aborted) jobs.warn(error)
-      history.clockCheck.storeFailed()
+      registrar.clockCheck.storeFailed()
     }
     if (isComplete) this.#failures.reset()
-    else this.#failures.add(this.#pauseAfterFailure(time))
+    else this.#failures.add(this.#mayCatchUp(time) ? START_POLL : HISTORY_POLL)
     this.#owner.onUpdate(isComplete)
-    return Math.min(history.nextMissAt(startedAt), isRunning ? startedAt + FOLLOW_RUN_MS : Number.POSITIVE_INFINITY)
+    return Math.min(registrar.nextMissAt(startedAt), isRunning ? startedAt + FOLLOW_RUN_MS : Number.POSITIVE_INFINITY)
+  }
+
+  /** Resolves with whether the history is up to date. `used` is a planned time whose slot is known to be recorded. */
+  async #writeIfNeeded(used: number | undefined, { seenSince, mayConfirm }: Request): Promise<boolean> {
+    const { jobs, key, history, registrar, request } = this.#context
+    const closedUpTo = registrar.latestClosed()
+    const needsWrite = (record: HistoryRecord) => registrar.needsWrite(record, Math.max(closedUpTo, used ?? closedUpTo))
+    const needsConfirmation = (record: HistoryRecord) => mayConfirm && registrar.isUnconfirmed(record)
+    const recent = this.#failures.count === 0 && history.seenAt >= seenSince && history.record
+    if (recent && !needsWrite(recent) && !needsConfirmation(recent)) return true
+    const seen = await history.read()
+    const isNeeded = needsWrite(seen) || (needsConfirmation(seen) && this.#poller.admitConfirmation())
+    if (!isNeeded || jobs.isClosed || registrar.clockCheck.isBehind) return true
+    const mayMiss = registrar.mayMiss(seen, closedUpTo)
+    const [slots] = await Promise.all([jobs.peekSlots(key), mayMiss && jobs.controls.refresh(key)])
+    let written: HistoryRecord | undefined
+    const change: Change = (record) => {
+      written = record
+      // A time that seemed to be within a pause is open again if this process has since learned of an earlier resume.
+      const upTo = Math.min(closedUpTo, registrar.latestClosed())
+      if (used === undefined || used <= upTo) return registrar.register(record, slots, upTo)
+      registrar.register(record, slots, used - 1, used)
+      addUnrecordedStart(record, used, slots, jobs.clock.wall())
+    }
+    const mayBeBusy = this.#failedWrites < QUIET_WRITES
+    const isSaved = await jobs.save(key, jobs.writer(key, request.options), change, false, mayBeBusy)
+    if (isSaved && written) history.accept(written)
+    return isSaved
   }
 
   /** Reads the triggers, which no poll may do in time. Resolves with whether a run is in progress. */
@@ -112,14 +151,13 @@ export class Upkeep {
       if (!isBadRecord(error)) throw error
     })
     if (stopped.aborted || history.record?.runs.find(({ attempt }) => attempt > 0)?.outcome !== 'running') return false
-    return !!(await jobs.ownStatus(key, stopped))?.runs.some(({ outcome }) => outcome === 'running')
+    const status = await jobs.ownStatus(key, stopped, history.record)
+    return !!status?.runs.some(({ outcome }) => outcome === 'running')
   }
 
-  #pauseAfterFailure(time: PlannedTime): typeof HISTORY_POLL {
-    const { jobs, history } = this.#context
-    if (history.hasUnsaved && this.#failedWrites < MAX_PROMPT_WRITES) return UNSAVED_POLL
-    // Only the stored registration can show that a time before this call of `schedule()` is planned.
-    const mayCatchUp = !history.record && !history.isPlanned(time.at) && jobs.clock.wall() <= history.windowEnd(time.at)
-    return mayCatchUp ? START_POLL : HISTORY_POLL
+  /** Only the stored registration can show that a time before this call of `schedule()` is planned. */
+  #mayCatchUp({ at }: PlannedTime): boolean {
+    const { jobs, history, registrar } = this.#context
+    return !history.record && !registrar.isPlanned(at) && jobs.clock.wall() <= windowEnd(this.#context, at)
   }
 }

@@ -1,5 +1,6 @@
 import type { AlertDelivery, JobHealth } from '../core/jobs/history/events.js'
-import type { JOBS, Jobs } from '../core/jobs/history/jobs.js'
+import type { Jobs } from '../core/jobs/jobs.js'
+import type { JOBS } from '../core/jobs/shared.js'
 import type { Leases } from '../core/leases.js'
 import type { Metric } from './table.js'
 

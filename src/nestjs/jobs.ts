@@ -1,5 +1,5 @@
 /** Runs the methods with `@DistributedCron`, and logs where they behave differently than with `@Cron`. */
-import { JOBS } from '../core/jobs/history/jobs.js'
+import { JOBS } from '../core/jobs/shared.js'
 import type { Leases } from '../core/leases.js'
 import { listsEveryDay, splitZone } from '../cron/expression.js'
 import { type ScheduledJob, schedule } from '../cron/index.js'

@@ -33,7 +33,7 @@ for (const [name, message, edit] of [
   [
     'a replica does not catch up times from before its start',
     /although it could have/,
-    { file: 'cron/schedule-history.js', from: 'return time > this.#since;', to: 'return time > this.#createdAt;' },
+    { file: 'cron/registrar.js', from: 'return time > this.#since;', to: 'return time > this.#createdAt;' },
   ],
   [
     'attempts are not counted in the store',

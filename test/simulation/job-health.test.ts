@@ -37,14 +37,14 @@ async function assertCaught(t, rule: string, only: string[], mutant, firstSeed =
 const history = (file: string, from: string, to: string) => ({ file: `core/jobs/history/${file}.js`, from, to })
 const control = (from: string, to: string) => ({ file: 'core/jobs/control/controls.js', from, to })
 const cron = (file: string, from: string, to: string) => ({ file: `cron/${file}.js`, from, to })
-const LATE_END = cron('upkeep', 'return UNSAVED_POLL', 'return { baseMs: 500, capMs: 60_000 }')
+const LATE_END = cron('waiting', '? UNSAVED_POLL', '? { baseMs: 500, capMs: 60_000 }')
 
 for (const [rule, name, only, edit, firstSeed] of [
   [
     'silent',
     'a slot without an entry is trusted',
     ['crash at once', 'history outage', 'kill at a request'],
-    history('status', 'slots.promiseOf(id)', 'undefined'),
+    history('status', 'slots.fenceOf(id)', 'undefined'),
     4,
   ],
   [
@@ -85,20 +85,15 @@ for (const [rule, name, only, edit, firstSeed] of [
     'unnamed',
     'the holder of the key is not looked up',
     ['hold', 'all down'],
-    history('jobs', 'return holding ?', 'return false ?'),
+    history('current-status', 'return holding ?', 'return false ?'),
     6,
   ],
-  [
-    'in a pause',
-    'a replica ignores the pause',
-    ['pause'],
-    cron('planned-time', '!time.isFinished && wasPaused', 'false && wasPaused'),
-  ],
+  ['in a pause', 'a replica ignores the pause', ['pause'], cron('decisions', 'if (facts.wasPaused)', 'if (false)')],
   [
     'missed in a pause',
     'paused times count as missed',
     ['pause'],
-    cron('schedule-history', '!this.isExcused(time)', 'true'),
+    cron('misses', '!isExcused(this.#schedule, time)', 'true'),
   ],
   [
     'triggered twice',
@@ -120,14 +115,14 @@ for (const [rule, name, only, edit, firstSeed] of [
     'no retry',
     'the window of a retry counts from the planned time',
     ['fail slowly'],
-    cron('schedule-history', 'from + this.#catchUpMs', 'plannedAt + this.#catchUpMs'),
+    cron('schedule', 'from + catchUpMs', 'plannedAt + catchUpMs'),
     6,
   ],
   [
     'late retry',
     'a retry has no window',
     ['crash later'],
-    cron('schedule-history', 'from + this.#catchUpMs', 'from > plannedAt ? Infinity : from + this.#catchUpMs'),
+    cron('schedule', 'from + catchUpMs', 'from > plannedAt ? Infinity : from + catchUpMs'),
     6,
   ],
   ['repeated', 'the end of a run is stored late', ['succeed in an outage'], LATE_END, 14],
@@ -136,7 +131,7 @@ for (const [rule, name, only, edit, firstSeed] of [
     'retry not kept',
     'a failure of the store ends the retries',
     ['fail in an outage'],
-    cron('planned-time', 'this.error = summary;', 'this.error = summary; this.isFinished ||= this.attempts > 0;'),
+    cron('planned-time', 'this.error = summary;', 'this.error = summary; if (this.attempts > 0) this.finish("used");'),
   ],
   [
     'vanished',
@@ -187,13 +182,13 @@ for (const [rule, name, only, edit, firstSeed] of [
     'stalled',
     'jitter is not limited by the window',
     ['jitter'],
-    cron('planned-time', 'next() * limitMs', 'next() * jitterMs'),
+    cron('planned-time', 'next() * limitMs', 'next() * schedule.jitterMs'),
   ],
   [
     'retried after a stop',
     'a pending retry ignores it',
     ['stop', 'throw'],
-    cron('planned-time', 'stop?.plannedAt', 'stop?.at'),
+    cron('starter', 'stop?.plannedAt', 'stop?.at'),
     14,
   ],
   ['wrong replica', 'a replica reports only once', ['throw'], cron('presence', 'this.#plan(pauseMs)', '')],

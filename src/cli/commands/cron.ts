@@ -1,7 +1,7 @@
-import { JOBS } from '../../core/jobs/history/jobs.js'
+import { JOBS } from '../../core/jobs/shared.js'
 import { Calendar } from '../../cron/calendar.js'
 import { splitZone } from '../../cron/expression.js'
-import { StartQueue } from '../../cron/start-queue.js'
+import { ScheduleGroup } from '../../cron/group.js'
 import { ENGINE } from '../../runtime/engine.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { checkStoreDefault, listWarnings } from '../cron/cron-warnings.js'
@@ -61,7 +61,7 @@ export const cron = (parsed: Parsed): Promise<number> =>
       if (!source) assertExecutable(parsed.command[0] ?? '')
       checkStoreDefault(parsed, session)
       for (const warning of listWarnings(list, wall())) session.warn(warning)
-      StartQueue.of(session.leases[JOBS]).hasLastChance = false
+      ScheduleGroup.of(session.leases[JOBS]).queue.hasLastChance = false
       const hooks = new Hooks(session, scripts)
       const scheduler = new Scheduler({
         session,

@@ -1,7 +1,8 @@
 /** `holdfast pause`, `resume`, `trigger` and `stop`. Each exits with 1 if the key has no job. */
 import { hostname, userInfo } from 'node:os'
 import { awaitRun, MAX_REASON_BYTES, type TriggerResult } from '../../core/jobs/control/operations.js'
-import { JOBS } from '../../core/jobs/history/jobs.js'
+import { readStatus } from '../../core/jobs/queries.js'
+import { JOBS } from '../../core/jobs/shared.js'
 import type { Leases } from '../../core/leases.js'
 import { describePause, explainReplicas } from '../../display/job-reasons.js'
 import { fullTime } from '../../display/wall-time.js'
@@ -52,7 +53,7 @@ export async function trigger(parsed: Parsed): Promise<number> {
     const next = waitMs === undefined ? `for the result, see ${history}` : 'waiting for the run to end'
     const what = `${JSON.stringify(key)} for ${fullTime(+stored.plannedAt)} (store: ${target.location})`
     if (!json) say(`triggered ${what}; ${next}`)
-    const job = await jobs.status(key, undefined, 'replicas').catch(() => null)
+    const job = await readStatus(jobs, key, 'replicas').catch(() => null)
     const obstacle = job && explainReplicas(job)
     if (obstacle) say(`${obstacle}; the trigger expires at ${fullTime(+stored.expiresAt)}`)
     return waitMs === undefined ? stored : awaitRun(jobs, key, stored, jobs.clock.now() + waitMs)

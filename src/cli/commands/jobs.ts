@@ -1,7 +1,8 @@
 import { isatty } from 'node:tty'
 import { healthOf } from '../../core/jobs/history/events.js'
-import { JOBS } from '../../core/jobs/history/jobs.js'
 import { type JobStatus, unreadableStatus } from '../../core/jobs/history/status.js'
+import { listJobs } from '../../core/jobs/queries.js'
+import { JOBS } from '../../core/jobs/shared.js'
 import type { Leases } from '../../core/leases.js'
 import { explain } from '../../display/job-reasons.js'
 import type { LeaseError } from '../../errors.js'
@@ -35,7 +36,7 @@ export async function jobs(parsed: Parsed): Promise<number> {
   const target = resolveTarget(parsed)
   const absent: string[] = []
   const all = await withLeases(target, async (leases, store) => {
-    const found = await collect(leases[JOBS].list(prefix, metrics ? 'none' : 'replicas'), json ? undefined : store)
+    const found = await collect(listJobs(leases[JOBS], prefix, metrics ? 'none' : 'replicas'), json ? undefined : store)
     for (const key of expected) {
       if (found.some((job) => job.key === key)) continue
       const job = await readUnlisted(leases, key)

@@ -1,6 +1,7 @@
 import { stat } from 'node:fs/promises'
 import { tryParse } from '../../core/jobs/history/format.js'
-import { JOBS } from '../../core/jobs/history/jobs.js'
+import { listKeys } from '../../core/jobs/queries.js'
+import { JOBS } from '../../core/jobs/shared.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
 import { UsageErrors } from '../exit.js'
@@ -89,7 +90,7 @@ export class Reloader {
     try {
       // `jobs()` would keep every history of `once()` in memory, and read more about each.
       const isScheduled = (value: string) => Boolean(tryParse(value)?.schedules.length)
-      const keys = await session.leases[JOBS].keys(Number.POSITIVE_INFINITY, isScheduled)
+      const keys = await listKeys(session.leases[JOBS], Number.POSITIVE_INFINITY, isScheduled)
       for (const key of keys.filter((each) => !scheduler.has(each)).sort()) {
         const { schedule } = (await session.leases.history(key).catch(() => null)) ?? {}
         if (schedule && 'cron' in schedule) others.push(key)

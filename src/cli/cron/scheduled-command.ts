@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { LeaseEvent } from '../../core/events.js'
 import type { JobEvent } from '../../core/jobs/history/events.js'
-import { JOBS } from '../../core/jobs/history/jobs.js'
+import { JOBS } from '../../core/jobs/shared.js'
 import { coreOf, releaseUnused } from '../../core/lease.js'
 import { Calendar } from '../../cron/calendar.js'
 import { type DueRun, ScheduledJob } from '../../cron/job.js'

@@ -1,6 +1,6 @@
 import { healthOf } from '../../core/jobs/history/events.js'
-import { JOBS } from '../../core/jobs/history/jobs.js'
 import { DEFAULT_IDLE_POLL_MS, sleepsWhenIdle } from '../../core/jobs/idle-poll.js'
+import { JOBS } from '../../core/jobs/shared.js'
 import type { Leases } from '../../core/leases.js'
 import type { LeaseError } from '../../errors.js'
 import { JOB_METRICS } from '../../metrics/job-table.js'

@@ -1,5 +1,5 @@
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
-import { JOBS } from '../../core/jobs/history/jobs.js'
+import { JOBS } from '../../core/jobs/shared.js'
 import type { Leases } from '../../core/leases.js'
 import { JOB_METRICS, observeAlerts } from '../../metrics/job-table.js'
 import { METRICS, type Metric, samplesOf } from '../../metrics/table.js'

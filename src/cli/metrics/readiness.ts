@@ -1,5 +1,5 @@
 import { historyRecord } from '../../core/jobs/history/format.js'
-import { JOBS } from '../../core/jobs/history/jobs.js'
+import { JOBS } from '../../core/jobs/shared.js'
 import type { Leases } from '../../core/leases.js'
 import { within } from '../../util/within.js'
 

@@ -1,8 +1,8 @@
 /** Acquires the key of a request, and explains why if that is not possible. */
 
 import { acquire, leaseOrThrow } from '../../core/host.js'
-import { JOBS } from '../../core/jobs/history/jobs.js'
 import { beginHeldSlot, recordsToRead } from '../../core/jobs/once.js'
+import { JOBS } from '../../core/jobs/shared.js'
 import type { SlotPlan } from '../../core/jobs/slot-plan.js'
 import { Lease } from '../../core/lease.js'
 import type { AcquireOptions } from '../../core/options.js'

@@ -1,7 +1,7 @@
 /** The messages for a slot that has been used, or whose job is paused. */
 import { formatExactDuration } from '../../connect/duration.js'
 import { toJobPause } from '../../core/jobs/control/status.js'
-import { JOBS } from '../../core/jobs/history/jobs.js'
+import { JOBS } from '../../core/jobs/shared.js'
 import type { SlotPlan } from '../../core/jobs/slot-plan.js'
 import { describePause } from '../../display/job-reasons.js'
 import { fullTime, isoTime } from '../../display/wall-time.js'

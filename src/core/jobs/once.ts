@@ -6,13 +6,12 @@ import { acquireUnlessClosing, checkWork, leaseOrNull } from '../host.js'
 import { coreOf, type Lease } from '../lease.js'
 import { describeCurrentTimeSlot } from '../messages.js'
 import { ACQUIRE_OPTIONS, type AcquireRequest, checkCallOptions, type TryAcquireOptions } from '../options.js'
-import { noteCall } from '../patterns/early-calls.js'
 import { releaseAfterWork, type Work } from '../run.js'
 import { activePause, controlRecord } from './control/format.js'
-import { noteNewHistory, warnIfForgetting } from './entity-warnings.js'
-import { JOBS, type Jobs } from './history/jobs.js'
 import type { HistoryRecord } from './history/record.js'
 import type { RunOutcome } from './history/status.js'
+import type { Jobs } from './jobs.js'
+import { JOBS } from './shared.js'
 import { planSlot, SLOT_OPTIONS, type SlotOptions, type SlotPlan } from './slot-plan.js'
 import { finishRun, type SlotRun, slotText } from './slot-run.js'
 import { startRun } from './start.js'
@@ -62,7 +61,7 @@ export async function once<T>(
   } = options
   if (overdueAfterMs !== undefined) jobs.assertSupported('overdueAfterMs')
   if (isCurrentTime(slot, plan.wallMs)) host.settings.warn('HOLDFAST_SLOT_IS_NOW', describeCurrentTimeSlot(key))
-  const warnIfEarly = noteCall(host.settings.warn, key, plan)
+  const warnIfEarly = jobs.onceWarnings.noteCall(key, plan)
   const request = {
     ...host.options.resolve('wait', { ...rest, waitMs }),
     slot: slotText(plan.slot),
@@ -98,7 +97,7 @@ async function skip(jobs: Jobs, key: string, plan: SlotPlan, reason: 'held' | Sk
   const record = plan.history && jobs.isSupported ? await jobs.peek(key).catch(() => {}) : undefined
   const outcome = record?.runsOf(plan.slot)[0]?.outcome
   if (!outcome) return { ran: false, reason }
-  // This call has held the key, so that run no longer did.
+  // Unless the key was held, this call has had it. A run without a recorded end has then lost it, and probably died.
   return withOutcome({ ran: false, reason }, outcome === 'running' && reason !== 'held' ? 'unknown' : outcome)
 }
 
@@ -125,7 +124,7 @@ function beginRun(
   request: Pick<AcquireRequest, 'options' | 'label'>,
 ): Promise<SlotRun | Skip> {
   const { slot, retry, retainMs, wallMs, history, job } = plan
-  const { warn } = jobs.host.settings
+  const { onceWarnings, unsavedEnds } = jobs
   const { key } = lease
   const hasHistory = history && jobs.isSupported
   return startRun<Skip>(jobs, lease, {
@@ -135,7 +134,7 @@ function beginRun(
       slots.checkFloor(slot, wallMs)
       if (slots.has(slot)) return 'done'
       if (hasHistory && activePause(jobs.controls.known(key), jobs.clock.wall())) return 'paused'
-      if (hasHistory && !plan.wantsHistory && isNewKey) noteNewHistory(warn, key, jobs.clock.now())
+      if (hasHistory && !plan.wantsHistory && isNewKey) onceWarnings.noteNewHistory(key, jobs.clock.now())
       const describe = (record: HistoryRecord) => {
         record.setPlan(job, Math.floor(wallMs))
         record.retainFor(slots.retainMs)
@@ -145,10 +144,12 @@ function beginRun(
         request,
         wallMs,
         retainMs,
-        recordsLater: retry,
+        usesSlotOnSuccess: retry,
+        unsavedEnds,
+        dropsLateEnd: true,
         recordErrors: plan.recordErrors,
         describe: hasHistory ? describe : undefined,
-        onSlotAdded: () => warnIfForgetting(warn, key, slots, plan),
+        onSlotAdded: () => onceWarnings.noteSlot(key, slots, plan),
       }
     },
   })

@@ -1,5 +1,5 @@
 import { LeaseError } from '../../errors.js'
-import type { HeldRef, KeyRecord, Store } from '../../store.js'
+import type { HeldRef, Holding, KeyRecord, Store } from '../../store.js'
 import type { CallContext } from '../../util/cancellation.js'
 import { Acquisition } from '../acquisition.js'
 import type { ActiveLease } from '../active-lease.js'
@@ -10,7 +10,6 @@ import type { ResolvedAcquireOptions } from '../options.js'
 import { Registry } from '../registry.js'
 import { callStore } from '../store-call.js'
 import { HISTORY_SUFFIX } from './history/format.js'
-import { within } from './history/within.js'
 import type { SideRecord } from './side-record.js'
 
 const MAX_TTL_MS = 10_000
@@ -28,31 +27,47 @@ export interface LockedRecord {
 /** Reads side records, and takes the leases on them. Their own registry keeps those out of sight, and of `close()`. */
 export class SideRecords {
   readonly registry: Registry<ActiveLease>
+  readonly patienceMs: number
   readonly #host: PatternHost
   #isClosed = false
+  #callers = 0
 
   constructor(host: PatternHost, store: Store) {
     this.#host = host
     this.registry = new Registry(store, host.settings.environment.clock)
+    this.patienceMs = patienceOf(host.settings)
   }
 
   get isClosed(): boolean {
     return this.#isClosed
   }
 
+  /** Makes one request. After `close()` it is refused, also if it was waiting in the dispatcher's queue. */
+  call<T>(action: string, send: (call: CallContext) => Promise<T> | undefined, timeoutMs = this.patienceMs) {
+    const isRefused = () => this.#isClosed && this.#callers === 0
+    if (isRefused()) return Promise.reject(closedError('closed'))
+    const sendIfOpen = async (call: CallContext) => (isRefused() ? Promise.reject(closedError('closed')) : send(call))
+    return callStore(this.registry.dispatcher, { action, timeoutMs, send: sendIfOpen })
+  }
+
+  /** Lets a read that the application has begun finish after `close()`, on a store that is still open. */
+  forCaller<T>(reading: Promise<T>): Promise<T> {
+    this.#callers++
+    return reading.finally(() => this.#callers--)
+  }
+
   /** Takes no lease and writes nothing. See `ReadOptions` for `sinceGrantTo`. */
-  peek({ name, title }: SideRecord, sinceGrantTo?: string): Promise<readonly string[]> {
-    const { settings } = this.#host
-    const { dispatcher } = this.registry
-    return callStore(dispatcher, {
-      action: `read ${title}`,
-      timeoutMs: patienceOf(settings),
-      send: async (call) =>
-        (await dispatcher.store.peekRecord?.(
-          { namespace: settings.namespace, name },
-          Object.assign(call, { sinceGrantTo }),
-        )) ?? [],
-    })
+  async peek({ name, title }: SideRecord, sinceGrantTo?: string): Promise<readonly string[]> {
+    const { store } = this.registry.dispatcher
+    const key = { namespace: this.#host.settings.namespace, name }
+    const send = (call: CallContext) => store.peekRecord?.(key, Object.assign(call, { sinceGrantTo }))
+    return (await this.call(`read ${title}`, send)) ?? []
+  }
+
+  async inspect(name: string): Promise<Holding | null> {
+    const { store } = this.registry.dispatcher
+    const key = { namespace: this.#host.settings.namespace, name }
+    return (await this.call(`inspect ${JSON.stringify(name)}`, (call) => store.inspect(key, call))) ?? null
   }
 
   /** Replaces the record. After a failure under the lease, `change` is called once more under a new one. */
@@ -100,14 +115,8 @@ export class SideRecords {
     const { owner, fence } = lease
     const held: HeldRef = { key, owner, fence, ttlMs, lockDelayMs: 0, fenceFloor: options.fenceFloor }
     const { dispatcher } = this.registry
-    const call = async <T>(verb: string, send: (call: CallContext) => Promise<T> | undefined) => {
-      if (this.#isClosed) throw closedError('closed')
-      return callStore(dispatcher, {
-        action: `${verb} ${title}`,
-        timeoutMs: patienceOf(options),
-        send: async (context) => send(context),
-      })
-    }
+    const call = <T>(verb: string, send: (call: CallContext) => Promise<T> | undefined) =>
+      this.#isClosed ? Promise.reject(closedError('closed')) : this.call(`${verb} ${title}`, send, patienceOf(options))
     const refused = () => new LeaseError('ERR_LEASE_LOST', `the lease on ${title} ended`)
     return {
       lease,
@@ -129,14 +138,8 @@ export class SideRecords {
     this.registry.track(lease.releaseOnce())
   }
 
-  /** Gives the writes in progress a moment to finish, and then gives up the leases. */
-  async close(writes: ReadonlySet<Promise<unknown>>): Promise<void> {
+  async close(): Promise<void> {
     const { registry } = this
-    const { settings } = this.#host
-    const { clock } = settings.environment
-    // The write of a history can begin that of an archive.
-    const settle = () => Promise.allSettled([...writes])
-    if (writes.size > 0) await within(clock, patienceOf(settings), settle().then(settle))
     this.#isClosed = true
     for (const acquisition of registry.acquisitions.toArray()) acquisition.cancel(closedError('closed'))
     for (const lease of registry.leases.toArray()) registry.track(lease.releaseOnce())

@@ -14,13 +14,13 @@ const VERSION = 1
 export const CAPACITY = 64
 /** A floor further in the future than this is not explained by ordinary clock skew. */
 const MAX_SKEW_MS = 60_000
-const MAX_PROMISES = 4
+const MAX_STARTS = 4
 
 /**
  * A run of a slot under this fencing token, which will write a history entry unless it dies. It has `at` if it has not
  * used the slot up.
  */
-type Promised = readonly [id: Slot, fence: string, at?: number]
+type Start = readonly [id: Slot, fence: string, at?: number]
 
 interface StoredRecord {
   readonly v: typeof VERSION
@@ -28,7 +28,7 @@ interface StoredRecord {
   readonly times: readonly number[]
   readonly names: readonly (readonly [digest: string, order: number])[]
   readonly retainMs?: number
-  readonly promised?: readonly Promised[]
+  readonly promised?: readonly Start[]
 }
 
 export class SlotRecord {
@@ -40,14 +40,14 @@ export class SlotRecord {
   readonly #times = new Set<number>()
   /** The digest of each name, with a number that orders the names by age. */
   readonly #names = new Map<string, number>()
-  readonly #promised = new Map<Slot, Promised>()
+  readonly #starts = new Map<Slot, Start>()
 
   /** Merges the stored values, of which a quorum has one for each member. */
   constructor(key: string, values: readonly string[]) {
     this.#key = key
     for (const value of values) {
       const { floor, times, names, retainMs = 0, promised = [] } = parse(key, value)
-      for (const each of promised) this.#promised.set(each[0], each)
+      for (const each of promised) this.#starts.set(each[0], each)
       this.retainMs = Math.max(this.retainMs, retainMs)
       if (floor !== null) this.#floor = Math.max(this.#floor, floor)
       for (const time of times) this.#times.add(time)
@@ -64,9 +64,14 @@ export class SlotRecord {
     return this.#times.has(time) || (time <= this.#floor && Math.max(...this.#times) <= wallMs + MAX_SKEW_MS)
   }
 
-  /** Returns the fencing token of the run that used the slot, if that run promised a history entry. */
+  /** Returns the fencing token of the run that started the slot, if that run keeps a history. */
+  fenceOf(id: Slot): string | undefined {
+    return this.#starts.get(id)?.[1]
+  }
+
+  /** The name that released schedulers use. */
   promiseOf(id: Slot): string | undefined {
-    return this.#promised.get(id)?.[1]
+    return this.fenceOf(id)
   }
 
   /** Returns each time, and the digest of each name with the approximate time of its run. Earliest first. */
@@ -75,10 +80,10 @@ export class SlotRecord {
     return [...times, ...[...this.#names].map(([id, at]) => ({ id, at }))].sort((a, b) => a.at - b.at)
   }
 
-  /** Like `entries`, with the slots that a run has promised and left unused. */
+  /** Like `entries`, with the slots that a run has started and left unused. */
   begun(): { readonly id: Slot; readonly at: number }[] {
     const used = this.entries()
-    const unused = [...this.#promised.values()].flatMap(([id, , at]) =>
+    const unused = [...this.#starts.values()].flatMap(([id, , at]) =>
       at === undefined || used.some((each) => each.id === id) ? [] : { id, at },
     )
     return [...used, ...unused].sort((a, b) => a.at - b.at)
@@ -101,7 +106,7 @@ export class SlotRecord {
     const future = [...this.#times].filter((time) => time > wallMs + MAX_SKEW_MS)
     for (const time of future) {
       this.#times.delete(time)
-      this.#promised.delete(time)
+      this.#starts.delete(time)
     }
     if (future.length > 0) this.#floor = Math.min(this.#floor, Math.floor(wallMs))
     return future.length > 0
@@ -109,8 +114,8 @@ export class SlotRecord {
 
   /** With `fence`, a reader takes the slot's run for dead if it has neither the key nor a history entry. */
   add(slot: Slot, wallMs: number, retainMs = 0, fence?: bigint): void {
-    if (fence === undefined) this.#promised.clear()
-    else this.#promised.set(idOf(slot), [idOf(slot), String(fence)])
+    if (fence === undefined) this.#starts.clear()
+    else this.#starts.set(idOf(slot), [idOf(slot), String(fence)])
     this.retainMs = Math.max(this.retainMs, retainMs)
     if (typeof slot === 'number') this.#times.add(slot)
     // A plain counter would restart when the record expires, and rank below a copy that one member has kept.
@@ -123,9 +128,9 @@ export class SlotRecord {
   }
 
   /** Like `add` with a fencing token, but the slot can still run. */
-  promise(slot: Slot, wallMs: number, retainMs: number, fence: bigint): void {
-    this.#promised.delete(idOf(slot))
-    this.#promised.set(idOf(slot), [idOf(slot), String(fence), typeof slot === 'number' ? slot : Math.floor(wallMs)])
+  noteStart(slot: Slot, wallMs: number, retainMs: number, fence: bigint): void {
+    this.#starts.delete(idOf(slot))
+    this.#starts.set(idOf(slot), [idOf(slot), String(fence), typeof slot === 'number' ? slot : Math.floor(wallMs)])
     this.retainMs = Math.max(this.retainMs, retainMs)
   }
 
@@ -135,7 +140,7 @@ export class SlotRecord {
     const floor = times.at(-CAPACITY - 1) ?? (Number.isFinite(this.#floor) ? this.#floor : null)
     const names = [...this.#names].sort(([, a], [, b]) => a - b)
     const stored: StoredRecord = { v: VERSION, floor, times: times.slice(-CAPACITY), names: names.slice(-CAPACITY) }
-    const promised = [...this.#promised.values()].slice(-MAX_PROMISES)
+    const promised = [...this.#starts.values()].slice(-MAX_STARTS)
     const { retainMs } = this
     return JSON.stringify({ ...stored, ...(retainMs > 0 && { retainMs }), ...(promised.length > 0 && { promised }) })
   }

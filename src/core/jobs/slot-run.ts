@@ -15,7 +15,7 @@ type SlotFailure = RunFailure & { readonly isFinal?: boolean }
 /** A run whose work may start. */
 export interface SlotRun {
   /** Whether the slot is recorded only after success, for which the lease must still be held. */
-  readonly recordsLater: boolean
+  readonly usesSlotOnSuccess: boolean
   /**
    * Call this when the work has ended, before releasing the lease. It rejects only if the work succeeded, the lease is
    * valid and the slot could not be recorded.
@@ -43,22 +43,22 @@ export const slotText = (slot: Slot): string =>
 /** Unlike a loss that the store reports, these cannot have happened earlier than they were noticed. */
 const LOCAL_ENDS: readonly unknown[] = ['expired', 'max-hold', 'closed']
 
-/** With `recordsLater`, a success calls `write` to record the slot. */
+/** With `usesSlotOnSuccess`, a success calls `write` to record the slot. */
 export function runningSlot(
   lease: ActiveLease,
   recorder: RunRecorder,
   write: () => Promise<void>,
-  recordsLater: boolean,
+  usesSlotOnSuccess: boolean,
 ): SlotRun {
   // Work that ignores its signal may never end.
   lease.addEndListener(() => lease.lost && void recorder.end())
   let usingSlot: Promise<boolean> | undefined
   const run = {
-    recordsLater,
+    usesSlotOnSuccess,
     onStop: (listener: (by: string) => void) =>
       recorder.watchForStop((by) => {
         // The work may never end, so this does not wait for it.
-        if (recordsLater)
+        if (usesSlotOnSuccess)
           usingSlot = write().then(
             () => true,
             () => false,
@@ -84,7 +84,7 @@ export function runningSlot(
       try {
         const isUsed = usingSlot && (await usingSlot)
         if (failure && !failure.isFinal && !isUsed) return
-        if (recordsLater && !isUsed) await write()
+        if (usesSlotOnSuccess && !isUsed) await write()
         run.isComplete = lease.isHeld
       } catch (error) {
         // The caller reports a loss, together with the result.
@@ -110,7 +110,7 @@ export async function finishRun<T>(host: PatternHost, active: ActiveLease, run: 
       lease.assertHeld()
       // The slot can be recorded only under the lease, so an early release takes effect when the work has ended.
       value = await work(
-        run.recordsLater ? new SharedLease(active, async () => (active.lost ? 'lost' : 'released')) : lease,
+        run.usesSlotOnSuccess ? new SharedLease(active, async () => (active.lost ? 'lost' : 'released')) : lease,
       )
       // Work that has the signal may have returned early. Other work has run to its end.
       if (stop && active.isSignalUsed) throw stop

@@ -14,8 +14,8 @@
  */
 import { sleep } from '../../runtime/environment.js'
 import type { ActiveLease } from '../active-lease.js'
-import type { Jobs } from './history/jobs.js'
 import { type RunDetails, RunRecorder } from './history/run.js'
+import type { SharedJobs } from './shared.js'
 import { type Slot, SlotRecord } from './slot-record.js'
 import { runningSlot, type SlotRun, slotText } from './slot-run.js'
 
@@ -36,7 +36,7 @@ export interface RunPlan extends RunDetails {
   readonly wallMs: number
   readonly retainMs: number
   /** The slot is written only after success. */
-  readonly recordsLater?: boolean
+  readonly usesSlotOnSuccess?: boolean
   /** The work must not start unless the history has counted the attempt. */
   readonly countsAttempt?: boolean
   /** A failed write is repeated under the same lease, because no caller is there to handle the error. */
@@ -47,14 +47,15 @@ export interface RunPlan extends RunDetails {
   readonly onSlotAdded?: () => void
 }
 
-const unconfirmedWrites = new WeakSet<Error>()
+/** A global symbol, because `holdfast/node-cron` can come from another copy of this package. */
+const MAY_HAVE_USED_SLOT = Symbol.for('holdfast.mayHaveUsedSlot')
 
 /** Returns whether the call that failed with this error may have used up its slot without running the work. */
-export const mayHaveUsedSlot = (error: Error): boolean => unconfirmedWrites.has(error)
+export const mayHaveUsedSlot = (error: Error): boolean => MAY_HAVE_USED_SLOT in Object(error)
 
 /** Steps 2 to 5. Does not release the lease. */
 export async function startRun<Skip extends string | null>(
-  jobs: Jobs,
+  jobs: SharedJobs,
   lease: ActiveLease,
   rules: StartRules<Skip>,
 ): Promise<SlotRun | Skip> {
@@ -72,30 +73,30 @@ export async function startRun<Skip extends string | null>(
     lease.trace?.job?.('skipped')
     return plan
   }
-  const { slot, wallMs, recordsLater = false, countsAttempt } = plan
+  const { slot, wallMs, usesSlotOnSuccess = false, countsAttempt } = plan
   const send = (write: () => Promise<void>) => (plan.repeatsWrites ? repeat(jobs, lease, write) : write())
   const recorder = new RunRecorder(jobs, lease, plan)
   if (countsAttempt) await send(() => recorder.count())
 
   // Step 4. A slot that precedes its history entry has the fencing token, by which readers notice a death in between.
-  const precedesEntry = plan.describe && !recordsLater && !countsAttempt
+  const precedesEntry = plan.describe && !usesSlotOnSuccess && !countsAttempt
   slots.add(slot, wallMs, plan.retainMs, precedesEntry ? fence : undefined)
   plan.onSlotAdded?.()
   const writeSlot = () => send(() => writeSlots(lease, slots))
   try {
     recorder.prepare()
-    if (!recordsLater) await writeSlot()
+    if (!usesSlotOnSuccess) await writeSlot()
   } catch (error) {
-    unconfirmedWrites.add(error as Error)
+    Reflect.defineProperty(Object(error), MAY_HAVE_USED_SLOT, { value: true })
     recorder.cancel(error)
     throw error
   }
 
   // Step 5. Work that blocks the event loop and then dies must leave a trace: in the history, or else in the slots.
   const isInHistory = await recorder.start()
-  if (!isInHistory && recordsLater) {
+  if (!isInHistory && usesSlotOnSuccess) {
     const unused = new SlotRecord(key, values)
-    unused.promise(slot, wallMs, slots.retainMs, fence)
+    unused.noteStart(slot, wallMs, slots.retainMs, fence)
     await writeSlots(lease, unused, 0).catch((error) => {
       // The write may still arrive, and would replace the one that records the slot.
       void recorder.end({ error })
@@ -105,14 +106,14 @@ export async function startRun<Skip extends string | null>(
 
   lease.resumeHoldLimits()
   if (plan.reportLifeMs) recorder.reportLife(plan.reportLifeMs)
-  return runningSlot(lease, recorder, writeSlot, recordsLater)
+  return runningSlot(lease, recorder, writeSlot, usesSlotOnSuccess)
 }
 
 const writeSlots = (lease: ActiveLease, slots: SlotRecord, retries?: number): Promise<void> =>
   lease.writeRecord({ value: slots.encode(), retainMs: slots.retainMs }, retries)
 
 /** Giving up after a lost reply would use up the slot or the attempt. */
-async function repeat(jobs: Jobs, lease: ActiveLease, write: () => Promise<void>): Promise<void> {
+async function repeat(jobs: SharedJobs, lease: ActiveLease, write: () => Promise<void>): Promise<void> {
   const until = jobs.clock.now() + Math.max(lease.ttlMs, MIN_REWRITE_MS)
   for (;;) {
     try {

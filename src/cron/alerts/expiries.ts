@@ -1,7 +1,7 @@
 /** Follows each trigger that this process has heard of until it starts or expires, even if the store loses it. */
 import { EXPIRY_DELAY_MS, type StoredTrigger, triggerSlot } from '../../core/jobs/control/format.js'
 import type { JobRun } from '../../core/jobs/history/status.js'
-import type { ScheduleContext } from '../planned-time.js'
+import type { ScheduleContext } from '../context.js'
 import type { FailureId, JobAlert } from './failure.js'
 
 export class Expiries {

@@ -3,10 +3,11 @@
 import type { JobTrigger } from '../../core/jobs/control/status.js'
 import type { HistoryRecord } from '../../core/jobs/history/record.js'
 import type { JobRun } from '../../core/jobs/history/status.js'
+import { Alarm } from '../../core/jobs/tasks.js'
 import { MAX_MS } from '../../core/options.js'
-import type { Timer } from '../../runtime/environment.js'
-import type { PlannedTime, ScheduleContext } from '../planned-time.js'
-import { MISS_DELAY_MS } from '../schedule-history.js'
+import type { ScheduleContext } from '../context.js'
+import type { PlannedTime } from '../planned-time.js'
+import { isExcused, MISS_DELAY_MS, windowEnd } from '../schedule.js'
 import { Expiries } from './expiries.js'
 import { alertOf, type FailureId, idOf, type JobAlert } from './failure.js'
 import { Outage } from './outage.js'
@@ -54,9 +55,9 @@ export class AlertMonitor {
   /** The history may lack their ends. */
   #ownSuccesses: FailureId[] = []
   #ownRun: FailureId | undefined
-  /** The entries that have already caused a check. */
+  /** The entries of the view that are neither successes nor settled. Each has caused a check. */
   #examined: string[] = []
-  #next: { readonly at: number; readonly timer: Timer } | undefined
+  readonly #nextCheck: Alarm
   #working: Promise<void> = Promise.resolve()
   #isReportQueued = false
   #deferredAt: number | undefined
@@ -68,6 +69,7 @@ export class AlertMonitor {
     this.#outage = new Outage(context.jobs.clock)
     this.#expiries = new Expiries(context)
     this.#horizon = context.jobs.clock.wall() - LOOK_BACK_MS
+    this.#nextCheck = new Alarm(context.jobs.clock, context.stopped, () => this.#enqueue(() => this.#check()))
   }
 
   /** Plans a check if the history has something new other than a success. */
@@ -79,7 +81,7 @@ export class AlertMonitor {
     const marks = open.map(({ slot, attempt, outcome }) => `${outcome} ${attempt} ${slot}`)
     const added = marks.filter((mark) => !this.#examined.includes(mark))
     this.#examined = marks
-    if (added.length > 0) this.#plan(added.every((mark) => mark.startsWith('running')) ? WATCH_MS : 0)
+    if (added.length > 0) this.#nextCheck.within(added.every((mark) => mark.startsWith('running')) ? WATCH_MS : 0)
   }
 
   /** Call this when the job's triggers have been read. */
@@ -89,7 +91,7 @@ export class AlertMonitor {
 
   /** Plans a check for a run that may not be in the history yet. */
   expectRun(): void {
-    this.#plan(HEAD_START_MS)
+    this.#nextCheck.within(HEAD_START_MS)
   }
 
   began(id: FailureId): void {
@@ -110,11 +112,11 @@ export class AlertMonitor {
 
   /** Reports the times that a failing store kept from starting here. Another replica may have run them. */
   historyFailed(): void {
-    const { key, history } = this.#context
+    const { key, registrar } = this.#context
     for (const time of this.#times.values()) {
-      if (!time.error || time.attempts > 0 || time.isFinished || !this.#isClosed(time.at)) continue
-      time.isFinished = true
-      if (!history.isExcused(time.at) && !history.isPassed(time.at)) this.#outage.add(time.at, time.error)
+      if (!time.error || time.state !== 'due' || !this.#isClosed(time.at)) continue
+      time.finish('unreachable')
+      if (!isExcused(this.#context, time.at) && !registrar.isPassed(time.at)) this.#outage.add(time.at, time.error)
     }
     const alert = this.#outage.takeAlert(key)
     // What the history later shows about these times is reported as usual.
@@ -123,7 +125,6 @@ export class AlertMonitor {
 
   /** Call this when the schedule has stopped. The failures of other replicas are left to those that remain. */
   stop(): Promise<void> {
-    this.#next?.timer.cancel()
     return this.#working.then(() => this.#report())
   }
 
@@ -138,7 +139,7 @@ export class AlertMonitor {
     this.#enqueue(async () => {
       this.#isReportQueued = false
       await this.#report()
-      if (this.#suspects.size > 0) this.#plan(HEAD_START_MS)
+      if (this.#suspects.size > 0) this.#nextCheck.within(HEAD_START_MS)
     })
   }
 
@@ -146,35 +147,30 @@ export class AlertMonitor {
     this.#working = this.#working.then(step)
   }
 
-  #plan(delayMs: number): void {
-    const { jobs, stopped } = this.#context
-    const at = jobs.clock.now() + delayMs
-    if (stopped.aborted || (this.#next && this.#next.at <= at)) return
-    this.#next?.timer.cancel()
-    const timer = jobs.clock.timer(delayMs, () => this.#enqueue(() => this.#check()))
-    this.#next = { at, timer }
-  }
-
   async #check(): Promise<void> {
     const { jobs, stopped } = this.#context
-    this.#next = undefined
+    this.#nextCheck.clear()
     if (stopped.aborted) return
     const readAt = jobs.clock.now()
     const isOpen = await this.#read(readAt).catch(() => undefined)
     const isRead = isOpen !== undefined
     await this.#awaitLateEnds(isRead)
     await this.#report({ readAt, isRead })
-    if (isOpen !== false || this.#suspects.size > 0) this.#plan(WATCH_MS)
+    if (isOpen !== false || this.#suspects.size > 0) this.#nextCheck.within(WATCH_MS)
     for (const { seenAt, deadAt = seenAt + HEAD_START_MS } of this.#suspects.values())
-      if (deadAt > readAt) this.#plan(Math.max(Math.ceil(deadAt - jobs.clock.now()), 0))
+      if (deadAt > readAt) this.#nextCheck.within(Math.max(Math.ceil(deadAt - jobs.clock.now()), 0))
     const { nextInMs } = this.#expiries
-    if (isRead && nextInMs < MAX_MS) this.#plan(Math.max(Math.ceil(nextInMs), 0))
+    if (isRead && nextInMs < MAX_MS) this.#nextCheck.within(Math.max(Math.ceil(nextInMs), 0))
   }
 
   /** Resolves with whether another replica is running the job. */
   async #read(readAt: number): Promise<boolean> {
-    const { jobs, key, stopped } = this.#context
-    const status = await jobs.ownStatus(key, stopped)
+    const { jobs, key, history, stopped } = this.#context
+    const record = await history.read()
+    stopped.throwIfAborted()
+    // The run that was being watched has usually succeeded. Only a trigger can then be unaccounted for.
+    if (this.#examined.length + this.#suspects.size + jobs.controls.known(key).triggers.length === 0) return false
+    const status = await jobs.ownStatus(key, stopped, record)
     stopped.throwIfAborted()
     const { runs = [], triggers = [] } = status ?? {}
     const oldest = runs.findIndex(({ attempt, startedAt }) => attempt && Number(startedAt) < this.#horizon)
@@ -219,11 +215,11 @@ export class AlertMonitor {
 
   /** Without a preceding `check`, only what this process saw happen can be due. */
   async #report(check?: Check): Promise<void> {
-    const { jobs, history, stopped } = this.#context
+    const { jobs, stopped } = this.#context
     for (const [id, { alert }] of this.#suspects) {
-      const isExcused = alert.outcome === 'missed' && !alert.triggered && history.isExcused(+alert.plannedAt)
-      const isRerun = !this.#isLast(alert) && this.#times.get(+alert.plannedAt)?.isRerun
-      if (isExcused || isRerun || this.#reporter.has(id)) this.#suspects.delete(id)
+      const wasPaused = alert.outcome === 'missed' && !alert.triggered && isExcused(this.#context, +alert.plannedAt)
+      const isRerun = !this.#isLast(alert) && this.#times.get(+alert.plannedAt)?.state === 'rerun'
+      if (wasPaused || isRerun || this.#reporter.has(id)) this.#suspects.delete(id)
     }
     const due = [...this.#suspects].flatMap(([id, suspect]) => {
       const alert = this.#dueAlert(suspect, stopped.aborted ? undefined : check)
@@ -255,11 +251,11 @@ export class AlertMonitor {
   /** Returns whether a planned time that has attempts left will not get another. */
   #isGivenUp(plannedAt: number): boolean {
     const time = this.#times.get(plannedAt)
-    return this.#isClosed(plannedAt) || (time?.isFinished === true && time.attempts <= this.#context.retries)
+    return this.#isClosed(plannedAt) || (time?.ending !== undefined && time.attempts <= this.#context.retries)
   }
 
   #isClosed(plannedAt: number): boolean {
-    const { jobs, history } = this.#context
-    return jobs.clock.wall() > history.windowEnd(plannedAt, this.#times.get(plannedAt)?.aliveAt) + MISS_DELAY_MS
+    const closesAt = windowEnd(this.#context, plannedAt, this.#times.get(plannedAt)?.aliveAt)
+    return this.#context.jobs.clock.wall() > closesAt + MISS_DELAY_MS
   }
 }

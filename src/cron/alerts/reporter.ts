@@ -7,14 +7,14 @@
 import { notify } from '../../core/events.js'
 import { triggerSlot } from '../../core/jobs/control/format.js'
 import type { AlertDelivery } from '../../core/jobs/history/events.js'
-import { within } from '../../core/jobs/history/within.js'
 import { sideRecord } from '../../core/jobs/side-record.js'
 import type { LockedRecord } from '../../core/jobs/side-records.js'
 import { MAX_RETAIN_MS } from '../../core/jobs/slot-record.js'
 import type { LeaseError } from '../../errors.js'
 import { backoff } from '../../util/backoff.js'
+import { within } from '../../util/within.js'
+import type { ScheduleContext } from '../context.js'
 import { ErrorLog } from '../error-log.js'
-import type { ScheduleContext } from '../planned-time.js'
 import type { FailureId, JobAlert } from './failure.js'
 
 export type AlertListener = (alert: JobAlert) => unknown

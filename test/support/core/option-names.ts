@@ -1,10 +1,11 @@
 /** The names of the options that each call of the core accepts, from the lists with which it validates them. */
 
 import { ADOPT_OPTIONS } from '../../../src/core/adopt.js'
+import { CLEAR_HISTORY_OPTIONS } from '../../../src/core/jobs/clear.js'
 import { PAUSE_OPTIONS, TRIGGER_OPTIONS } from '../../../src/core/jobs/control/operations.js'
 import { STOP_OPTIONS } from '../../../src/core/jobs/control/stop.js'
-import { CLEAR_HISTORY_OPTIONS, HISTORY_OPTIONS } from '../../../src/core/jobs/history/jobs.js'
 import { ONCE_OPTIONS } from '../../../src/core/jobs/once.js'
+import { HISTORY_OPTIONS } from '../../../src/core/jobs/queries.js'
 import { REVOKE_OPTIONS } from '../../../src/core/leases.js'
 import { ACQUIRE_OPTIONS, LEASES_OPTIONS, TRY_OPTIONS } from '../../../src/core/options.js'
 import { ELECT_OPTIONS } from '../../../src/core/patterns/election.js'

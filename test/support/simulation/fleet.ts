@@ -71,6 +71,7 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
     const link =
       (method: string) =>
       async (...args) => {
+        self.sent++
         await travel()
         if (fleet.store === 'down') throw new core.StoreError('connection refused', 'none')
         if (fleet.store === 'grace' && method === 'acquire')
@@ -101,6 +102,8 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
       clock,
       leases,
       isAlive: true,
+      /** The number of calls that it has made to the store. */
+      sent: 0,
       sleep: (ms: number) => core.sleep(clock, ms),
       /** Never resolves, so that work can return it. */
       kill() {

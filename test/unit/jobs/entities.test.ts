@@ -1,8 +1,7 @@
 /** The warnings about calling `once()` for every order or webhook. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { noteNewHistory } from '../../../src/core/jobs/entity-warnings.js'
-import { JOBS } from '../../../src/core/jobs/history/jobs.js'
+import { JOBS } from '../../../src/core/jobs/shared.js'
 import { schedule } from '../../../src/cron/index.js'
 import { testLeases } from '../../../src/testing/index.js'
 
@@ -45,8 +44,7 @@ test('histories for 2,000 new keys warn, but schedules, repeated keys and explic
   const { leases, advance, warnings } = setup(t)
   const deliver = (id: unknown, options = {}) => leases.once(`webhook:${id}`, { slot: 'handled', ...options }, work)
   // Real calls would take seconds.
-  for (let id = 2; id < 2_000; id++)
-    noteNewHistory(leases[JOBS].host.settings.warn, 'earlier', leases[JOBS].clock.now())
+  for (let id = 2; id < 2_000; id++) leases[JOBS].onceWarnings.noteNewHistory('earlier', leases[JOBS].clock.now())
   await deliver(1)
   await deliver(1, { slot: 'again' })
   await deliver('wanted', { history: true })

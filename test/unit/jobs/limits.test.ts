@@ -1,8 +1,9 @@
 /** Many schedules in one process: the limit on starts, and `maxRunningJobs`. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { StartQueue } from '../../../src/cron/start-queue.js'
 import { explain } from '../../../src/display/job-reasons.js'
-import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+import { createFleet, DAY, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const DUE = Date.parse('2030-01-01T02:00Z')
 const NIGHTLY = { cron: '0 2 * * *' }
@@ -49,7 +50,8 @@ test('the earliest deadline goes first, a waiting job holds no key, and a miss n
 test('a trigger waits for the limit, and a stopped schedule gives up its place', async () => {
   const fleet = newFleet()
   const replica = fleet.replica({ maxRunningJobs: 1 })
-  const [, waiting] = ['a', 'b'].map((key) => replica.schedule(NIGHTLY, lasting(MINUTE), key))
+  replica.schedule(NIGHTLY, lasting(MINUTE), 'a')
+  const waiting = replica.schedule({ ...NIGHTLY, catchUpMs: HOUR + SECOND }, lasting(MINUTE), 'b')
   replica.schedule({ cron: '0 9 * * *' }, undefined, 'c')
   await fleet.until(DUE + SECOND)
   await fleet.env.runUntil(Promise.all([waiting.stop(), replica.leases.triggerJob('c')]))
@@ -57,6 +59,54 @@ test('a trigger waits for the limit, and a stopped schedule gives up its place',
   assert.deepEqual(started(fleet), ['a'])
   await fleet.until(DUE + 70 * SECOND)
   assert.deepEqual(started(fleet), ['a', 'c'])
+})
+
+test('a limit that lets eight of ten jobs run does not starve the same two every night', async () => {
+  const fleet = newFleet()
+  for (let night = 0; night < 7; night++) {
+    const replica = fleet.replica({ maxRunningJobs: 1 })
+    for (const key of keys(10)) replica.schedule(NIGHTLY, lasting(8 * MINUTE), key)
+    await fleet.until(DUE + night * DAY + 2 * HOUR)
+    await fleet.env.runUntil(replica.leases.close())
+    await fleet.until(DUE + (night + 1) * DAY - MINUTE)
+  }
+  assert.equal(fleet.starts.length, 7 * 8)
+  assert.deepEqual([...new Set(started(fleet))].sort(), keys(10))
+})
+
+test('at 60 ms, three replicas share 400 jobs, and seldom take the key of one that has run', async () => {
+  const fleet = newFleet()
+  const replicas = [1, 2, 3].map(() => fleet.replica())
+  for (const replica of replicas) for (const key of keys(400)) replica.schedule({ cron: '* * * * *' }, undefined, key)
+  let tries = 0
+  fleet.intercept = ({ method, name }) => void (method === 'acquire' && !name.includes('#') && tries++)
+  await fleet.until(DUE + 10 * SECOND)
+  assert.equal(new Set(started(fleet)).size, 400)
+  assert.equal(fleet.starts.length, 400)
+  for (const { name } of replicas) assert.ok(fleet.starts.filter(({ replica }) => replica === name).length > 100, name)
+  assert.ok(tries < 2 * 400, `${tries} tries`)
+  assert.deepEqual(fleet.warnings, [])
+})
+
+test('admitting a start does not examine every waiting schedule', () => {
+  const queue = new StartQueue(newFleet().env)
+  const woken = []
+  let reads = 0
+  const starters = keys(2_000).map(() => ({
+    wake() {
+      woken.push(this)
+    },
+  }))
+  const deadlineOf = (starter) => DUE + HOUR - starters.indexOf(starter)
+  for (const starter of starters) {
+    const request = { isPoll: false }
+    Object.defineProperty(request, 'deadline', { get: () => ++reads && deadlineOf(starter) })
+    queue.enter(starter, request)
+  }
+  for (const starter of starters.slice(0, 32)) queue.leave(starter)
+  for (const starter of woken) queue.leave(starter)
+  assert.deepEqual(woken.map(deadlineOf), starters.slice(32).map(deadlineOf).reverse())
+  assert.ok(reads < 5 * starters.length, `${reads} reads`)
 })
 
 test('polls for jobs that run elsewhere do not keep a later deadline from the only place', async () => {

@@ -24,7 +24,7 @@ interface ArchiverOwner {
   readonly sideRecords: SideRecords
   readonly clock: Clock
   readonly isClosed: boolean
-  track?(write: Promise<unknown>): void
+  track(write: Promise<unknown>): void
   warn(error: unknown): void
 }
 
@@ -57,7 +57,7 @@ export class Archiver {
     if (this.#waiting.size >= MAX_WAITING) return
     const earlier = this.#waiting.get(record.key) ?? []
     this.#waiting.set(record.key, [...earlier.slice(-MAX_RUNS), { record, message }])
-    if (this.#writing.size < MAX_WRITERS) this.#jobs.track?.(this.#writeWaiting())
+    if (this.#writing.size < MAX_WRITERS) this.#jobs.track(this.#writeWaiting())
   }
 
   /** Clearing the history only hides the archive, whose message can be a secret. */

@@ -1,6 +1,7 @@
 /** Reads and writes the pauses and triggers of jobs, and remembers them for the jobs that this process runs. */
 import type { LeaseError } from '../../../errors.js'
 import { type Clock, sleep } from '../../../runtime/environment.js'
+import type { Cancellation } from '../../../store.js'
 import { backoff } from '../../../util/backoff.js'
 import { errorMessage } from '../../../util/error-message.js'
 import type { Settings } from '../../options.js'
@@ -55,16 +56,18 @@ export class Controls {
   readonly #sideRecords: SideRecords
   readonly #settings: Settings
   readonly #clock: Clock
+  readonly #closing: Cancellation
   /** Has only the jobs that somebody has paused or triggered. */
   readonly #known = new Map<string, Control>()
   readonly #restoring = new Set<string>()
   readonly #followers = new Map<string, () => void>()
 
-  constructor(sideRecords: SideRecords, settings: Settings) {
+  constructor(sideRecords: SideRecords, settings: Settings, closing: Cancellation) {
     this.#sideRecords = sideRecords
     this.#settings = settings
     this.#clock = settings.environment.clock
-    this.inbox = new Inbox(sideRecords, this.#clock)
+    this.#closing = closing
+    this.inbox = new Inbox(sideRecords, this.#clock, closing)
   }
 
   known(key: string): Control {
@@ -91,8 +94,8 @@ export class Controls {
     this.#followers.get(key)?.()
   }
 
-  /** Keeps `known` current during a run, and reports each change. Returns a function that stops. Absent in 0.4.0. */
-  follow?(key: string, onChange: () => void): () => void {
+  /** Keeps `known` current during a run, and reports each change. Returns a function that stops. */
+  follow(key: string, onChange: () => void): () => void {
     let unwatch: (() => void) | undefined
     const timer = this.#clock.timer(FOLLOW_AFTER_MS, () => {
       unwatch = this.inbox.watch(key, () => this.load(key))
@@ -111,7 +114,7 @@ export class Controls {
     this.#restoring.add(key)
     const change: ControlChange = (stored) =>
       hasLostChange(stored, this.known(key), this.#clock.wall()) ? { pauses: this.known(key).pauses } : {}
-    for (let tries = 0; ; tries++) {
+    for (let tries = 0; !this.#closing.aborted; tries++) {
       try {
         await this.update(key, change, this.known(key).order)
         // The record may have a new trigger, which the replicas accept only once its order is restored.
@@ -119,9 +122,10 @@ export class Controls {
         break
       } catch (error) {
         this.#warn(key, error)
-        if (/^ERR_LEASE_(?:CLOSED|BAD_RECORD)$/.test((error as LeaseError).code)) break
+        if ((error as LeaseError).code === 'ERR_LEASE_BAD_RECORD') break
       }
-      await sleep(this.#clock, backoff(tries, this.#settings.environment.random.next(), RESTORE_RETRY))
+      const pauseMs = backoff(tries, this.#settings.environment.random.next(), RESTORE_RETRY)
+      await sleep(this.#clock, pauseMs, { signal: this.#closing })
     }
     this.#restoring.delete(key)
   }

@@ -4,11 +4,13 @@
  */
 import { createHash } from 'node:crypto'
 import type { LeaseError } from '../../../errors.js'
-import type { Clock, Timer } from '../../../runtime/environment.js'
+import type { Clock } from '../../../runtime/environment.js'
+import type { Cancellation } from '../../../store.js'
 import { DEFAULT_IDLE_POLL_MS, sleepsWhenIdle, testClockPause, untilWake } from '../idle-poll.js'
 import type { SideRecord } from '../side-record.js'
 import type { SideRecords } from '../side-records.js'
 import { MAX_RETAIN_MS } from '../slot-record.js'
+import { Alarm } from '../tasks.js'
 
 const INBOX: SideRecord = { name: '#holdfast-inbox', title: "the notices for the namespace's schedules" }
 /** By default, a replica notices a change within this time. */
@@ -26,42 +28,46 @@ interface Watcher {
 }
 
 /** Instances that share a clock are in one process, and hear of each other's changes without waiting for a poll. */
-const neighbours = new WeakMap<Clock, Set<Inbox>>()
+function neighboursOf(clock: Clock): Set<() => void> {
+  const name = Symbol.for('holdfast.inboxes')
+  if (!Object.hasOwn(clock, name)) Reflect.defineProperty(clock, name, { value: new Set() })
+  return Reflect.get(clock, name) ?? new Set()
+}
 
 /** There are 256 groups, whose marks fit into one record. */
 const groupOf = (key: string): string => createHash('sha256').update(key).digest('hex').slice(0, 2)
 
 export class Inbox {
-  /** Absent in 0.4.0, whose `watch` ignores `everyMs`. */
-  readonly hasIntervals?: boolean = true
+  /** Tells a scheduler that `watch` obeys `everyMs`. */
+  readonly hasIntervals = true
   readonly #sideRecords: SideRecords
   readonly #clock: Clock
   readonly #watchers = new Set<Watcher>()
-  #timer: Timer | undefined
+  readonly #alarm: Alarm
+  readonly #pollNow = (): void => this.#alarm.within(0)
   /** The write that has not begun yet, and so can take more groups. */
   #next: { readonly groups: Set<string>; readonly written: Promise<void> } | undefined
   #last: Promise<unknown> = Promise.resolve()
 
-  constructor(sideRecords: SideRecords, clock: Clock) {
+  constructor(sideRecords: SideRecords, clock: Clock, closing: Cancellation) {
     this.#sideRecords = sideRecords
     this.#clock = clock
+    this.#alarm = new Alarm(clock, closing, () => void this.#pollAndPlan())
   }
 
   /** Calls `refresh` after each change that may concern the key, until it succeeds. Returns a function that stops. */
   watch(key: string, refresh: () => Promise<void>, everyMs = DEFAULT_IDLE_POLL_MS): () => void {
     const watcher: Watcher = { group: groupOf(key), everyMs, joinedAt: this.#clock.now(), mark: undefined, refresh }
-    const inProcess = neighbours.get(this.#clock) ?? new Set()
-    neighbours.set(this.#clock, inProcess.add(this))
+    const neighbours = neighboursOf(this.#clock).add(this.#pollNow)
     const isNewInterval = !this.#hasInterval(everyMs)
     this.#watchers.add(watcher)
     // A trigger may have been waiting for a replica to start.
-    if (isNewInterval || this.#clock.hasSteadyWall) this.#plan(0)
+    if (isNewInterval || this.#clock.hasSteadyWall) this.#pollNow()
     return () => {
       this.#watchers.delete(watcher)
       if (this.#watchers.size > 0) return
-      inProcess.delete(this)
-      this.#timer?.cancel()
-      this.#timer = undefined
+      neighbours.delete(this.#pollNow)
+      this.#alarm.clear()
     }
   }
 
@@ -90,18 +96,15 @@ export class Inbox {
         marks.set(group, Math.max((marks.get(group) ?? 0) + 1, Math.floor(this.#clock.wall())))
       return { value: JSON.stringify({ inbox: 1, marks: [...marks] }), retainMs: MAX_RETAIN_MS }
     })
-    for (const inbox of neighbours.get(this.#clock) ?? []) inbox.#plan(0)
+    for (const pollNow of neighboursOf(this.#clock)) pollNow()
   }
 
-  #plan(delayMs: number): void {
-    this.#timer?.cancel()
-    const timer = this.#clock.timer(delayMs, async () => {
-      const startedAt = this.#clock.now()
-      // The schedules report an outage themselves.
-      const isComplete = await this.#poll().catch(() => false)
-      if (this.#timer === timer) this.#plan(this.#pauseAfter(startedAt, isComplete))
-    })
-    this.#timer = timer
+  async #pollAndPlan(): Promise<void> {
+    const startedAt = this.#clock.now()
+    this.#alarm.clear()
+    // The schedules report an outage themselves.
+    const isComplete = await this.#poll().catch(() => false)
+    if (this.#watchers.size > 0) this.#alarm.within(this.#pauseAfter(startedAt, isComplete))
   }
 
   /** A failed poll is repeated soon, because it may only have woken up the database. */

@@ -10,11 +10,12 @@ import { nearest } from '../../../util/nearest.js'
 import * as check from '../../../util/validate.js'
 import { checkCallOptions, MAX_MS } from '../../options.js'
 import { shorten } from '../history/format.js'
-import type { Jobs } from '../history/jobs.js'
 import type { HistoryRecord } from '../history/record.js'
-import type { JobRun, RunOutcome } from '../history/status.js'
+import { isHeldBy, type JobRun, type RunOutcome } from '../history/status.js'
 import { wakeTimeOf } from '../idle-poll.js'
-import { DAY_MS, MAX_RETAIN_MS, type SlotRecord } from '../slot-record.js'
+import type { Jobs } from '../jobs.js'
+import { listKeys, readStatus } from '../queries.js'
+import { DAY_MS, digest, MAX_RETAIN_MS, type SlotRecord } from '../slot-record.js'
 import {
   activePause,
   EXPIRY_DELAY_MS,
@@ -236,14 +237,21 @@ async function readResult(jobs: Jobs, key: string, trigger: JobTrigger, signal: 
   const isLate = jobs.clock.wall() > +trigger.expiresAt + EXPIRY_DELAY_MS
   if (!(await jobs.peekSlots(key)).has(triggerSlot(trigger)))
     return { ...trigger, outcome: isLate ? 'expired' : 'pending' }
-  const find = async () => (await jobs.status(key, signal))?.runs.find((each) => each.trigger?.id === trigger.id)
+  const find = async () =>
+    (await readStatus(jobs, key, 'none', signal))?.runs.find((each) => each.trigger?.id === trigger.id)
   let run = await find()
   // The entry of a start that failed stays until the next start has written its own.
   if (run?.outcome === 'failed' && run.attempt === undefined) {
-    if (await jobs.isRunning(key, triggerSlot(trigger))) return { ...trigger, outcome: 'running' }
+    if (await isRunning(jobs, key, triggerSlot(trigger))) return { ...trigger, outcome: 'running' }
     run = await find()
   }
   return run ? { ...trigger, outcome: run.outcome, run } : { ...trigger, outcome: 'unknown' }
+}
+
+/** Returns whether the run that has used a named slot still holds the key. */
+async function isRunning(jobs: Jobs, key: string, slot: string): Promise<boolean> {
+  const fence = (await jobs.peekSlots(key)).fenceOf(digest(slot))
+  return fence !== undefined && isHeldBy({ slot, attempt: 0, fence }, await jobs.sideRecords.inspect(key))
 }
 
 /** Throws unless the key has a job. One whose records are damaged can still be paused. */
@@ -258,7 +266,7 @@ export async function findJob(
     if ((error as LeaseError).code === 'ERR_LEASE_BAD_RECORD') return { damage: error }
     throw error
   }
-  const keys = await jobs.keys(SUGGESTION_MS).catch(() => [])
+  const keys = await listKeys(jobs, SUGGESTION_MS).catch(() => [])
   const similar = nearest(key, keys) ?? keys.find((each) => each.toLowerCase().includes(key.toLowerCase()))
   const hint = similar ? `; did you mean ${JSON.stringify(similar)}?` : ''
   const { namespace } = jobs.host.settings

@@ -1,8 +1,9 @@
 /** `stopJob()`. It only writes a request, which the process that runs the job reads. */
 import type { LeaseError } from '../../../errors.js'
 import { checkCallOptions } from '../../options.js'
-import type { Jobs } from '../history/jobs.js'
 import type { JobRun } from '../history/status.js'
+import type { Jobs } from '../jobs.js'
+import { readStatus } from '../queries.js'
 import { checkWait, findJob, type OperatorOptions, operatorOf, pollUntil, storedDespite } from './operations.js'
 
 /** The options of `stopJob()`. */
@@ -34,7 +35,7 @@ export async function stopJob(jobs: Jobs, key: string, options: StopOptions): Pr
   checkCallOptions('stopJob', options, STOP_OPTIONS)
   const until = jobs.clock.now() + checkWait(options.waitMs)
   const by = operatorOf(jobs, options)
-  const status = await jobs.status(key)
+  const status = await readStatus(jobs, key)
   const { record, damage } = await findJob(jobs, key)
   if (!record) throw damage
   const running = status?.runs.find(({ outcome }) => outcome === 'running')
@@ -56,7 +57,7 @@ export async function stopJob(jobs: Jobs, key: string, options: StopOptions): Pr
   // A retry may have started meanwhile. The request also applies to that.
   const isTarget = (each: JobRun) => Number(each.startedAt) === startedAt || isAttemptAt(each, plannedAt)
   const read = async (signal?: AbortSignal): Promise<StopResult> => {
-    const latest = (await jobs.status(key, signal))?.runs.find(isTarget)
+    const latest = (await readStatus(jobs, key, 'none', signal))?.runs.find(isTarget)
     if (!latest) return { outcome: 'ended' }
     if (latest.outcome === 'running') return { outcome: 'asked', run: latest }
     if (!running && latest.attempt === run.attempt) return { outcome: 'retry-cancelled', run: latest }

@@ -28,7 +28,7 @@ export const timeOf = ({ slot, order }: StoredRun): number => (typeof slot === '
 const revisionOf = (run: StoredRun): number => run.revised ?? run.order
 const idOf = (run: Unordered<StoredRun>): string =>
   run.outcome === 'missed' ? `missed ${run.first}` : `${run.attempt} ${slotId(run)}`
-const isPromise = ({ outcome, startedAt }: StoredRun): boolean => outcome === 'running' && startedAt === undefined
+const isUnrecordedStart = (run: StoredRun): boolean => run.outcome === 'running' && run.startedAt === undefined
 const isSameCalendar = (a: Calendar, b: Calendar): boolean => a.cron === b.cron && a.timeZone === b.timeZone
 const newer = <T extends { order: number }>(a: T | undefined, b: T | undefined): T | undefined =>
   a && (!b || a.order >= b.order) ? a : b
@@ -114,9 +114,9 @@ export class HistoryRecord {
     const revisions = this.runs.filter(isKept).sort((a, b) => revisionOf(a) - revisionOf(b))
     this.runs = [...new Map(revisions.map((run) => [idOf(run), run])).values()].sort(newestFirst)
     this.withdrawMisses((time) => this.runsOf(time).length > 0)
-    // A start that failed explains the entry that `keepPromise` made for it, whichever was written first.
+    // A start that failed explains the entry that `addUnrecordedStart` made for it, whichever was written first.
     const failed = this.runs.filter(({ attempt, outcome }) => attempt === 0 && outcome === 'failed').map(slotId)
-    this.runs = this.runs.filter((run) => !isPromise(run) || !failed.includes(slotId(run)))
+    this.runs = this.runs.filter((run) => !isUnrecordedStart(run) || !failed.includes(slotId(run)))
     const started = new Set(this.runs.filter(({ attempt }) => attempt > 0).map(slotId))
     this.runs = this.runs.filter((run) => run.attempt > 0 || !started.has(slotId(run)))
     while (this.runs.length > MAX_RUNS) this.#dropOldestRun()
@@ -173,15 +173,9 @@ export class HistoryRecord {
     this.#normalize()
   }
 
-  /** Adds the entry that a run promised in the slot record and has not written. Its own entry would replace this. */
+  /** The name and form in which released schedulers call `addUnrecordedStart`. */
   keepPromise(slot: number, slots: SlotRecord, wallMs: number): void {
-    const fence = slots.promiseOf(slot)
-    if (
-      fence !== undefined &&
-      slot > this.floor &&
-      !this.runs.some((run) => run.slot === slot && run.outcome !== 'missed')
-    )
-      this.putRun({ slot, attempt: 1, outcome: 'running', fence }, wallMs)
+    addUnrecordedStart(this, slot, slots, wallMs)
   }
 
   /** An entry that is written late must not hide how the runs for later times have ended. */
@@ -298,4 +292,15 @@ export class HistoryRecord {
       if (value.length <= MAX_VALUE_LENGTH || this.runs.length === 0) return value
     }
   }
+}
+
+/**
+ * Adds an entry for a run that has left its fencing token in the slot record, but nothing in the history. Its own entry
+ * would replace this one. Both records can come from another version, so this uses only their frozen members.
+ */
+export function addUnrecordedStart(record: HistoryRecord, slot: number, slots: SlotRecord, wallMs: number): void {
+  const fence = slots.promiseOf(slot)
+  if (fence === undefined || slot <= record.floor) return
+  if (!record.runs.some((run) => run.slot === slot && run.outcome !== 'missed'))
+    record.putRun({ slot, attempt: 1, outcome: 'running', fence }, wallMs)
 }

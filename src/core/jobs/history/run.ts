@@ -1,15 +1,16 @@
 import { LeaseError } from '../../../errors.js'
 import type { Timer } from '../../../runtime/environment.js'
+import { within } from '../../../util/within.js'
 import type { ActiveLease } from '../../active-lease.js'
 import type { AcquireRequest } from '../../options.js'
 import { shortenMessage } from '../archive/format.js'
 import { stopOf } from '../control/format.js'
+import type { SharedJobs } from '../shared.js'
 import { patienceOf } from '../side-records.js'
 import type { Slot } from '../slot-record.js'
+import type { UnsavedEnds } from '../unsaved-ends.js'
 import { type StoredRun, shorten, storedSlot } from './format.js'
-import type { Jobs } from './jobs.js'
 import type { HistoryRecord } from './record.js'
-import { within } from './within.js'
 import type { Change, HistoryWriter } from './writer.js'
 
 /** How a run failed. `summary` is stored; by default it is the name and code of the error. */
@@ -35,8 +36,12 @@ export interface RunDetails {
   readonly recordErrors?: boolean | undefined
   /** Stores the rest of what the caller knows about the job. Absent if the run has no history. */
   readonly describe: Change | undefined
-  /** Receives the change that records the end, if it could not be stored. By default, `Jobs` repeats it. */
-  readonly onUnsaved?: (change: Change) => void
+  /** Takes the end of the run if it could not be stored. */
+  readonly unsavedEnds: UnsavedEnds
+  /** An end that is stored late is left out if a later run has begun, whose result it could hide. */
+  readonly dropsLateEnd?: boolean
+  /** Receives the history that was stored with the end of the run. */
+  readonly onSaved?: (record: HistoryRecord) => void
 }
 
 /** One run of a job under its lease. Reports it to the history, to observers and to the tracer. */
@@ -44,7 +49,7 @@ export class RunRecorder {
   result: RunResult | undefined
   /** Who has asked the run to stop. */
   stoppedBy: string | undefined
-  readonly #jobs: Jobs
+  readonly #jobs: SharedJobs
   readonly #lease: ActiveLease
   readonly #details: RunDetails
   readonly #writer: HistoryWriter
@@ -57,7 +62,7 @@ export class RunRecorder {
   /** The history into which the run was last put. */
   #record: HistoryRecord | undefined
 
-  constructor(jobs: Jobs, lease: ActiveLease, details: RunDetails) {
+  constructor(jobs: SharedJobs, lease: ActiveLease, details: RunDetails) {
     this.#jobs = jobs
     this.#lease = lease
     this.#details = details
@@ -185,13 +190,11 @@ export class RunRecorder {
 
   async #save(change: Change): Promise<void> {
     const { key, fence } = this.#lease
-    const { onUnsaved } = this.#details
-    if (await this.#jobs.save(key, this.#writer, change, false)) return
-    if (onUnsaved) return onUnsaved(change)
-    // A success that is written late must not hide how a later run has ended.
+    const { unsavedEnds, dropsLateEnd, onSaved } = this.#details
+    if (await this.#jobs.save(key, this.#writer, change, false)) return this.#record && onSaved?.(this.#record)
     const isLater = (run: StoredRun) => Number(run.startedAt) > this.#startedAt || Number(run.fence) > Number(fence)
-    this.#jobs.saveLater(key, this.#writer, (record) => {
-      if (!record.runs.some(isLater)) change(record)
+    void unsavedEnds.save(key, this.#writer, (record) => {
+      if (!dropsLateEnd || !record.runs.some(isLater)) change(record)
     })
   }
 

@@ -107,7 +107,7 @@ export function isHeldBy(run: OpenRun, holding: Holding | null): boolean {
   return holding.fenceIsEstimate === true && (run.label === undefined || shorten(holding.label ?? '') === run.label)
 }
 
-/** Returns the slots that have begun and have no entry. Those with a fencing token promised one. */
+/** Returns the slots that have begun and have no entry. Those with a fencing token are unrecorded starts. */
 function bareSlots(record: HistoryRecord, slots: SlotRecord, wallMs: number) {
   const recorded = new Set(record.runs.filter(({ outcome }) => outcome !== 'missed').map(slotId))
   const oldest = record.runs.at(-1)
@@ -117,7 +117,7 @@ function bareSlots(record: HistoryRecord, slots: SlotRecord, wallMs: number) {
     .begun()
     .filter(({ id, at }) => at > floor && at <= wallMs + MAX_SKEW_MS && !recorded.has(id))
     .map(({ id, at }) => {
-      const fence = slots.promiseOf(id)
+      const fence = slots.fenceOf(id)
       return { id, at, open: fence === undefined ? undefined : { slot: id, attempt: 0, fence } }
     })
 }
@@ -125,8 +125,8 @@ function bareSlots(record: HistoryRecord, slots: SlotRecord, wallMs: number) {
 /** Returns the runs about which only the holder of the key can decide. */
 export function openRuns(record: HistoryRecord, slots: SlotRecord, wallMs: number): OpenRun[] {
   const latest = record.runs.find(({ attempt }) => attempt > 0)
-  const promised = bareSlots(record, slots, wallMs).flatMap(({ open }) => open ?? [])
-  return latest?.outcome === 'running' ? [latest, ...promised] : promised
+  const unrecorded = bareSlots(record, slots, wallMs).flatMap(({ open }) => open ?? [])
+  return latest?.outcome === 'running' ? [latest, ...unrecorded] : unrecorded
 }
 
 /** Returns `null` if there is nothing to report. `isRunning` decides about a run that has no recorded end. */

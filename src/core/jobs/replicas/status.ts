@@ -28,7 +28,7 @@ export interface JobReplicas {
   readonly list: readonly Replica[]
 }
 
-export type Roster = readonly { readonly replica: Replica; readonly until: number; readonly filter: Uint8Array }[]
+export type ReplicaList = readonly { readonly replica: Replica; readonly until: number; readonly filter: Uint8Array }[]
 
 /** The smallest blocks are read even if they are empty, in case the store has lost some records. */
 const MIN_BLOCK_READ = 8
@@ -37,7 +37,7 @@ const SKEW_MS = 1_000
 
 export const isPresent = ({ state }: Replica): boolean => state === 'alive' || state === 'asleep'
 
-export async function readRoster(sideRecords: SideRecords, wallMs: number): Promise<Roster> {
+export async function readReplicaList(sideRecords: SideRecords, wallMs: number): Promise<ReplicaList> {
   const read = async (place: number) => parseReplica(place, await sideRecords.peek(replicaRecord(place))) ?? []
   const found: StoredReplica[] = []
   for (const size of BLOCK_SIZES) {
@@ -57,16 +57,16 @@ export async function readRoster(sideRecords: SideRecords, wallMs: number): Prom
 }
 
 /** Puts those that are present first, and leaves out those that had been gone for a day when another last reported. */
-export function listReplicas(roster: Roster): Replica[] {
-  const newest = Math.max(...roster.map(({ replica }) => +replica.lastContactAt))
-  return roster
+export function listReplicas(all: ReplicaList): Replica[] {
+  const newest = Math.max(...all.map(({ replica }) => +replica.lastContactAt))
+  return all
     .flatMap(({ replica, until }) => (isPresent(replica) || until > newest - DAY_MS ? replica : []))
     .sort((a, b) => +isPresent(b) - +isPresent(a) || +b.startedAt - +a.startedAt)
 }
 
-export function replicasOf(roster: Roster, { key, schedules, runs }: HistoryRecord): JobReplicas {
+export function replicasOf(all: ReplicaList, { key, schedules, runs }: HistoryRecord): JobReplicas {
   const hashes = hashesOf(key)
-  const own = roster.filter(({ filter }) => hasKey(filter, hashes))
+  const own = all.filter(({ filter }) => hasKey(filter, hashes))
   const list = listReplicas(own)
   if (list.some(isPresent)) return { state: 'present', list }
   const since = Math.min(...list.map(({ startedAt }) => +startedAt))
@@ -74,6 +74,6 @@ export function replicasOf(roster: Roster, { key, schedules, runs }: HistoryReco
   const mayHaveOthers =
     schedules.some(({ confirmed }) => !confirmed || confirmed.at > until) ||
     runs.some(({ startedAt = 0, stoppable }) => !stoppable && startedAt > since) ||
-    roster.some(({ replica, filter }) => filter.length === 0 && isPresent(replica))
+    all.some(({ replica, filter }) => filter.length === 0 && isPresent(replica))
   return { state: mayHaveOthers ? 'unknown' : 'absent', list }
 }

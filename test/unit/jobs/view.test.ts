@@ -1,0 +1,43 @@
+/** A schedule reads its history only when its view of it is too old. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { createFleet, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+
+const DUE = Date.parse('2030-01-01T02:00Z')
+
+/** The first replica's clock is ahead, so it runs every time. Returns the reads of ten minutes. */
+async function readsOf(options, workMs: number) {
+  const fleet = createFleet('2030-01-01T01:58:30Z', { roundTripMs: 10 })
+  const replicas = [fleet.replica({ skewMs: 5, hasSteadyWall: false }), fleet.replica({ hasSteadyWall: false })]
+  for (const each of replicas) each.schedule({ cron: '* * * * *', ...options }, () => each.sleep(workMs))
+  await fleet.until(DUE - 10 * SECOND)
+  const reads = replicas.map(() => ({}))
+  fleet.intercept = ({ method, name, replica }) => {
+    const counts = reads[replicas.indexOf(replica)]
+    if (method === 'peekRecord' && /^job(#holdfast-history)?$/.test(name)) counts[name] = (counts[name] ?? 0) + 1
+  }
+  await fleet.until(DUE + 10 * MINUTE - 10 * SECOND)
+  assert.deepEqual(await fleet.outcomes(), Array(10).fill('succeeded'))
+  return reads
+}
+
+test('each replica reads the history once for a run, and the runner does not read what it has written', async () => {
+  assert.deepEqual(await readsOf({}, 0), [{ 'job#holdfast-history': 10 }, { 'job#holdfast-history': 10 }])
+})
+
+test('with onAlert, one more read shows that a run elsewhere has succeeded', async () => {
+  const reads = await readsOf({ onAlert: assert.fail }, 2 * SECOND)
+  assert.deepEqual(reads, [{ 'job#holdfast-history': 10 }, { 'job#holdfast-history': 20 }])
+})
+
+for (const cron of ['* * * * *', '*/2 * * * *', '*/3 * * * *', '0 2 * * *'])
+  test(`a replica of "${cron}" restores a lost history within two minutes`, async () => {
+    for (let lostAt = DUE + 2 * SECOND; lostAt < DUE + 6 * MINUTE; lostAt += 37 * SECOND) {
+      const fleet = createFleet('2030-01-01T01:59:17Z')
+      fleet.replica({ hasSteadyWall: false }).schedule({ cron })
+      await fleet.until(lostAt)
+      fleet.loseData()
+      await fleet.until(lostAt + 2 * MINUTE + SECOND)
+      assert.equal(+(await fleet.history()).runs.at(-1).slot, DUE)
+    }
+  })
