@@ -20,7 +20,7 @@ export class Calendar {
   readonly timeZone: string
   readonly #croner: Cron
   /** Recent planned times, each with its successor, because a computation in a time zone is slow. */
-  readonly #periods = new BoundedMap<number, number>(MAX_PERIODS)
+  #periods: readonly { readonly from: number; readonly to: number }[] = []
   readonly #hasDefaultZone: boolean
   #ambiguity: { readonly latest: number; readonly text: string } | undefined
   #hostZone: { readonly variable: string | undefined; readonly name: string | undefined } | undefined
@@ -54,19 +54,19 @@ export class Calendar {
 
   /** Returns the first planned time after `time`. */
   next(time: number): number {
-    for (const [from, to] of this.#periods) if (time >= from && time < to) return to
+    for (const { from, to } of this.#periods) if (time >= from && time < to) return to
     const next = this.#croner.nextRun(new Date(time))?.getTime() ?? Number.MAX_SAFE_INTEGER
-    if ([...this.#periods.values()].includes(time)) this.#periods.set(time, next)
+    if (this.#periods.some(({ to }) => to === time)) this.#remember(time, next)
     return next
   }
 
   /** Returns the last planned time at or before `time`. */
   latest(time: number): number {
-    for (const [from, to] of this.#periods) if (time >= from && time < to) return from
+    for (const { from, to } of this.#periods) if (time >= from && time < to) return from
     // Croner excludes the second of the reference.
     const [previous] = this.#croner.previousRuns(1, new Date(Math.floor(time / 1000) * 1000 + 1000))
     const latest = previous?.getTime() ?? Number.MIN_SAFE_INTEGER
-    this.#periods.set(latest, this.next(time))
+    this.#remember(latest, this.next(time))
     return latest
   }
 
@@ -104,6 +104,10 @@ export class Calendar {
     } catch {
       return false
     }
+  }
+
+  #remember(from: number, to: number): void {
+    this.#periods = [{ from, to }, ...this.#periods.slice(0, MAX_PERIODS - 1)]
   }
 }
 

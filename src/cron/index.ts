@@ -57,7 +57,7 @@ export function schedule(
         'Find the copies with npm ls holdfast, and upgrade the older one or import both from the same',
     )
   return new ScheduledJob(jobs, key, options, async ({ plannedAt, request, begin, held, working }) => {
-    const active = await acquireUnlessClosing(jobs.host, key, { ...request, slot: slotText(plannedAt.getTime()) })
+    const active = await acquireUnlessClosing(jobs.host, key, { slot: slotText(plannedAt.getTime()), ...request })
     // `instanceof` would fail if `leases` comes from another copy of this package.
     if ('isBusy' in active) {
       if (active.isBusy) return held((active.toError() as AcquireTimeoutError).holder)

@@ -61,8 +61,7 @@ interface StartCandidate extends Omit<DueRun, 'request' | 'begin' | 'working'> {
 
 interface StartedRun {
   readonly id: FailureId
-  readonly plannedAt: number
-  readonly attempt: number
+  readonly scheduled: ScheduledRun
   readonly run: SlotRun
 }
 
@@ -263,7 +262,7 @@ export class ScheduledJob implements AsyncDisposable {
       readAhead: count === 0 ? recordsToRead(context.key) : undefined,
       async begin(lease) {
         const begun = await begin(context, time, lease, advance)
-        return begun && { run: begun, id: time.at, plannedAt: time.at, attempt: time.attempts }
+        return begun && { run: begun, id: time.at, scheduled: { plannedAt: new Date(time.at), attempt: time.attempts } }
       },
       failed(error) {
         const summary = shorten(summarize(error))
@@ -303,7 +302,8 @@ export class ScheduledJob implements AsyncDisposable {
       readAhead: this.#triggerTries.count === 0 ? [] : undefined,
       async begin(lease) {
         const begun = await triggers.begin(trigger, lease)
-        return begun && { run: begun, id: triggerSlot(trigger), plannedAt: trigger.plannedAt, attempt: 1 }
+        const scheduled = { plannedAt: new Date(trigger.plannedAt), attempt: 1, triggered: true } as const
+        return begun && { run: begun, id: triggerSlot(trigger), scheduled }
       },
       failed() {},
       held() {},
@@ -313,25 +313,22 @@ export class ScheduledJob implements AsyncDisposable {
   }
 
   /** Lets the runner try once, and reports how that ends. Resolves with the run, if it started. */
-  async #tryStart({ begin: beginRun, readAhead, ...due }: StartCandidate): Promise<SlotRun | undefined> {
-    const { key, request, stopped } = this.#context
-    const { triggered } = due
-    let started: (StartedRun & { readonly scheduled: ScheduledRun }) | undefined
+  async #tryStart({ begin, readAhead, ...due }: StartCandidate) {
+    const { jobs, key, request, stopped } = this.#context
+    let started: StartedRun | undefined
     let failure: { readonly error: unknown } | undefined
     const beginWith: DueRun['begin'] = async (lease) => {
-      const begun = await beginRun(coreOf(lease) as ActiveLease)
+      started = (await begin(coreOf(lease) as ActiveLease)) ?? undefined
       this.#failures.end()
-      if (!begun) return null
-      const plannedAt = new Date(begun.plannedAt)
-      started = { ...begun, scheduled: { plannedAt, attempt: begun.attempt, ...(triggered && { triggered }) } }
-      this.#alerts?.began(begun.id)
+      if (!started) return null
+      this.#alerts?.began(started.id)
       this.#upkeep.yieldToStart(false)
-      return { ...started.scheduled, run: begun.run }
+      return { run: started.run, ...started.scheduled }
     }
-    const triedAt = this.#context.jobs.clock.now()
+    const triedAt = jobs.clock.now()
     try {
       const working = () => this.#queue.markRunning(this.#sleeper)
-      await this.#runner({ ...due, request: { ...request, readAhead }, begin: beginWith, working })
+      await this.#runner({ request: { readAhead, ...request }, begin: beginWith, working, ...due })
       this.#failures.end()
     } catch (error) {
       failure = { error }
@@ -341,11 +338,11 @@ export class ScheduledJob implements AsyncDisposable {
         this.#warnOfFailedStart(error, triedAt)
       }
     }
-    if (!started) return undefined
+    if (!started || !this.#alerts) return started?.run
     const { id, run, scheduled } = started
     const { outcome = 'failed', summary } = run.result ?? {}
     const details = { key, ...scheduled, label: request.label, ...(summary && { summary }), ...failure }
-    this.#alerts?.ended(id, outcome === 'succeeded' ? undefined : { ...details, outcome })
+    this.#alerts.ended(id, outcome === 'succeeded' ? undefined : { ...details, outcome })
     return run
   }
 

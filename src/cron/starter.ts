@@ -109,7 +109,6 @@ function planRun(context: ScheduleContext, time: PlannedTime, slots: SlotRecord)
   const { perWindow, minMs, maxMs } = LIFE_REPORT
   const reportLifeMs = Math.min(Math.max(Math.ceil(catchUpMs / perWindow), minMs), maxMs)
   return {
-    ...context.recording,
     slot: time.at,
     attempt,
     wallMs: jobs.clock.wall(),
@@ -121,6 +120,7 @@ function planRun(context: ScheduleContext, time: PlannedTime, slots: SlotRecord)
     reportLifeMs: mayBeRetried ? reportLifeMs : undefined,
     describe: (record) => registrar.register(record, slots, time.at - 1, time.at),
     onSlotAdded: () => retries > 0 && time.sawAttempt(attempt),
+    ...context.recording,
   }
 }
 

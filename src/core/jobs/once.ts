@@ -63,9 +63,9 @@ export async function once<T>(
   if (isCurrentTime(slot, plan.wallMs)) host.settings.warn('HOLDFAST_SLOT_IS_NOW', describeCurrentTimeSlot(key))
   const warnIfEarly = jobs.onceWarnings.noteCall(key, plan)
   const request = {
-    ...host.options.resolve('wait', { ...rest, waitMs }),
     slot: slotText(plan.slot),
     readAhead: recordsToRead(key, plan),
+    ...host.options.resolve('wait', { waitMs, ...rest }),
   }
   const active = leaseOrNull(await acquireUnlessClosing(host, key, request))
   if (overdueAfterMs !== undefined) jobs.watch(key)

@@ -1,6 +1,7 @@
 /** A schedule reads its history only when its view of it is too old. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { HistoryRecord } from '../../../src/core/jobs/history/record.js'
 import { createFleet, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const DUE = Date.parse('2030-01-01T02:00Z')
@@ -41,3 +42,37 @@ for (const cron of ['* * * * *', '*/2 * * * *', '*/3 * * * *', '0 2 * * *'])
       assert.equal(+(await fleet.history()).runs.at(-1).slot, DUE)
     }
   })
+
+test('restoring an earlier view gives what merging both stored values gives', () => {
+  const { random } = createFleet('2030-01-01T00:00Z', { seed: 'restore' }).env
+  const record = new HistoryRecord('job', [])
+  const values = []
+  for (let [step, slot] = [0, DUE]; step < 80; step++) {
+    const wallMs = DUE + step * MINUTE
+    const run = { attempt: 1, startedAt: 1 }
+    const changes = [
+      () => {
+        slot += MINUTE
+        record.putRun({ ...run, slot, outcome: 'running' }, wallMs)
+      },
+      () => record.putRun({ ...run, slot, outcome: random.below(2) ? 'failed' : 'succeeded', endedAt: wallMs }, wallMs),
+      () =>
+        record.register(
+          { cron: '* * * * *', timeZone: 'UTC', since: 0, next: slot, due: slot, laterDue: slot },
+          wallMs,
+        ),
+      () => record.countAttempt(DUE, step),
+      () => record.setPlan({ everyMs: step }, wallMs),
+      () => record.retainFor(step),
+    ]
+    changes[Math.max(random.below(changes.length + 2) - 2, 0)]()
+    values.push(record.encode('default', wallMs))
+  }
+  assert.ok(record.floor > 0, 'no run has left the history')
+  for (const seen of values)
+    for (const stored of values) {
+      const restored = new HistoryRecord('job', [stored])
+      restored.restore(new HistoryRecord('job', [seen]), DUE)
+      assert.equal(restored.encode('default', DUE), new HistoryRecord('job', [seen, stored]).encode('default', DUE))
+    }
+})

@@ -30,6 +30,8 @@ const idOf = (run: Unordered<StoredRun>): string =>
   run.outcome === 'missed' ? `missed ${run.first}` : `${run.attempt} ${slotId(run)}`
 const isUnrecordedStart = (run: StoredRun): boolean => run.outcome === 'running' && run.startedAt === undefined
 const isSameCalendar = (a: Calendar, b: Calendar): boolean => a.cron === b.cron && a.timeZone === b.timeZone
+const isSameRun = (a: Unordered<StoredRun>, b: StoredRun): boolean =>
+  a.attempt > 0 && typeof a.slot === 'number' ? a.slot === b.slot && a.attempt === b.attempt : idOf(a) === idOf(b)
 const newer = <T extends { order: number }>(a: T | undefined, b: T | undefined): T | undefined =>
   a && (!b || a.order >= b.order) ? a : b
 
@@ -65,6 +67,7 @@ export class HistoryRecord {
   /** Adds what an earlier copy has, in case the store has lost it. Returns whether a run or a schedule was missing. */
   restore(earlier: HistoryRecord, wallMs: number): boolean {
     if (earlier.#cleared < this.#cleared) return false
+    if (this.#isPlain() && this.#covers(earlier)) return false
     const { floor } = this
     const marks = () => [
       ...this.runs.filter((run) => run.attempt > 0 && timeOf(run) > floor).map((run) => idOf(run) + revisionOf(run)),
@@ -78,6 +81,35 @@ export class HistoryRecord {
     this.#merge({ ...own, schedules: [] })
     this.#settle()
     return marks().some((mark) => !had.has(mark))
+  }
+
+  /** Returns whether merging `earlier` would change nothing, as it does unless the store has lost data. */
+  #covers(earlier: HistoryRecord): boolean {
+    const oldest = this.runs[MAX_RUNS - 1]?.order ?? 0
+    const hasRun = (run: StoredRun) =>
+      this.runs.some((each) => isSameRun(run, each) && revisionOf(each) >= revisionOf(run)) ||
+      (run.order < oldest && timeOf(run) <= this.floor)
+    return (
+      earlier.#cleared === this.#cleared &&
+      earlier.#retainMs <= this.#retainMs &&
+      earlier.floor <= this.floor &&
+      (earlier.archived ?? 0) <= (this.archived ?? 0) &&
+      newer(this.#success, earlier.#success) === this.#success &&
+      newer(this.plan, earlier.plan) === this.plan &&
+      earlier.schedules.every((each) => each.order <= (this.registration(each)?.order ?? 0)) &&
+      [...earlier.#attempts].every(([time, count]) => count <= this.attemptsAt(time)) &&
+      earlier.runs.every(hasRun)
+    )
+  }
+
+  /** Returns whether the runs are distinct starts in their order, which is usual and needs no tidying. */
+  #isPlain(): boolean {
+    return this.runs.every(
+      (run, index, runs) =>
+        run.attempt > 0 &&
+        run.order > (runs[index + 1]?.order ?? this.#cleared) &&
+        runs.findIndex((other) => isSameRun(run, other)) === index,
+    )
   }
 
   #fields(): Fields {
@@ -111,14 +143,7 @@ export class HistoryRecord {
     const isKept = (each: { order: number } | undefined) => each !== undefined && each.order > this.#cleared
     if (!isKept(this.plan)) this.plan = undefined
     if (!isKept(this.#success)) this.#success = undefined
-    const revisions = this.runs.filter(isKept).sort((a, b) => revisionOf(a) - revisionOf(b))
-    this.runs = [...new Map(revisions.map((run) => [idOf(run), run])).values()].sort(newestFirst)
-    this.withdrawMisses((time) => this.runsOf(time).length > 0)
-    // A start that failed explains the entry that `addUnrecordedStart` made for it, whichever was written first.
-    const failed = this.runs.filter(({ attempt, outcome }) => attempt === 0 && outcome === 'failed').map(slotId)
-    this.runs = this.runs.filter((run) => !isUnrecordedStart(run) || !failed.includes(slotId(run)))
-    const started = new Set(this.runs.filter(({ attempt }) => attempt > 0).map(slotId))
-    this.runs = this.runs.filter((run) => run.attempt > 0 || !started.has(slotId(run)))
+    if (!this.#isPlain()) this.#tidyRuns(this.runs.filter(isKept))
     while (this.runs.length > MAX_RUNS) this.#dropOldestRun()
     const schedules = this.schedules.filter(isKept).sort(newestFirst)
     const activeAt = schedules[0]?.order ?? 0
@@ -127,6 +152,17 @@ export class HistoryRecord {
       // A schedule that stayed silent while another was active has been replaced. If it returns, it is new.
       .filter((each, index) => index === 0 || each.due + MAX_SKEW_MS > activeAt)
       .slice(0, MAX_SCHEDULES)
+  }
+
+  #tidyRuns(runs: StoredRun[]): void {
+    const revisions = runs.sort((a, b) => revisionOf(a) - revisionOf(b))
+    this.runs = [...new Map(revisions.map((run) => [idOf(run), run])).values()].sort(newestFirst)
+    this.withdrawMisses((time) => this.runsOf(time).length > 0)
+    // A start that failed explains the entry that `addUnrecordedStart` made for it, whichever was written first.
+    const failed = this.runs.filter(({ attempt, outcome }) => attempt === 0 && outcome === 'failed').map(slotId)
+    this.runs = this.runs.filter((run) => !isUnrecordedStart(run) || !failed.includes(slotId(run)))
+    const started = new Set(this.runs.filter(({ attempt }) => attempt > 0).map(slotId))
+    this.runs = this.runs.filter((run) => run.attempt > 0 || !started.has(slotId(run)))
   }
 
   #dropOldestRun(): void {
@@ -165,10 +201,11 @@ export class HistoryRecord {
   /** Adds a run, or replaces the entry for its slot and attempt. */
   putRun(run: Unordered<StoredRun>, wallMs: number): void {
     const order = this.#nextOrder(wallMs)
-    const known = this.runs.find((each) => idOf(each) === idOf(run) && each.startedAt === run.startedAt)
+    const known = this.runs.find((each) => isSameRun(run, each) && each.startedAt === run.startedAt)
     // A miss that a wrong clock recorded early must not keep that place.
     const place = (run.outcome === 'missed' ? undefined : known?.order) ?? this.#placeOfLate(run, wallMs)
-    this.runs.push(place === undefined ? { ...run, order } : { ...run, order: place, revised: order })
+    const entry = Object.assign({}, run, place === undefined ? { order } : { order: place, revised: order })
+    this.runs.splice(0, known && known === this.runs[0] && this.#isPlain() ? 1 : 0, entry)
     if (run.outcome === 'succeeded') this.#success = { at: run.endedAt ?? wallMs, order }
     this.#normalize()
   }
@@ -232,7 +269,7 @@ export class HistoryRecord {
   }
 
   register(registration: Unordered<Registration>, wallMs: number): void {
-    this.schedules.push({ ...registration, order: this.#nextOrder(wallMs) })
+    this.schedules.push(Object.assign({}, registration, { order: this.#nextOrder(wallMs) }))
     this.#normalize()
   }
 

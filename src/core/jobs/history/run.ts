@@ -205,12 +205,21 @@ export class RunRecorder {
     const { slot, trigger, request, describe } = this.#details
     describe?.(record)
     this.#attempt ??= Math.max(0, ...record.runsOf(slot).map(({ attempt }) => attempt)) + 1
-    const holder = { label: shorten(request.label), fence: String(this.#lease.fence), startedAt: this.#startedAt }
-    const run = { ...storedSlot(slot), ...(trigger && { trigger }), attempt: this.#attempt, controlled: 1 } as const
     const mayRetry = result.outcome !== 'succeeded' && this.stoppedBy === undefined
     const retry = mayRetry && this.#details.retryTerms?.(result.endedAt ?? result.aliveAt ?? this.#startedAt)
-    const terms = { ...(this.#jobs.controls.follow && ({ stoppable: 1 } as const)), ...(retry && { retry }) }
-    record.putRun({ ...run, ...terms, ...holder, ...result }, this.#jobs.clock.wall())
+    const run = {
+      attempt: this.#attempt,
+      controlled: 1,
+      label: shorten(request.label),
+      fence: String(this.#lease.fence),
+      startedAt: this.#startedAt,
+      ...storedSlot(slot),
+      ...(trigger && { trigger }),
+      ...(this.#jobs.controls.follow && ({ stoppable: 1 } as const)),
+      ...(retry && { retry }),
+      ...result,
+    } as const
+    record.putRun(run, this.#jobs.clock.wall())
     this.#record = record
   }
 }

@@ -13,6 +13,8 @@ export type Change = (record: HistoryRecord) => void
 interface OpenRecord {
   readonly locked: LockedRecord
   values: readonly string[]
+  /** What was last written under the lease. The next change needs no parsing. */
+  written?: HistoryRecord
 }
 
 /** Applies changes to one history, in order. Those that are waiting together share a write. */
@@ -101,11 +103,11 @@ export class HistoryWriter {
     // An attempt that has just failed is not repeated.
     await opening
     const open = await this.#openRecord()
-    const record = new HistoryRecord(this.#key, open.values)
+    const record = open.written ?? new HistoryRecord(this.#key, open.values)
     for (const change of takeBatch()) change(record)
     const value = record.encode(this.#options.namespace, this.#options.environment.clock.wall())
     await open.locked.write({ value, retainMs: record.retainMs })
-    open.values = [value]
+    open.written = record
     return record
   }
 
