@@ -3,6 +3,7 @@ import { StoreError } from '../errors.js'
 import { type Clock, systemEnvironment } from '../runtime/environment.js'
 import type { CallOptions, ClaimRef, Key, Store } from '../store.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
+import { wrapStore } from '../util/store-members.js'
 import { breakOff, delayReply, delayRequest, type Fault, hang, loseReply, loseRequest, pass, refuse } from './fault.js'
 
 /** An operation that a fault can affect. `hint` is the delivery of a notification to a watcher. */
@@ -138,23 +139,40 @@ export function faultyStore(store: Store, options: AllowUndefined<FaultOptions> 
     plan = (operation) => (only.length === 0 || only.includes(operation) ? fault : pass)
   }
 
-  const faulty: FaultyStore = {
-    name: `faulty(${store.name})`,
-    ...(store.location !== undefined && { location: store.location }),
-    ...(store.tuning && { tuning: store.tuning }),
-    ...(store.ttlAdvice && { ttlAdvice: store.ttlAdvice }),
-    ...(store.plainKeyOf && { plainKeyOf: store.plainKeyOf.bind(store) }),
-    ...(store.explainTimeout && { explainTimeout: () => store.explainTimeout?.() }),
-    get traits() {
-      return store.traits
-    },
-    acquire: (claim, call) => intercept('acquire', claim, call, (forwarded) => store.acquire(claim, forwarded)),
-    renew: (held, call) => intercept('renew', held, call, (forwarded) => store.renew(held, forwarded)),
-    release: (ref, call) => intercept('release', ref, call, (forwarded) => store.release(ref, forwarded)),
-    inspect: (key, call) => intercept('inspect', key, call, (forwarded) => store.inspect(key, forwarded)),
-    probe: (call) => intercept('probe', undefined, call, (forwarded) => store.probe(forwarded)),
-    close: () => store.close(),
+  async function* interceptListing<T>(call: CallOptions, list: () => AsyncIterable<T>): AsyncIterable<T> {
+    await intercept('list', undefined, call, async () => {})
+    yield* list()
+  }
 
+  const wrapped = wrapStore(store, (bound) => ({
+    acquire: (claim, call) => intercept('acquire', claim, call, (sent) => store.acquire(claim, sent)),
+    renew: (held, call) => intercept('renew', held, call, (sent) => store.renew(held, sent)),
+    release: (ref, call) => intercept('release', ref, call, (sent) => store.release(ref, sent)),
+    inspect: (key, call) => intercept('inspect', key, call, (sent) => store.inspect(key, sent)),
+    probe: (call) => intercept('probe', undefined, call, (sent) => store.probe(sent)),
+    close: () => store.close(),
+    revoke: (key, how, call) => intercept('revoke', key, call, (sent) => bound.revoke(key, how, sent)),
+    revokeGrant: (key, fence, call) => intercept('revoke', key, call, (sent) => bound.revokeGrant(key, fence, sent)),
+    watch(ref, onHint, call) {
+      const hint = interceptHint(ref, onHint)
+      return intercept('watch', ref, call, (sent) => bound.watch(ref, hint, sent))
+    },
+    readRecord: (held, call) => intercept('inspect', held, call, (sent) => bound.readRecord(held, sent), 'readRecord'),
+    peekRecord: (key, call) => intercept('inspect', key, call, (sent) => bound.peekRecord(key, sent)),
+    writeRecord: (held, record, call) =>
+      intercept('renew', held, call, (sent) => bound.writeRecord(held, record, sent), 'writeRecord'),
+    adopt: (held, call) => intercept('renew', held, call, (sent) => bound.adopt(held, sent), 'adopt'),
+    // Detaching changes the client's state and is not a request to the server.
+    detach: bound.detach,
+    list: (namespace, prefix, call) => interceptListing(call, () => bound.list(namespace, prefix, call)),
+    listRecords: (filter, call) => interceptListing(call, () => bound.listRecords(filter, call)),
+    carrier: undefined,
+    plainKeyOf: bound.plainKeyOf,
+    explainTimeout: () => store.explainTimeout?.(),
+    onWarning: bound.onWarning,
+  }))
+  const own: Omit<FaultyStore, keyof Store> & Pick<Store, 'name'> = {
+    name: `faulty(${store.name})`,
     plan: (next) => {
       plan = next
     },
@@ -175,44 +193,6 @@ export function faultyStore(store: Store, options: AllowUndefined<FaultOptions> 
       return open
     },
   }
-  const { adopt, detach, list, listRecords, onWarning, peekRecord, readRecord, revoke, watch, writeRecord } = store
-  if (onWarning) faulty.onWarning = (listener) => onWarning.call(store, listener)
-  const { revokeGrant } = store
-  if (revokeGrant)
-    faulty.revokeGrant = (key, fence, call) =>
-      intercept('revoke', key, call, (sent) => revokeGrant.call(store, key, fence, sent))
-  if (revoke)
-    faulty.revoke = (key, forwarded, call) =>
-      intercept('revoke', key, call, (sent) => revoke.call(store, key, forwarded, sent))
-  if (watch) {
-    faulty.watch = (ref, onHint, call) => {
-      const hint = interceptHint(ref, onHint)
-      return intercept('watch', ref, call, (forwarded) => watch.call(store, ref, hint, forwarded))
-    }
-  }
-  if (readRecord)
-    faulty.readRecord = (held, call) =>
-      intercept('inspect', held, call, (sent) => readRecord.call(store, held, sent), 'readRecord')
-  if (peekRecord)
-    faulty.peekRecord = (key, call) => intercept('inspect', key, call, (sent) => peekRecord.call(store, key, sent))
-  if (writeRecord)
-    faulty.writeRecord = (held, record, call) =>
-      intercept('renew', held, call, (sent) => writeRecord.call(store, held, record, sent), 'writeRecord')
-  if (adopt)
-    faulty.adopt = (held, call) => intercept('renew', held, call, (sent) => adopt.call(store, held, sent), 'adopt')
-  // Detaching changes the client's state and is not a request to the server.
-  if (detach) faulty.detach = (held, call) => detach.call(store, held, call)
-  if (list) {
-    faulty.list = async function* (namespace, prefix, call) {
-      await intercept('list', undefined, call, async () => {})
-      yield* list.call(store, namespace, prefix, call)
-    }
-  }
-  if (listRecords) {
-    faulty.listRecords = async function* (filter, call) {
-      await intercept('list', undefined, call, async () => {})
-      yield* listRecords.call(store, filter, call)
-    }
-  }
-  return faulty
+  // Unlike a spread, this keeps the getters.
+  return Object.defineProperties(wrapped, Object.getOwnPropertyDescriptors(own)) as FaultyStore
 }

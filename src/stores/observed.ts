@@ -1,6 +1,7 @@
 import { StoreError } from '../errors.js'
 import { type Environment, systemEnvironment } from '../runtime/environment.js'
-import type { Key, Store } from '../store.js'
+import type { Holding, Key, Store } from '../store.js'
+import { wrapStore } from '../util/store-members.js'
 
 /** A completed store call. Never includes the owner token. */
 export interface StoreCall {
@@ -85,58 +86,31 @@ export function observedStore(
   }
   const kind = (result: { readonly kind: string }) => result.kind
   const done = () => 'done'
+  const heldOrFree = (holding: Holding | null) => (holding ? 'held' : 'free')
 
-  const observed: Store = {
-    name: store.name,
-    ...(store.location !== undefined && { location: store.location }),
-    ...(store.tuning && { tuning: store.tuning }),
-    ...(store.ttlAdvice && { ttlAdvice: store.ttlAdvice }),
-    ...(store.plainKeyOf && { plainKeyOf: store.plainKeyOf.bind(store) }),
-    ...(store.explainTimeout && { explainTimeout: () => store.explainTimeout?.() }),
-    // A getter, because a store may update its traits when it connects.
-    get traits() {
-      return store.traits
-    },
+  return wrapStore(store, (bound) => ({
     acquire: (claim, call) => report('acquire', claim.key, () => store.acquire(claim, call), kind),
     renew: (held, call) => report('renew', held.key, () => store.renew(held, call), kind),
     release: (ref, call) => report('release', ref.key, () => store.release(ref, call), kind),
-    inspect: (key, call) =>
-      report(
-        'inspect',
-        key,
-        () => store.inspect(key, call),
-        (holding) => (holding ? 'held' : 'free'),
-      ),
+    inspect: (key, call) => report('inspect', key, () => store.inspect(key, call), heldOrFree),
     probe: (call) => report('probe', undefined, () => store.probe(call), done),
     close: () => report('close', undefined, () => store.close(), done),
-  }
-  const { adopt, carrier, detach, list, listRecords, onWarning, peekRecord, readRecord, revoke, watch, writeRecord } =
-    store
-  if (onWarning) observed.onWarning = (listener) => onWarning.call(store, listener)
-  if (carrier) observed.carrier = (ref) => carrier.call(store, ref)
-  const { revokeGrant } = store
-  if (revokeGrant)
-    observed.revokeGrant = (key, fence, call) =>
-      report('revoke', key, () => revokeGrant.call(store, key, fence, call), kind)
-  if (revoke)
-    observed.revoke = (key, how, call) => report('revoke', key, () => revoke.call(store, key, how, call), kind)
-  if (watch)
-    observed.watch = (ref, onHint, call) => report('watch', ref.key, () => watch.call(store, ref, onHint, call), done)
-  if (readRecord)
-    observed.readRecord = (held, call) =>
-      report('inspect', held.key, () => readRecord.call(store, held, call), kind, 'readRecord')
-  if (peekRecord)
-    observed.peekRecord = (key, call) => report('inspect', key, () => peekRecord.call(store, key, call), done)
-  if (writeRecord)
-    observed.writeRecord = (held, record, call) =>
-      report('renew', held.key, () => writeRecord.call(store, held, record, call), kind, 'writeRecord')
-  if (detach)
-    observed.detach = (held, call) => report('renew', held.key, () => detach.call(store, held, call), done, 'detach')
-  if (adopt)
-    observed.adopt = (held, call) => report('renew', held.key, () => adopt.call(store, held, call), kind, 'adopt')
-  if (list) observed.list = (...args) => reportListing(() => list.apply(store, args))
-  if (listRecords) observed.listRecords = (...args) => reportListing(() => listRecords.apply(store, args))
-  return observed
+    revoke: (key, how, call) => report('revoke', key, () => bound.revoke(key, how, call), kind),
+    revokeGrant: (key, fence, call) => report('revoke', key, () => bound.revokeGrant(key, fence, call), kind),
+    watch: (ref, onHint, call) => report('watch', ref.key, () => bound.watch(ref, onHint, call), done),
+    readRecord: (held, call) => report('inspect', held.key, () => bound.readRecord(held, call), kind, 'readRecord'),
+    peekRecord: (key, call) => report('inspect', key, () => bound.peekRecord(key, call), done),
+    writeRecord: (held, record, call) =>
+      report('renew', held.key, () => bound.writeRecord(held, record, call), kind, 'writeRecord'),
+    detach: (held, call) => report('renew', held.key, () => bound.detach(held, call), done, 'detach'),
+    adopt: (held, call) => report('renew', held.key, () => bound.adopt(held, call), kind, 'adopt'),
+    list: (...args) => reportListing(() => bound.list(...args)),
+    listRecords: (...args) => reportListing(() => bound.listRecords(...args)),
+    carrier: bound.carrier,
+    plainKeyOf: bound.plainKeyOf,
+    explainTimeout: () => store.explainTimeout?.(),
+    onWarning: bound.onWarning,
+  }))
 }
 
 const describeFailure = (error: unknown) => ({

@@ -1,6 +1,6 @@
 import type { CallOptions, Store, Watch } from '../store.js'
 import { cancellationOf, cancelledError } from '../util/cancellation.js'
-import { MEMBERS } from './members.js'
+import { MEMBERS } from '../util/store-members.js'
 import type { GrantPolicy, StoreCall } from './protocol.js'
 import type { Thread } from './thread.js'
 

@@ -1,9 +1,12 @@
-/** How each member of a store crosses the thread boundary. The type checker rejects a missing or wrong entry. */
+/**
+ * The kind of each member of a store, for the wrappers and for the heartbeat thread. The type checker rejects a missing
+ * or wrong entry.
+ */
 import type { CallOptions, Store } from '../store.js'
 
 /**
- * Members that need code of their own. Two synchronous ones are left out: only the CLI uses `carrier`, and
- * `explainTimeout` only adds to a message. `connect.ts` derives `plainKeyOf` from the URL.
+ * Members that need code of their own to cross threads. Two synchronous ones are left out: only the CLI uses `carrier`,
+ * and `explainTimeout` only adds to a message. `thread/connect.ts` derives `plainKeyOf` from the URL.
  */
 type Special = 'watch' | 'onWarning' | 'close' | 'carrier' | 'explainTimeout' | 'plainKeyOf'
 
@@ -69,3 +72,29 @@ const namesOf = (...kinds: readonly string[]): readonly (keyof Store)[] =>
 
 export const DATA_MEMBERS = namesOf('data')
 export const FORWARDED_METHODS = namesOf('call', 'iterate', 'watch')
+
+type MethodName = { [Name in keyof Store]-?: (typeof MEMBERS)[Name] extends 'data' ? never : Name }[keyof Store]
+
+/** A wrapper must name every method. It can give `undefined` for an optional one that it does not offer. */
+type Methods = { readonly [Name in MethodName]: Store[Name] }
+
+/**
+ * Returns a store with the data of `store`, and with those methods from `wrap` that `store` has too. `wrap` receives
+ * the present methods of `store`, bound to it.
+ */
+export function wrapStore(store: Store, wrap: (bound: Required<Pick<Store, MethodName>>) => Methods): Store {
+  const names = (Object.keys(MEMBERS) as (keyof Store)[]).filter((name) => MEMBERS[name] !== 'data' && store[name])
+  const bound = Object.fromEntries(names.map((name) => [name, (store[name] as Callable).bind(store)]))
+  const methods = wrap(bound as Parameters<typeof wrap>[0])
+  const members = [
+    ...DATA_MEMBERS.map((name) => [name, store[name]]),
+    ...names.map((name) => [name, methods[name as MethodName]]),
+  ]
+  return {
+    ...Object.fromEntries(members.filter(([, value]) => value !== undefined)),
+    // A getter, because a store may update its traits when it connects.
+    get traits() {
+      return store.traits
+    },
+  }
+}
