@@ -34,7 +34,7 @@ export const isSlow = matcher([
   /^integration\/(?:postgres\/hosted|quorum\/cli-concurrent|zookeeper\/growth)\./,
   /^integration\/torture\/(?:command|partitions-all)\./,
   /^system\/(?:cli\/(?:completion|interactive|metrics-file)|examples\/(?:github|systemd-cron)|metrics\/docs)\./,
-  /^simulation\/(?:calendar|every-order|handoff)\./,
+  /^simulation\/(?:calendar|every-order|handover)\./,
 ])
 
 /** CI runs part of each of these, as `test/support/host/sample.ts` tells them. The slow tier runs them whole. */

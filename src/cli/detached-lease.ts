@@ -4,8 +4,8 @@
  */
 
 import { deadlineOf } from '../core/deadline.js'
+import { type DetachedLease, decodeToken } from '../core/detach-token.js'
 import { dispatcherFor } from '../core/dispatcher.js'
-import { type DetachedLease, decodeToken } from '../core/handoff-token.js'
 import { checkTtl, type RequestedTtl } from '../core/long-ttl.js'
 import { lateResponseError, unavailableError } from '../core/messages.js'
 import { DEFAULTS } from '../core/options.js'

@@ -20,7 +20,7 @@ import {
   type WatchdogOrders,
   WITHHOLDING,
 } from './watchdog/protocol.js'
-import { Ward } from './watchdog/ward.js'
+import { WatchedCommand } from './watchdog/watched-command.js'
 
 /** How long to wait for stderr to drain before exiting. */
 const FLUSH_MS = 500
@@ -32,9 +32,9 @@ const MAX_UNREAD_NOTICES = 100
 
 detachStderr()
 /** By cookie. */
-const wards = new Map<string, Ward>()
+const commands = new Map<string, WatchedCommand>()
 /** After a slow start or a pause, earlier lines hold deadlines that renewals have extended since. */
-const latest = new Map<Ward, WatchdogOrders>()
+const latest = new Map<WatchedCommand, WatchdogOrders>()
 let unreadNotices = 0
 let heldNotices = ''
 let owesReply = false
@@ -48,9 +48,9 @@ function readLine(line: string): void {
   else if (line.startsWith(FORGET)) forget(line.slice(FORGET.length))
   else {
     const orders = decodeOrders(line)
-    const ward = wards.get(orders.root.cookie) ?? new Ward(orders, notify)
-    wards.set(orders.root.cookie, ward)
-    latest.set(ward, orders)
+    const command = commands.get(orders.root.cookie) ?? new WatchedCommand(orders, notify)
+    commands.set(orders.root.cookie, command)
+    latest.set(command, orders)
     // Releases up to 0.4.0 send no pings.
     if (orders.slot === undefined) {
       owesReply = true
@@ -61,11 +61,11 @@ function readLine(line: string): void {
 }
 
 function forget(cookie: string): void {
-  const ward = wards.get(cookie)
-  if (!ward) return
-  ward.forget()
-  wards.delete(cookie)
-  latest.delete(ward)
+  const command = commands.get(cookie)
+  if (!command) return
+  command.forget()
+  commands.delete(cookie)
+  latest.delete(command)
 }
 
 function obey(): void {
@@ -75,7 +75,7 @@ function obey(): void {
     heldNotices = ''
     unreadNotices = 0
   }
-  for (const [ward, orders] of latest) ward.update(orders)
+  for (const [command, orders] of latest) command.update(orders)
   latest.clear()
 }
 
@@ -88,7 +88,7 @@ function notify(line: string): void {
 async function handleParentExit(): Promise<void> {
   if (isOrphaned) return
   isOrphaned = true
-  const killed = [...wards.values()].map((ward) => ward.abandon(latest.get(ward)))
+  const killed = [...commands.values()].map((command) => command.abandon(latest.get(command)))
   latest.clear()
   await Promise.all(killed)
   // A watchdog that has not been sent every command leaves the rest to the backup.

@@ -1,4 +1,4 @@
-/** What the patterns in this directory need from `Leases`, and the helpers that they share. */
+/** What the patterns and the jobs need from `Leases`, and the helpers that they share. */
 import type { Holding, StoreTraits } from '../store.js'
 import { deferred } from '../util/async.js'
 import { onAbort } from '../util/cancellation.js'

@@ -1,4 +1,4 @@
-import { decodeToken } from '../../core/handoff-token.js'
+import { decodeToken } from '../../core/detach-token.js'
 import { shellWord } from '../../display/shell.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { formatDuration } from '../../util/format-duration.js'

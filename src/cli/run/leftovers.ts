@@ -2,8 +2,8 @@
 import { type Environment, sleep } from '../../runtime/environment.js'
 import type { Signals } from '../process/signals.js'
 import type { ProcessTree } from '../process/tree.js'
+import type { CommandDeadline } from './command-deadline.js'
 import type { Grant } from './grant.js'
-import type { Guard } from './guard.js'
 
 export type Leftovers = 'wait' | 'kill' | 'leave'
 
@@ -26,12 +26,16 @@ const POLL_MS = 200
 const STOPPED = 'when holdfast was stopped'
 
 /**
- * With `wait`, waits until the session of a command that has exited is empty, or the guard acts. If the work has to be
- * cut short, resolves with words that say when.
+ * With `wait`, waits until the session of a command that has exited is empty, or termination begins. If the work has
+ * to be cut short, resolves with words that say when.
  */
-export async function waitForBackground(context: WaitScope, tree: ProcessTree, guard: Guard): Promise<string | null> {
+export async function waitForBackground(
+  context: WaitScope,
+  tree: ProcessTree,
+  deadline: CommandDeadline,
+): Promise<string | null> {
   const { leftovers, run, signals, maxHoldAt, environment } = context
-  if (leftovers?.action !== 'wait' || !guard.isWatching) return null
+  if (leftovers?.action !== 'wait' || !deadline.isWatching) return null
   if (!tree.hasBackgroundWork()) return null
   const { clock } = environment
   if (signals.stopping.aborted) {
@@ -48,6 +52,6 @@ export async function waitForBackground(context: WaitScope, tree: ProcessTree, g
     // All runs wake together, and so share a scan.
     await sleep(clock, POLL_MS - (clock.now() % POLL_MS), { keepAlive: true })
     if (signals.stopping.aborted) return STOPPED
-  } while (guard.isWatching && tree.hasBackgroundWork())
+  } while (deadline.isWatching && tree.hasBackgroundWork())
   return null
 }

@@ -14,8 +14,8 @@ import type { InterruptedError, Signals } from '../process/signals.js'
 import { reportSurvivors } from '../process/terminate.js'
 import { type ProcessTree, QUIET_SCANS } from '../process/tree.js'
 import { WatchdogLink } from '../watchdog/link.js'
+import { CommandDeadline } from './command-deadline.js'
 import { releaseEnded, releaseUnstarted } from './grant.js'
-import { Guard } from './guard.js'
 import { type WaitScope, waitForBackground } from './leftovers.js'
 import type { Plan } from './plan.js'
 import type { Progress } from './progress.js'
@@ -107,7 +107,7 @@ export async function superviseCommand(context: RunContext): Promise<number> {
   running.set(tree, watchdog)
   const stopSharing = tree.shareScans()
   try {
-    return await guardCommand(context, started.ended, tree, watchdog)
+    return await watchCommand(context, started.ended, tree, watchdog)
   } catch (error) {
     // After an internal error, kill the command before the lease is released.
     await killEverything()
@@ -117,7 +117,7 @@ export async function superviseCommand(context: RunContext): Promise<number> {
   }
 }
 
-async function guardCommand(
+async function watchCommand(
   context: RunContext,
   commandEnded: Promise<CommandResult>,
   tree: ProcessTree,
@@ -128,7 +128,7 @@ async function guardCommand(
   report.started(tree.root.pid)
   const name = JSON.stringify(lease.key)
   let hasLeftovers = false
-  const guard = new Guard(
+  const deadline = new CommandDeadline(
     lease,
     environment.clock,
     plan,
@@ -159,34 +159,34 @@ async function guardCommand(
   )
   watchdog.onActing = () => {
     // Do not log this if the watchdog merely joins a termination that holdfast began.
-    if (guard.isWatching) report.watchdogActing()
-    guard.finish()
+    if (deadline.isWatching) report.watchdogActing()
+    deadline.finish()
   }
-  const stopForwarding = signals.forwardTo(tree, () => guard.check())
+  const stopForwarding = signals.forwardTo(tree, () => deadline.check())
   const cancelKill = killAfterDrain(context, tree)
-  progress.onRenewed = () => guard.check()
+  progress.onRenewed = () => deadline.check()
   let isStopped = false
   context.run?.onStop(() => {
-    isStopped = guard.interrupt()
+    isStopped = deadline.interrupt()
   })
 
   const exited = commandEnded.then(async (ended) => {
     // The watchdog may be what ended the command or, below, its background work.
-    const readNotices = () => watchdog.readNotices(() => !guard.isWatching)
+    const readNotices = () => watchdog.readNotices(() => !deadline.isWatching)
     await readNotices()
     report.ended(ended)
-    const cutShort = await waitForBackground(context, tree, guard)
+    const cutShort = await waitForBackground(context, tree, deadline)
     if (leftovers?.action === 'wait') await readNotices()
-    return { ended, cutShort, wasProtected: guard.commandEnded() }
+    return { ended, cutShort, wasProtected: deadline.commandEnded() }
   })
   // Do not wait forever for a command that cannot be killed; report it along with the loss.
-  const end = await Promise.race([exited, guard.terminated.then(() => null)])
+  const end = await Promise.race([exited, deadline.terminated.then(() => null)])
   cancelKill()
   if (isCrashing) return new Promise(() => {})
   const mayLeave = leftovers?.action === 'leave'
   hasLeftovers = mode !== 'run' && !mayLeave && end?.wasProtected === true && !tree.scan().isGone
-  if (hasLeftovers) await guard.terminateLeftovers()
-  const survivors = end?.wasProtected ? tree.leftBehind() : await guard.terminated
+  if (hasLeftovers) await deadline.terminateLeftovers()
+  const survivors = end?.wasProtected ? tree.leftBehind() : await deadline.terminated
   stopForwarding()
   running.delete(tree)
   const watchdogStopped = watchdog.stop()

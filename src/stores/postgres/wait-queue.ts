@@ -16,7 +16,7 @@ import { clearQueues, inspectLock, type LockState, leaveQueue, passTurn, type Qu
  * How long each waiter has to take a free key before the next one may try. The waiter may be paused, or may be waiting
  * for another key with the same queue ID. A healthy one needs up to four of its own round trips.
  */
-const HANDOFF_MS = 1_000
+const HANDOVER_MS = 1_000
 /** Polling intervals. Waiters at the front poll more often, because a holder that dies sends no notification. */
 const POLL_MS = { next: 100, others: 1_000 }
 const CLEAR_RETRY_MS = 500
@@ -297,7 +297,7 @@ export class PostgresWaitQueue implements WaitQueue {
     for (const [index, entry] of local.entries()) {
       entry.rank = before + index
       entry.freeAt = isFree ? (entry.freeAt ?? now) : null
-      if (entry.freeAt !== null && now - entry.freeAt >= entry.rank * HANDOFF_MS) entry.wake()
+      if (entry.freeAt !== null && now - entry.freeAt >= entry.rank * HANDOVER_MS) entry.wake()
       else entry.isNext = false
     }
   }

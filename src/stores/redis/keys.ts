@@ -50,7 +50,7 @@ export class KeySpace {
   readonly revoked: string
   /** The keys that belong to a lease consist of these prefixes and its `keyPath`. */
   readonly prefixes: { readonly lease: string; readonly queue: string; readonly record: string }
-  readonly #handoffPrefix: string
+  readonly #handoverPrefix: string
 
   /** `tag` is a hash tag, which puts all keys of a script into one slot. */
   constructor(prefix: string, tag?: string) {
@@ -60,12 +60,12 @@ export class KeySpace {
     this.clients = `${base}:clients`
     this.revoked = `${prefix}:revoked`
     this.prefixes = { lease: `${base}:lease:`, queue: `${base}:line:`, record: `${base}:record:` }
-    this.#handoffPrefix = `${base}:turns:`
+    this.#handoverPrefix = `${base}:turns:`
   }
 
   /** Returns the channel that notifies one store's queued waiters. The payload is the waiter's owner token. */
-  handoffChannel(storeId: string): string {
-    return `${this.#handoffPrefix}${storeId}`
+  handoverChannel(storeId: string): string {
+    return `${this.#handoverPrefix}${storeId}`
   }
 
   /** Returns the key of a lease. The same name is the channel that notifies waiters that are not queued. */

@@ -95,10 +95,10 @@ export interface Replies {
   readonly release:
     | { readonly kind: 'released' | 'absent' }
     // Released. The next waiter is in this process, so the server published nothing.
-    | { readonly kind: 'local-handoff'; readonly owner: string }
+    | { readonly kind: 'local-handover'; readonly owner: string }
     // Released. The server notified the waiter that has this queue entry number.
-    | { readonly kind: 'remote-handoff'; readonly entry: string }
-  readonly overdue: { readonly kind: 'remote-handoff'; readonly entry: string } | { readonly kind: 'no-handoff' }
+    | { readonly kind: 'remote-handover'; readonly entry: string }
+  readonly overdue: { readonly kind: 'remote-handover'; readonly entry: string } | { readonly kind: 'no-handover' }
   readonly revoke: { readonly kind: 'freed' | 'refusing' | 'absent' }
   readonly inspect:
     | { readonly kind: 'absent' }
@@ -159,14 +159,14 @@ const DECODERS: { readonly [O in ScriptName]: (text: string) => Reply<O> } = {
   writeRecord: (text) => (text === 'y' ? { kind: 'written' } : decodeLost(text)),
   release(text) {
     if (text === 'y') return { kind: 'released' }
-    if (text.startsWith('y ')) return { kind: 'local-handoff', owner: text.slice(2) }
-    if (text.startsWith('t ')) return { kind: 'remote-handoff', entry: text.slice(2) }
+    if (text.startsWith('y ')) return { kind: 'local-handover', owner: text.slice(2) }
+    if (text.startsWith('t ')) return { kind: 'remote-handover', entry: text.slice(2) }
     // A queue key with foreign data has no entry to remove.
     if (text === 'n' || text === 'w') return { kind: 'absent' }
     return decodeUnusable(text)
   },
   overdue(text) {
-    return text.startsWith('t ') ? { kind: 'remote-handoff', entry: text.slice(2) } : { kind: 'no-handoff' }
+    return text.startsWith('t ') ? { kind: 'remote-handover', entry: text.slice(2) } : { kind: 'no-handover' }
   },
   revoke(text) {
     if (text === 'd') return { kind: 'freed' }

@@ -17,13 +17,13 @@ export class Waiters {
   readonly #keys: KeySpace
   /** For each queued owner token, whether the channel was subscribed when its last request was sent. */
   readonly #queued = new Map<string, boolean>()
-  readonly #handoffs: HandoffMonitor
+  readonly #handovers: HandoverMonitor
 
   constructor(subscriber: Notifications, keys: KeySpace, { clock, random }: Environment, skipEntry: SkipEntry) {
     this.#subscriber = subscriber
     this.#keys = keys
-    this.channel = keys.handoffChannel(random.id())
-    this.#handoffs = new HandoffMonitor(clock, skipEntry)
+    this.channel = keys.handoverChannel(random.id())
+    this.#handovers = new HandoverMonitor(clock, skipEntry)
   }
 
   /** The channel to put into queue entries. Until it is subscribed, waiters poll. */
@@ -43,15 +43,15 @@ export class Waiters {
   }
 
   onReleaseReply(path: string, reply: Reply<'release'>): void {
-    if (reply.kind === 'local-handoff') this.#subscriber.dispatch(this.channel, reply.owner)
-    if (reply.kind === 'remote-handoff') this.#handoffs.track(path, reply.entry)
+    if (reply.kind === 'local-handover') this.#subscriber.dispatch(this.channel, reply.owner)
+    if (reply.kind === 'remote-handover') this.#handovers.track(path, reply.entry)
   }
 
   close(): void {
-    this.#handoffs.close()
+    this.#handovers.close()
   }
 
-  /** A queued waiter subscribes to its handoff, and any other waiter to releases. */
+  /** A queued waiter subscribes to its handover, and any other waiter to releases. */
   subscriptionFor(ref: ClaimRef): Subscription {
     const sinceAsked = this.#queued.get(ref.owner)
     if (sinceAsked === undefined) return { channel: this.#keys.lease(ref.key), message: '' }
@@ -59,7 +59,7 @@ export class Waiters {
   }
 }
 
-interface Handoff {
+interface Handover {
   entry: string
   notifiedAt: number
   timer: Timer
@@ -67,12 +67,12 @@ interface Handoff {
 
 /**
  * Checks after a release that the notified waiter acquired the key. A paused process stays subscribed but does not act,
- * and other waiters would notice only at their next poll. Only the latest handoff of each key is checked.
+ * and other waiters would notice only at their next poll. Only the latest handover of each key is checked.
  */
-class HandoffMonitor {
+class HandoverMonitor {
   readonly #clock: Clock
   readonly #skipEntry: SkipEntry
-  readonly #pending = new Map<string, Handoff>()
+  readonly #pending = new Map<string, Handover>()
 
   constructor(clock: Clock, skipEntry: SkipEntry) {
     this.#clock = clock
@@ -81,8 +81,8 @@ class HandoffMonitor {
 
   track(path: string, entry: string): void {
     const notifiedAt = this.#clock.now()
-    const handoff = this.#pending.get(path)
-    if (handoff) Object.assign(handoff, { entry, notifiedAt })
+    const handover = this.#pending.get(path)
+    if (handover) Object.assign(handover, { entry, notifiedAt })
     else this.#pending.set(path, { entry, notifiedAt, timer: this.#scheduleCheck(path, RESERVATION_MS) })
   }
 
@@ -96,16 +96,16 @@ class HandoffMonitor {
   }
 
   #check(path: string): void {
-    const handoff = this.#pending.get(path)
-    if (!handoff) return
-    const remainingMs = handoff.notifiedAt + RESERVATION_MS - this.#clock.now()
+    const handover = this.#pending.get(path)
+    if (!handover) return
+    const remainingMs = handover.notifiedAt + RESERVATION_MS - this.#clock.now()
     if (remainingMs > 0) {
-      handoff.timer = this.#scheduleCheck(path, remainingMs)
+      handover.timer = this.#scheduleCheck(path, remainingMs)
       return
     }
     this.#pending.delete(path)
-    this.#skipEntry(path, handoff.entry).then(
-      (reply) => reply.kind === 'remote-handoff' && this.track(path, reply.entry),
+    this.#skipEntry(path, handover.entry).then(
+      (reply) => reply.kind === 'remote-handover' && this.track(path, reply.entry),
       () => {},
     )
   }

@@ -239,7 +239,7 @@ export class Acquirer {
   async #acquireQueued(entry: QueueEntry, claim: Claim, signal: Cancellation): Promise<AcquireOutcome> {
     entry.until = this.#clock.now() + entry.queueEntryTtlMs
     if (!entry.isNext) await unlessAborted(this.#queue.refresh(entry), signal)
-    // Let pending local operations finish. A handoff notification can arrive before the reply to this store's own
+    // Let pending local operations finish. A handover notification can arrive before the reply to this store's own
     // release, and an attempt by a caller that is not queued may be about to fail.
     const held = this.#heldLocks.at(entry.lock)
     if (held?.fence === null) await unlessAborted(held.settled, signal, cancelledInFlightError)

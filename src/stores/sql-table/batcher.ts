@@ -78,7 +78,7 @@ export class PoolBatcher<Request, Result> {
       if (this.#next === ticket) this.#next = undefined
       this.#schedule()
     }
-    const job = {
+    const task = {
       isRenewal: this.#policy.isRenewal,
       isForHolder: this.#policy.isForHolder,
       timeoutMs,
@@ -87,7 +87,7 @@ export class PoolBatcher<Request, Result> {
         this.#sentAt = this.#connections.clock.now()
         scheduleNext()
         const timeouts = batch.flatMap(({ submission }) => submission.timeoutMs ?? [])
-        if (timeouts.length > 0) job.timeoutMs = Math.min(...timeouts)
+        if (timeouts.length > 0) task.timeoutMs = Math.min(...timeouts)
         const requests = batch.map(({ request }) => request)
         if (batch.length === 0) return []
         const send = () => this.#policy.send(dialect, requests)
@@ -99,7 +99,7 @@ export class PoolBatcher<Request, Result> {
       },
     }
     try {
-      const results = await this.#connections.run(job)
+      const results = await this.#connections.run(task)
       for (const [i, result] of results.entries()) batch[i]?.resolve(result)
     } catch (error) {
       for (const { reject } of batch) reject(error)

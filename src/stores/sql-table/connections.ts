@@ -4,10 +4,10 @@ import { errorMessage } from '../../util/error-message.js'
 import { formatMs, optionName } from '../../util/message-style.js'
 import { markSilence, silenceError } from '../../util/timeout-error.js'
 import { type ConnectionPool, onReturn, type PooledConnection, type Query } from './client.js'
+import { ConnectionLimit } from './connection-limit.js'
 import { isWrongServer, type TableBackend, type TableDialect } from './dialect.js'
 import { ExtraConnection } from './extra-connection.js'
 import { PoolHealth } from './pool-health.js'
-import { Slots } from './slots.js'
 import { StalledCommits } from './stalled-commits.js'
 
 /** The timeout of work whose caller has none. It equals the core's longest default. */
@@ -28,20 +28,20 @@ const LONG_LOCK_WAIT = { minMs: 900, explainsMs: 3_000 }
 
 const HELD_POOL_CHECK_MS = 500
 
-export interface Job<T> {
+export interface Task<T> {
   readonly isRenewal?: boolean | undefined
-  /** Whether the job may use the extra connection, normally because a held lease depends on it. */
+  /** Whether the task may use the extra connection, normally because a held lease depends on it. */
   readonly isForHolder?: boolean | undefined
   /** Read before each statement. */
   readonly timeoutMs?: number | undefined
   /** Called when a connection is ready. Its statements must follow one another. */
   run(dialect: TableDialect): Promise<T>
-  /** Called once, when the job has ended or is overdue. */
+  /** Called once, when the task has ended or is overdue. */
   onVacated?(): void
 }
 
 interface Slot {
-  /** Frees the slot of a job whose wait cannot be cancelled. */
+  /** Frees the slot of a task whose wait cannot be cancelled. */
   markOverdue(): void
   vacate(): void
 }
@@ -59,11 +59,11 @@ export class Connections<Reply = unknown> {
   readonly stalledCommits: StalledCommits
   readonly extra: ExtraConnection<Reply> | undefined
   readonly #backend: TableBackend<Reply>
-  readonly #slots: Slots
+  readonly #limit: ConnectionLimit
   readonly #health: PoolHealth
   #hasReplied = false
   #overdue = 0
-  /** The number of jobs in the pool's queue, and of those that have one of its connections. */
+  /** The number of tasks in the pool's queue, and of those that have one of its connections. */
   #waiting = 0
   #borrowed = 0
   #lockedAt = Number.NEGATIVE_INFINITY
@@ -72,15 +72,15 @@ export class Connections<Reply = unknown> {
     this.clock = clock
     this.#backend = backend
     const { pool } = backend.client
-    this.#slots = new Slots(pool)
+    this.#limit = new ConnectionLimit(pool)
     this.#health = new PoolHealth(clock, pool)
     this.extra = pool?.createExtra && !pool.isDedicated ? new ExtraConnection(pool, this.#health, clock) : undefined
     this.stalledCommits = new StalledCommits(backend, this, random.id())
   }
 
-  /** The most jobs that run at once. */
+  /** The most tasks that run at once. */
   get size(): number {
-    return this.#slots.size
+    return this.#limit.size
   }
 
   /** The average duration of a statement. */
@@ -89,13 +89,13 @@ export class Connections<Reply = unknown> {
   }
 
   /**
-   * Starts housekeeping once no job is running. It would otherwise take the idle connection between two statements of a
-   * caller, who would then wait for a new one.
+   * Starts housekeeping once no task is running. It would otherwise take the idle connection between two statements of
+   * a caller, who would then wait for a new one.
    */
   async whenIdle<T>(start: () => Promise<T>): Promise<T> {
     for (let checks = 0; this.#backend.client.pool && checks < IDLE_WAIT.checks; checks++) {
       await sleep(this.clock, this.latencyMs * IDLE_WAIT.everyLatencies, { keepAlive: true })
-      if (this.#slots.isIdle) break
+      if (this.#limit.isIdle) break
     }
     return start()
   }
@@ -133,27 +133,27 @@ export class Connections<Reply = unknown> {
     return Promise.race([work, held]).finally(() => timer.cancel())
   }
 
-  async run<T>(job: Job<T>): Promise<T> {
+  async run<T>(task: Task<T>): Promise<T> {
     const { pool } = this.#backend.client
     let isVacated = false
     const onVacated = () => {
       if (isVacated) return
       isVacated = true
-      job.onVacated?.()
+      task.onVacated?.()
     }
     try {
-      return await (pool ? this.#runOnConnection(pool, job, onVacated) : this.#runOnClient(job, onVacated))
+      return await (pool ? this.#runOnConnection(pool, task, onVacated) : this.#runOnClient(task, onVacated))
     } finally {
       onVacated()
     }
   }
 
-  async #takeSlot({ isRenewal = false }: Job<unknown>, onOverdue: () => void): Promise<Slot> {
-    await this.#slots.take(isRenewal)
+  async #takeSlot({ isRenewal = false }: Task<unknown>, onOverdue: () => void): Promise<Slot> {
+    await this.#limit.take(isRenewal)
     let state: 'running' | 'overdue' | 'vacated' = 'running'
     let forgetTimer: Timer | undefined
     const leave = (next: typeof state) => {
-      if (state === 'running') this.#slots.free(isRenewal)
+      if (state === 'running') this.#limit.free(isRenewal)
       this.#overdue += Number(next === 'overdue') - Number(state === 'overdue')
       state = next
     }
@@ -163,7 +163,7 @@ export class Connections<Reply = unknown> {
     }
     return {
       markOverdue: () => {
-        if (state === 'running' && this.#overdue < this.#slots.size) giveUp('overdue')
+        if (state === 'running' && this.#overdue < this.#limit.size) giveUp('overdue')
         forgetTimer ??= this.clock.timer(FORGET_MS, () => giveUp('vacated'))
       },
       vacate() {
@@ -173,39 +173,39 @@ export class Connections<Reply = unknown> {
     }
   }
 
-  /** Calls `onLate` if `work` takes longer than the job's patience. */
-  #watch<T>(job: Job<unknown>, work: Promise<T>, onLate: (waitedMs: number) => void): Promise<T> {
-    const ms = this.#health.patienceMs(job.timeoutMs ?? DEFAULT_TIMEOUT_MS)
+  /** Calls `onLate` if `work` takes longer than the task's patience. */
+  #watch<T>(task: Task<unknown>, work: Promise<T>, onLate: (waitedMs: number) => void): Promise<T> {
+    const ms = this.#health.patienceMs(task.timeoutMs ?? DEFAULT_TIMEOUT_MS)
     const timer = this.clock.timer(ms, () => onLate(ms), { afterIo: true })
     return work.finally(() => timer.cancel())
   }
 
-  async #runOnClient<T>(job: Job<T>, onOverdue: () => void): Promise<T> {
+  async #runOnClient<T>(task: Task<T>, onOverdue: () => void): Promise<T> {
     const { query } = this.#backend.client
-    const slot = await this.#takeSlot(job, onOverdue)
+    const slot = await this.#takeSlot(task, onOverdue)
     const send: Query<Reply> = (text, values) =>
-      this.#retryIfFull(() => this.#send(query(text, values), job, slot.markOverdue))
+      this.#retryIfFull(() => this.#send(query(text, values), task, slot.markOverdue))
     try {
-      return await job.run(this.#backend.dialect(send))
+      return await task.run(this.#backend.dialect(send))
     } finally {
       slot.vacate()
     }
   }
 
-  async #borrow(pool: ConnectionPool<Reply>, job: Job<unknown>, onOverdue: () => void) {
-    if (!this.extra || !job.isForHolder) return this.#checkOut(pool, job, await this.#takeSlot(job, onOverdue))
+  async #borrow(pool: ConnectionPool<Reply>, task: Task<unknown>, onOverdue: () => void) {
+    if (!this.extra || !task.isForHolder) return this.#checkOut(pool, task, await this.#takeSlot(task, onOverdue))
     const fromPool = async (isWanted: () => boolean) => {
-      const slot = await this.#takeSlot(job, onOverdue)
-      return isWanted() ? this.#checkOut(pool, job, slot) : void slot.vacate()
+      const slot = await this.#takeSlot(task, onOverdue)
+      return isWanted() ? this.#checkOut(pool, task, slot) : void slot.vacate()
     }
-    return this.extra.borrow(fromPool, job.timeoutMs ?? DEFAULT_TIMEOUT_MS, job.isRenewal === true)
+    return this.extra.borrow(fromPool, task.timeoutMs ?? DEFAULT_TIMEOUT_MS, task.isRenewal === true)
   }
 
-  async #checkOut(pool: ConnectionPool<Reply>, job: Job<unknown>, slot: Slot): Promise<PooledConnection<Reply>> {
+  async #checkOut(pool: ConnectionPool<Reply>, task: Task<unknown>, slot: Slot): Promise<PooledConnection<Reply>> {
     const wasFull = pool.isFull() && !pool.isDedicated
     this.#waiting++
     try {
-      const connection = await this.#retryIfFull(() => this.#watch(job, this.#health.checkOut(pool), slot.markOverdue))
+      const connection = await this.#retryIfFull(() => this.#watch(task, this.#health.checkOut(pool), slot.markOverdue))
       this.#borrowed++
       return onReturn(connection, () => {
         this.#borrowed--
@@ -225,11 +225,11 @@ export class Connections<Reply = unknown> {
     }
   }
 
-  async #runOnConnection<T>(pool: ConnectionPool<Reply>, job: Job<T>, onOverdue: () => void): Promise<T> {
-    const runWith = (send: Query<Reply>, lent?: PooledConnection<Reply>) => job.run(this.#backend.dialect(send, lent))
+  async #runOnConnection<T>(pool: ConnectionPool<Reply>, task: Task<T>, onOverdue: () => void): Promise<T> {
+    const runWith = (send: Query<Reply>, lent?: PooledConnection<Reply>) => task.run(this.#backend.dialect(send, lent))
     let connection: PooledConnection<Reply>
     try {
-      connection = await this.#borrow(pool, job, onOverdue)
+      connection = await this.#borrow(pool, task, onOverdue)
     } catch (error) {
       // The dialect explains the driver's errors.
       return runWith(() => Promise.reject(error))
@@ -244,7 +244,7 @@ export class Connections<Reply = unknown> {
               reject(silenceError(`the server did not respond within ${formatMs(waitedMs)}`))
             }
             if (!isUsable) return reject(new Error('the connection was closed'))
-            this.#send(connection.query(text, values), job, abandon, connection).then(resolve, reject)
+            this.#send(connection.query(text, values), task, abandon, connection).then(resolve, reject)
           }),
         connection,
       )
@@ -260,12 +260,12 @@ export class Connections<Reply = unknown> {
 
   async #send(
     reply: Promise<Reply>,
-    job: Job<unknown>,
+    task: Task<unknown>,
     onSilence: (waitedMs: number) => void,
     connection?: PooledConnection<Reply>,
   ): Promise<Reply> {
     const sentAt = this.clock.now()
-    const result = await this.#watch(job, reply, (waitedMs) => {
+    const result = await this.#watch(task, reply, (waitedMs) => {
       this.#health.onSilence(sentAt, waitedMs)
       this.stalledCommits.onSilence(waitedMs)
       if (this.stalledCommits.isSynchronous) this.#health.replaceAll()

@@ -98,7 +98,7 @@ export interface TableBackend<Reply = unknown> {
   readonly transactionView: string
   /** Follows that advice, if a common tool locks the table. */
   readonly lockHint?: string
-  /** Returns the operations of one job, which send their statements through `query`, on `connection` if one is lent. */
+  /** Returns one task's operations, which send their statements through `query`, on `connection` if one is lent. */
   dialect(query: Query<Reply>, connection?: PooledConnection<Reply>): TableDialect
   /** Returns whether an error means that the server has run out of connections or locks. */
   isServerLimit(error: unknown): boolean

@@ -6,8 +6,8 @@ import { keyId } from '../shared/key-id.js'
 import { PoolBatcher, type Submission } from './batcher.js'
 import type { Connections } from './connections.js'
 import { claimId, type KeepRequest, type TableBackend, type TableClaim, type TableGrant } from './dialect.js'
+import { HandoverWrites, type Predecessor } from './handover-writes.js'
 import type { RowLocks } from './row-locks.js'
-import { type Predecessor, Successions } from './successions.js'
 
 /** How long a release waits for an acquire statement that it has overtaken. */
 const OVERTAKEN_WAIT_MS = 2_000
@@ -32,13 +32,13 @@ export class Grants {
   readonly #acquires: PoolBatcher<TableClaim, TableGrant>
   readonly #releases: PoolBatcher<ClaimRef, boolean>
   readonly #keeps: PoolBatcher<KeepRequest, boolean>
-  readonly #successions: Successions
+  readonly #handoverWrites: HandoverWrites
   readonly #inFlight = new Map<string, Set<InFlight>>()
 
   constructor(backend: TableBackend, connections: Connections, rowLocks: RowLocks) {
     this.#rowLocks = rowLocks
     this.#location = backend.location
-    this.#successions = new Successions(backend, connections)
+    this.#handoverWrites = new HandoverWrites(backend, connections)
     this.#connections = connections
     const byKey = { maxSize: MAX_BATCH, isWrite: true, idOf: ({ key }: ClaimRef) => keyId(key) }
     // One connection is for renewals, and one for releases and everything else.
@@ -73,7 +73,8 @@ export class Grants {
         assertNotReleased()
         request.wasSent = true
       }
-      const handed = predecessor && (await this.#successions.send(predecessor, each, { ...submission, assertWanted }))
+      const handed =
+        predecessor && (await this.#handoverWrites.send(predecessor, each, { ...submission, assertWanted }))
       const result =
         handed ??
         (await this.#rowLocks.run(claim.key, submission, (retry) =>

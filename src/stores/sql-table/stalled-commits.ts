@@ -10,7 +10,7 @@ const GAP_MS = 1_000
 interface Connections {
   readonly clock: Clock
   readonly size: number
-  run(job: { readonly timeoutMs: number | undefined; run(dialect: TableDialect): Promise<void> }): Promise<void>
+  run(task: { readonly timeoutMs: number | undefined; run(dialect: TableDialect): Promise<void> }): Promise<void>
 }
 
 /**
@@ -74,7 +74,7 @@ export class StalledCommits {
     const result = this.#connections
       .run({ timeoutMs, run: (sql) => this.guard(sql, () => sql.testCommit(this.#testKey), 1) })
       .catch((error: unknown) => (this.#backend.isLockWait(error) ? undefined : Promise.reject(error)))
-    // A job that waits for a connection reports no silence, so callers do not join it for long.
+    // A task that waits for a connection reports no silence, so callers do not join it for long.
     const test = { result, until: clock.now() + 2 * Math.max(timeoutMs ?? 0, GAP_MS) }
     this.#test = test
     result.then(

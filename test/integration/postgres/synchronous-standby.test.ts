@@ -122,10 +122,10 @@ describe('a standby that is configured after the session opened, for a role that
       await hold(fixture.store(t), 'second')
     })
 
-    test(`a handoff needs it: ${JSON.stringify(options)}`, async (t) => {
+    test(`a handover needs it: ${JSON.stringify(options)}`, async (t) => {
       const [holder, store] = [fixture.store(t), fixture.store(t, options, WEAK)]
-      const held = await hold(holder, 'handoff')
-      const claim = await queueBehind(store, 'handoff')
+      const held = await hold(holder, 'handover')
+      const claim = await queueBehind(store, 'handover')
       await holder.release(held, call)
       await assertNeedsStandby(t, () => store.acquire(claim, call))
     })

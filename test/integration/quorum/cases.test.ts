@@ -193,7 +193,7 @@ describe('a quorum', { concurrency: 6 }, () => {
     await lease.release()
   })
 
-  test('B131: a wait that times out during a handoff leaves the key free', async (t) => {
+  test('B131: a wait that times out during a handover leaves the key free', async (t) => {
     const quorum = await startQuorum(t, 3)
     const [holder, waiter, next] = [await quorum.leases(), await quorum.leases(), await quorum.leases()]
     let failed = 0

@@ -76,7 +76,7 @@ describe('lost and late replies', { concurrency: true }, () => {
     assert.deepEqual(await store.release(claim, call), PRESUMED_RELEASED)
   })
 
-  test('B131: a wait that times out or is cancelled during a handoff leaves the key free', async (t) => {
+  test('B131: a wait that times out or is cancelled during a handover leaves the key free', async (t) => {
     const { redis, fixture, others } = await setUp(t)
     fixture.proxy.delay(1)
     const round = async (key: string, n: number) => {

@@ -73,7 +73,7 @@ function routeSubscriber(client: TestClient, port: number): TestClient {
 
 await loadDrivers()
 
-// Fairness, commands per handoff and stall times: `npm run soak -- redis-wait-queue`.
+// Fairness, commands per handover and stall times: `npm run soak -- redis-wait-queue`.
 describe('the queue across processes', { concurrency: true }, () => {
   for (const [name, faults] of [
     ['undisturbed', { processes: 2, seconds: 2, ttlMs: 30_000 }],
@@ -256,7 +256,7 @@ describe('the queue when notifications fail', { concurrency: true }, () => {
               if (error.reason !== 'expired' || !error.lateByMs) throw error
             }),
         )
-        await until('handoffs have begun', async () => served > 2)
+        await until('handovers have begun', async () => served > 2)
         const end = await injectFault({ proxy, server: redis.server })
         await Promise.all(all).finally(end)
         assert.equal(served, 12)

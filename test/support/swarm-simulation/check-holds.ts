@@ -23,7 +23,7 @@ export const revocationsOf = (world: World, { call, key }: Pick<Hold, 'call' | '
 export function checkHolds(world: World): void {
   for (const [index, hold] of world.holds.entries()) {
     for (const earlier of world.holds.slice(0, index))
-      if (earlier.key === hold.key && sharesKey(earlier.call, hold.call)) checkSuccession(world, earlier, hold)
+      if (earlier.key === hold.key && sharesKey(earlier.call, hold.call)) checkHandover(world, earlier, hold)
     checkPermits(world, hold)
     checkLoss(world, hold)
     checkMinHold(world, hold)
@@ -42,7 +42,7 @@ function completedAt({ call, from }: Hold): number {
   return Math.max(...owners.map((owner) => call.client.grants.get(owner)?.grantSentAt ?? call.startedAt))
 }
 
-function checkSuccession(world: World, earlier: Hold, later: Hold): void {
+function checkHandover(world: World, earlier: Hold, later: Hold): void {
   const { tally } = world
   const { call } = earlier
   if (call.action.pattern === 'read' && later.call.action.pattern === 'read') return

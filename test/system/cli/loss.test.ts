@@ -63,7 +63,7 @@ describe('losing the lease', { concurrency: 3 }, () => {
     assert.match(stderr, /sent SIGTERM.*terminated by SIGKILL/s)
     const log = readFileSync(join(cli.directory, 'log'), 'utf8')
     const timeOf = (event: string) => Date.parse(new RegExp(`"([^"]+)","event":"${event}"`).exec(log)?.[1] ?? '')
-    // The exact schedule is tested in virtual time, in unit/cli/guard.test.ts.
+    // The exact schedule is tested in virtual time, in unit/cli/command-deadline.test.ts.
     assert.ok(timeOf('ended') - timeOf('terminating') >= 900, log)
     assertDead(pidsIn(runner.stdout()))
   })

@@ -48,7 +48,7 @@ interface Attempt extends sql.Identified<TableClaim> {
 /** A release gives the running acquisitions of its owner a result, which stops them from writing. */
 export type RunningAcquisitions = Set<readonly Attempt[]>
 
-/** What the jobs of one store share. */
+/** What the tasks of one store share. */
 interface Shared {
   readonly inspector: TableServerInspector
   readonly environment: Environment

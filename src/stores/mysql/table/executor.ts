@@ -44,7 +44,7 @@ export function emptyIfMissing(error: unknown): never[] {
   throw error
 }
 
-/** What the jobs of one store have learnt about the server and the client. */
+/** What the tasks of one store have learnt about the server and the client. */
 export interface KnownServer {
   readonly isPool: boolean
   version?: string

@@ -64,7 +64,7 @@ function toGrant(row: AcquireRow): TableGrant {
   return { kind: 'held', retryAfterMs: Math.max(remainingMs, 0), ...(holder && { holder: fromHex(holder) }) }
 }
 
-/** What the jobs of one store share. */
+/** What the tasks of one store share. */
 interface Shared {
   readonly schema: string
   readonly sql: ReturnType<typeof tableStatements>

@@ -35,7 +35,7 @@ const textOf = (row: { result?: unknown } | null | undefined): unknown =>
   row?.result ?? (typeof row !== 'object' || Array.isArray(row) ? undefined : Object.values(row ?? {})[0])
 
 /**
- * Runs the statements of one job, one at a time. Parameters are text, and each row is one text column that contains
+ * Runs the statements of one task, one at a time. Parameters are text, and each row is one text column that contains
  * JSON. This bypasses the type parsers and column name transforms of the application's client.
  */
 export class TableExecutor {

@@ -53,7 +53,7 @@ end
  * The general case. A request whose floor is above the batch's shared token gets exactly its floor, so that the members
  * of a quorum agree however they cut their batches.
  *
- * Fence: the floor. Parameters: TTL, expiry and queue entry TTL (0 to not queue) in ms, label. Channel: for handoffs.
+ * Fence: the floor. Parameters: TTL, expiry and queue entry TTL (0 to not queue) in ms, label. Channel: for handovers.
  * Replies: `g <fence>` granted, `a <fence>` granted with the higher of this and the floor, `h <pttl> <label>` held,
  * `q <retry ms> <label>` queued, `d <retry ms> <label>` queued after a missed notification, `l <server time>` too late.
  */

@@ -29,7 +29,7 @@ end
 /**
  * Releases a lease or removes the owner's queue entry.
  *
- * Parameters: tombstone duration in ms. Channel: the caller's own handoff channel.
+ * Parameters: tombstone duration in ms. Channel: the caller's own handover channel.
  * Replies: `y` released, `y <owner>` released and the caller must notify this local waiter, `t <entry>` released and
  * this queue entry was notified, `n` not held by this owner.
  */

@@ -9,7 +9,7 @@
  * PUBLISH returns the number of subscribers, so a dead process is skipped immediately. A waiter without a subscription
  * (channel `-`) polls, gets a longer reservation, and loses its entry if it misses it.
  *
- * The ordinary handoff is inlined in `acquire.ts` and `release.ts`, because it delays two processes.
+ * The ordinary handover is inlined in `acquire.ts` and `release.ts`, because it delays two processes.
  */
 
 /** How long a free key stays reserved for a notified waiter. */

@@ -6,7 +6,7 @@ import type { ConnectionPool } from './client.js'
 const SHARE = { min: 4, max: 8 }
 
 /** One slot is kept for renewals, which also go ahead of other work. */
-export class Slots {
+export class ConnectionLimit {
   readonly size: number
   readonly #renewals: (() => void)[] = []
   readonly #others: (() => void)[] = []

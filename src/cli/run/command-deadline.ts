@@ -9,15 +9,15 @@ const DEADLINE_STEP_MS = 1
 /** The share of the grace period that a slow kill may take. */
 const MAX_LEAD_SHARE = 0.75
 
-/** The part of a lease that a guard uses. The watchdog implements it from the orders it receives. */
-export interface GuardedLease {
+/** The part of a lease that `CommandDeadline` uses. The watchdog implements it from the orders it receives. */
+export interface DeadlineLease {
   /** Reading this aborts the signal if the deadline has passed. */
   readonly remainingMs: number
   readonly signal: AbortSignal
 }
 
-export interface GuardEvents extends TerminationEvents {
-  /** Called when a renewal has extended the deadline, which is on the guard's clock. */
+export interface DeadlineEvents extends TerminationEvents {
+  /** Called when a renewal has extended the deadline, which is on the given clock. */
   deadlineMoved(deadline: number): void
 }
 
@@ -27,12 +27,12 @@ export interface GuardEvents extends TerminationEvents {
  * If the deadline approaches without a renewal, it sends TERM and then KILL. It does the same after a revocation or the
  * maximum hold time, since the key stays held while the command cleans up. After any other loss it sends KILL at once.
  */
-export class Guard {
-  readonly #lease: GuardedLease
+export class CommandDeadline {
+  readonly #lease: DeadlineLease
   readonly #clock: Clock
   readonly #plan: Plan
   readonly #tree: ProcessTree
-  readonly #events: GuardEvents
+  readonly #events: DeadlineEvents
   #state: 'watching' | 'ending' | 'done' = 'watching'
   /** The last known deadline, kept here because a lost lease no longer reports one. */
   #deadline = Number.NEGATIVE_INFINITY
@@ -42,16 +42,16 @@ export class Guard {
   #wasTermSent = false
   #finish: (survivors: readonly ProcessInfo[]) => void = () => {}
   readonly #onAbort = () => this.#handleLoss()
-  /** Resolves with any surviving processes once the guard has terminated the command. */
+  /** Resolves with any surviving processes once this has terminated the command. */
   readonly terminated: Promise<readonly ProcessInfo[]>
 
   /** Set `waitsForCommand` if the caller will call {@link commandEnded}. Otherwise only scans detect the exit. */
   constructor(
-    lease: GuardedLease,
+    lease: DeadlineLease,
     clock: Clock,
     plan: Plan,
     tree: ProcessTree,
-    events: GuardEvents,
+    events: DeadlineEvents,
     { waitsForCommand }: { readonly waitsForCommand: boolean },
   ) {
     this.#lease = lease
@@ -67,7 +67,7 @@ export class Guard {
     this.check()
   }
 
-  /** True until termination begins or the guard is stopped. */
+  /** True until termination begins or {@link stop} is called. */
   get isWatching(): boolean {
     return this.#state === 'watching'
   }

@@ -17,7 +17,7 @@ export interface Predecessor {
 }
 
 /** Sends the writes that pass a key from its holder to a waiter of the same store. */
-export class Successions {
+export class HandoverWrites {
   readonly #backend: TableBackend
   readonly #connections: Connections
   #inFlight = 0

@@ -1,5 +1,5 @@
 /**
- * Simulates waiters that are cancelled during a handoff. Actions use only a few distinct times so that they collide in
+ * Simulates waiters that are cancelled during a handover. Actions use only a few distinct times so that they collide in
  * one tick, and each starts after a random number of microtasks.
  */
 import { delayReply, type FaultPlan, faultyStore, pass } from '../../../src/faults/index.js'
@@ -17,7 +17,7 @@ export interface Defect {
 }
 
 /** Runs one seed and returns its violations, or `null` if there are none. */
-export async function simulateHandoff(seed: number, defect: Defect = {}): Promise<string | null> {
+export async function simulateHandover(seed: number, defect: Defect = {}): Promise<string | null> {
   const env = virtualEnvironment(seed)
   const random = env.random.fork('schedule')
   const server = memoryServer({ environment: env })
@@ -84,7 +84,7 @@ export async function simulateHandoff(seed: number, defect: Defect = {}): Promis
 
 export async function firstProblem(seeds: readonly number[]): Promise<string | null> {
   for (const seed of seeds) {
-    const problem = await simulateHandoff(seed)
+    const problem = await simulateHandover(seed)
     if (problem !== null) return `seed ${seed}: ${problem}`
   }
   return null

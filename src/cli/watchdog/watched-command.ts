@@ -5,7 +5,7 @@ import { say } from '../output/output.js'
 import { removeGroup } from '../process/cgroup.js'
 import { reportSurvivors } from '../process/terminate.js'
 import { ProcessTree } from '../process/tree.js'
-import { Guard, type GuardEvents } from '../run/guard.js'
+import { CommandDeadline, type DeadlineEvents } from '../run/command-deadline.js'
 import type { Plan } from '../run/plan.js'
 import { actingLine, MIN_RENEWAL_MS, senderTime, type WatchdogOrders } from './protocol.js'
 
@@ -42,15 +42,15 @@ function delayPlan({ plan, killAt }: WatchdogOrders): Plan {
   return { ...plan, marginMs: (plan.marginMs * 7) / 8, graceMs: Math.max(plan.graceMs - plan.marginMs / 8, 0) }
 }
 
-const IGNORE_EVENTS: GuardEvents = { deadlineMoved: () => {}, terminating: () => {}, killing: () => {} }
+const IGNORE_EVENTS: DeadlineEvents = { deadlineMoved: () => {}, terminating: () => {}, killing: () => {} }
 
-export class Ward {
+export class WatchedCommand {
   readonly #lease = new ReportedLease()
   readonly #notify: (line: string) => void
   #orders: WatchdogOrders
   #tree: ProcessTree
   #stopSharing: () => void
-  #guard: Guard | undefined
+  #commandDeadline: CommandDeadline | undefined
   #isActing = false
 
   /** Supervision begins with the first {@link update}. `notify` sends a line to holdfast. */
@@ -64,26 +64,26 @@ export class Ward {
   update(orders: WatchdogOrders): void {
     const before = this.#orders
     const isSameRoot = before.root.pid === orders.root.pid
-    // A command that started just as its time ran out still needs a guard that knows its process.
-    if (this.#guard?.isWatching === false && isSameRoot) return
+    // A command that started just as its time ran out still needs a deadline that knows its process.
+    if (this.#commandDeadline?.isWatching === false && isSameRoot) return
     this.#orders = orders
     const { deadline, killAt, plan } = orders
     const end = killAt === null ? deadline : killAt + plan.marginMs
     this.#lease.deadline = clock.now() + end - senderTime(orders, environment)
-    if (this.#guard && before.killAt === killAt && isSameRoot) {
-      this.#guard.check()
+    if (this.#commandDeadline && before.killAt === killAt && isSameRoot) {
+      this.#commandDeadline.check()
       if (!this.#isActing && deadline > before.deadline + MIN_RENEWAL_MS) this.#tree.remember()
       return
     }
-    this.#guard?.stop()
+    this.#commandDeadline?.stop()
     if (!isSameRoot) {
       this.#stopSharing()
       this.#tree = new ProcessTree(orders.root)
       this.#stopSharing = this.#tree.shareScans()
     }
-    this.#guard = this.#watch(this.#events(orders))
+    this.#commandDeadline = this.#watch(this.#events(orders))
     const tree = this.#tree
-    void this.#guard.terminated.then((survivors) => {
+    void this.#commandDeadline.terminated.then((survivors) => {
       // The ID of an empty group can be reused while holdfast stays stopped.
       if (survivors.length === 0) tree.commandEnded()
       if (!this.#isOrphaned) reportSurvivors(survivors)
@@ -91,18 +91,19 @@ export class Ward {
   }
 
   forget(): void {
-    if (this.#guard?.isWatching === false) return void this.#guard.terminated.then(this.#stopSharing)
-    this.#guard?.stop()
+    if (this.#commandDeadline?.isWatching === false)
+      return void this.#commandDeadline.terminated.then(this.#stopSharing)
+    this.#commandDeadline?.stop()
     this.#stopSharing()
   }
 
   /** Kills the command, because holdfast has exited. */
   async abandon(orders = this.#orders): Promise<void> {
-    // `update` replaces a guard that does not know the command's process yet.
-    if (orders.root.pid !== this.#orders.root.pid) this.#guard?.stop()
+    // `update` replaces a deadline that does not know the command's process yet.
+    if (orders.root.pid !== this.#orders.root.pid) this.#commandDeadline?.stop()
     this.#lease.abandon()
     this.update(orders)
-    await this.#guard?.terminated
+    await this.#commandDeadline?.terminated
     await sleep(clock, FINAL_SCAN_DELAY_MS, { keepAlive: true })
     reportSurvivors(await this.#watch(IGNORE_EVENTS).terminated)
     if (this.#orders.root.cgroup !== null) removeGroup(this.#orders.root.cgroup)
@@ -112,11 +113,13 @@ export class Ward {
     return this.#lease.signal.aborted
   }
 
-  #watch(events: GuardEvents): Guard {
-    return new Guard(this.#lease, clock, delayPlan(this.#orders), this.#tree, events, { waitsForCommand: false })
+  #watch(events: DeadlineEvents): CommandDeadline {
+    return new CommandDeadline(this.#lease, clock, delayPlan(this.#orders), this.#tree, events, {
+      waitsForCommand: false,
+    })
   }
 
-  #events({ key, holdfast, killAt }: WatchdogOrders): GuardEvents {
+  #events({ key, holdfast, killAt }: WatchdogOrders): DeadlineEvents {
     return {
       deadlineMoved: () => {},
       terminating: (killInMs) => {
