@@ -28,11 +28,12 @@ import {
   withParameters,
 } from './choices.js'
 import { CAS_KINDS, type Client, COSTLY, drawPositions, type Position, SPREADS } from './clients.js'
-import { type Plan, ROUNDS_PER_SITE, type Site, WORKLOADS } from './plan.js'
+import { type Plan, ROUNDS_PER_SITE, type Site, SLOT_MS, WORKLOADS } from './plan.js'
 import { drawReleases } from './releases.js'
 import { availablePulses } from './storm.js'
 
 const UNREPLICATED: readonly LaunchKind[] = ['sqlite', 'redis', 'redlock', 'redlock-cluster', 'kubernetes', 'dynamodb']
+const SKEWS_MS = [-90_000, 0, 90_000]
 
 /** Goes through the deployments in a shuffled order, so that a run covers all before it repeats one. */
 export function drawSite(seed: number, round: number, kinds: readonly LaunchKind[] = LAUNCH_KINDS): Site {
@@ -98,8 +99,12 @@ export async function drawPlan(seed: number, round: number, site: Site, deployme
   })
   const allowed = WORKLOADS.filter((name) => !parameters['plain-key'] || (name !== 'permits' && name !== 'read-write'))
   const workloads = some(allowed, COSTLY.includes(kind) ? 0.25 : 0.4)
+  // The workers reach a slot up to three periods apart. If they were further apart, they would never compete for one.
+  const clockSkewsMs = random.fork('wrong clocks').chance(0.4)
+    ? clients.map((_, worker) => choose('skew', SKEWS_MS) + 1.5 * SLOT_MS * (worker - 1))
+    : undefined
   const plan: Plan = {
-    ...{ seed, round, ...site, spread, clients, parameters, hasThread, workloads, fault, losesServer },
+    ...{ seed, round, ...site, spread, clients, parameters, hasThread, workloads, clockSkewsMs, fault, losesServer },
     labels: choose('labels', ['fixed', 'alternating', 'unique'] as const),
     fencedReads: workloads.includes('read-write') && traits.fencing !== 'none' && choose('reads', [true, false]),
     callsPerSecond: choose('rate', COSTLY.includes(kind) ? [3, 6, 15] : [10, 25, 50]),

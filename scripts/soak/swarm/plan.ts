@@ -7,6 +7,8 @@ import type { PulseName } from './storm.js'
 export const ROUNDS_PER_SITE = 4
 export const WORKLOADS = ['keys', 'groups', 'permits', 'read-write', 'election', 'once', 'schedule'] as const
 export type Workload = (typeof WORKLOADS)[number]
+/** The period of the `once` workload. */
+export const SLOT_MS = 250
 
 /** The servers that consecutive rounds share. */
 export interface Site {
@@ -25,6 +27,8 @@ export interface Plan extends Site {
   readonly hasThread: boolean
   readonly workloads: readonly Workload[]
   readonly fencedReads: boolean
+  /** Set if the wall clocks are wrong: how far each worker's is ahead of the servers'. */
+  readonly clockSkewsMs: readonly number[] | undefined
   /** The rate of calls on free keys, and how many workers make them. */
   readonly callsPerSecond: number
   readonly callers: number

@@ -29,6 +29,7 @@ function featuresOf(plan: Plan): Record<string, readonly string[]> {
     deployment: [plan.replication ? `${plan.kind}/${plan.replication}` : plan.kind],
     'URL parameters': pairs(plan.parameters),
     'TTLs and distances': [plan.spread],
+    'wall clocks': [plan.clockSkewsMs ? `skewed=${plan.clockSkewsMs.join()}ms` : 'correct'],
     labels: [plan.labels],
     heartbeat: [plan.hasThread ? 'thread' : 'event-loop'],
     workloads: [...plan.workloads, ...(plan.fencedReads ? ['fenced-reads'] : [])],

@@ -21,6 +21,8 @@ const EXPLAINED: Readonly<Record<string, (plan: WorkerPlan, isStarting: boolean)
   HOLDFAST_SLOW_HEARTBEAT: ({ latencyMs, ttlMs }) => 4 * latencyMs > ttlMs / 10,
   // Two callers of one process share these keys, and some holds outlast a TTL.
   HOLDFAST_SELF_DEADLOCK: ({ workloads }) => workloads.includes('keys'),
+  // With skewed clocks, the `once` workload passes `everyMs`, and calls at any point of a period.
+  HOLDFAST_EARLY_CALL: ({ workloads, clockSkewsMs }) => workloads.includes('once') && clockSkewsMs !== undefined,
 }
 
 /** The warnings that a stall can cause. */

@@ -18,6 +18,9 @@ async function open(config: WorkerConfig): Promise<LockClient> {
   const round: Plan = JSON.parse(json)
   const worker = round.clients.findIndex((_, index) => workerName(index) === label)
   const plan = planOf(round, worker)
+  // The library keeps the function that it finds when it is loaded.
+  const [realNow, skewMs] = [Date.now, plan.clockSkewsMs?.[worker]]
+  if (skewMs) Date.now = () => realNow() + skewMs
   const load = loader(plan.release?.root ?? library)
   const [{ LeaseError, createLeases }, { connect }] = await Promise.all([load('.'), load('./connect')])
   const { schedule } = plan.workloads.includes('schedule') ? await load('./cron') : { schedule: undefined }

@@ -10,15 +10,18 @@ import { delay, now } from '../../../src/torture/time.js'
 import { SEMAPHORE_LIMIT } from '../../../src/torture/worker/protocol.js'
 import { send } from '../../../src/torture/worker/serve.js'
 import { errorMessage } from '../../../src/util/error-message.js'
-import { jobPeriodSeconds, type WorkerPlan, type Workload } from './plan.js'
+import { jobPeriodSeconds, SLOT_MS, type WorkerPlan, type Workload } from './plan.js'
 import { pairKey, rivalsOf } from './turns.js'
 import type { HoldLimits } from './undisturbed.js'
 
 const SAMPLE_MS = 50
-const SLOT_MS = 250
+/** With `everyMs`, a call this long before a period already counts for it. */
+const EARLY_MS = SLOT_MS / 10
 const KEYS = 4
 const KEY_LOOPS = 2
 const EAGER_CALLERS = 4
+
+const slotAt = (wallMs: number): number => Math.floor(wallMs / SLOT_MS) * SLOT_MS
 
 export interface Context {
   readonly leases: Leases
@@ -76,7 +79,7 @@ export class Workloads {
   }
 
   #attempts(): Record<Workload, Attempt> {
-    const { leases, plan, schedule } = this.#context
+    const { leases, plan, worker, schedule } = this.#context
     const { signal } = this.#stop
     const onError = (error: unknown) => this.#report(error)
     /** A few holds need renewals. */
@@ -105,6 +108,8 @@ export class Workloads {
       groups: (random, options) => {
         const first = random.below(KEYS)
         const keys = [first, (first + 1) % KEYS].map((index) => `groups-${index}`)
+        // The workers would deadlock if `runAll()` took the keys in the given order.
+        if (worker % 2 === 1) keys.reverse()
         return leases.runAll(keys, renewed(options), (group) =>
           holdAll(
             keys.map((key) => group.get(key)),
@@ -130,9 +135,13 @@ export class Workloads {
         if (!isShared) await delay(random.below(1_000), signal)
       },
       once: (random, options) => {
-        const slot = Math.floor(Date.now() / SLOT_MS) * SLOT_MS
+        let slot: number | undefined = slotAt(Date.now())
         const hold = (lease: Lease) => this.#hold(lease, lengthMs(random), { workload: 'once', slot })
-        return leases.once('once', { ...renewed(options), slot: new Date(slot) }, hold)
+        const when = plan.clockSkewsMs ? { everyMs: SLOT_MS } : { slot: new Date(slot) }
+        const result = leases.once('once', { ...renewed(options), ...when }, hold)
+        // The call has read the clock itself, so near the end of a period its slot is unknown.
+        if (when.everyMs && slotAt(Date.now() + EARLY_MS) !== slot) slot = undefined
+        return result
       },
       election: async (random, options) => {
         const serve = (lease: Lease) => this.#hold(lease, Infinity, { workload: 'election' })

@@ -13,3 +13,13 @@ for (const [kind, seed] of [
     assert.ok(history.holds.length > 0, report)
   })
 }
+
+test('a round with skewed wall clocks passes', async (t) => {
+  const { verdict, report, history, plan } = await sample(t, 'redis', 10)
+  assert.deepEqual(plan.clockSkewsMs, [89_625, 90_000, 90_375])
+  assert.equal(verdict, 'pass', report)
+  assert.ok(
+    history.holds.some(({ workload, slot }) => workload === 'once' && slot !== undefined),
+    report,
+  )
+})
