@@ -1,0 +1,108 @@
+import { mkdirSync } from 'node:fs'
+import { resolve } from 'node:path'
+import { parseArgs } from 'node:util'
+import { installSchedulers, SCHEDULERS, type SchedulerId } from './contestants/schedulers.js'
+import { type Minute, measureMinute, REPLICAS, ROUND_TRIP_MS, type Scenario } from './support/job-minute.js'
+import { formatNumber, table } from './support/table.js'
+
+export const summary =
+  'schedules beside BullMQ, Graphile Worker and pg-boss: [--jobs idle,1000,10000] [--only ID,...] [--profile DIRECTORY]'
+
+const IDS = Object.keys(SCHEDULERS) as SchedulerId[]
+const FIGURES = { CPU: 'cpuMs', 'last start': 'lastStartMs', memory: 'residentBytes' } as const
+/** Each compares a peer with holdfast on the same kind of server. */
+const RATIOS: readonly [Scenario, keyof typeof FIGURES, peer: SchedulerId][] = [
+  [1_000, 'CPU', 'bullmq'],
+  [1_000, 'CPU', 'graphile'],
+  [1_000, 'CPU', 'graphile-batched'],
+  [1_000, 'last start', 'bullmq'],
+  [1_000, 'last start', 'graphile'],
+  [1_000, 'last start', 'graphile-batched'],
+  [10_000, 'memory', 'bullmq'],
+  ['idle', 'CPU', 'bullmq'],
+]
+
+interface Result extends Minute {
+  readonly scenario: Scenario
+  readonly id: SchedulerId
+}
+
+const nameOf = (id: SchedulerId): string => `${SCHEDULERS[id].name}, ${SCHEDULERS[id].server}`
+const jobsOf = (scenario: Scenario): string => (scenario === 'idle' ? '1, idle' : scenario.toLocaleString('en'))
+
+function defaultIds(scenario: Scenario): SchedulerId[] {
+  if (scenario === 'idle') return IDS.filter((id) => id !== 'graphile-batched')
+  return scenario >= 10_000 ? ['holdfast-redis', 'bullmq'] : IDS
+}
+
+function parse(args: readonly string[]) {
+  const { values } = parseArgs({
+    args: [...args],
+    options: {
+      jobs: { type: 'string', default: 'idle,1000,10000' },
+      only: { type: 'string' },
+      profile: { type: 'string' },
+    },
+  })
+  const scenarios = values.jobs.split(',').map((text): Scenario => {
+    if (text === 'idle') return text
+    if (/^[1-9]\d*$/.test(text)) return Number(text)
+    throw new Error(`--jobs must list positive integers or idle, but got ${JSON.stringify(text)}`)
+  })
+  const only = values.only?.split(',').map((id) => {
+    if (IDS.includes(id as SchedulerId)) return id as SchedulerId
+    throw new Error(`--only must name some of ${IDS.join(', ')}, but got ${JSON.stringify(id)}`)
+  })
+  return { scenarios, only, profile: values.profile }
+}
+
+function printResults(results: readonly Result[]): void {
+  console.log(`One minute of ${REPLICAS} replicas at a ${ROUND_TRIP_MS} ms round trip. The jobs do nothing.`)
+  console.log('CPU time and traffic are those of all replicas, and memory is that of one. Settings:\n')
+  for (const id of new Set(results.map(({ id }) => id))) console.log(`- ${nameOf(id)}: ${SCHEDULERS[id].settings}.`)
+  const head = ['Median start, ms', 'Last start, ms', 'CPU, ms', 'Traffic, kB', 'Memory, MB', 'Live heap, MB']
+  const rows = results.map((each) => [
+    nameOf(each.id),
+    jobsOf(each.scenario),
+    each.runs.toLocaleString('en'),
+    ...[each.medianStartMs, each.lastStartMs, each.cpuMs, each.trafficBytes / 1e3].map(formatNumber),
+    ...[each.residentBytes / 1e6, each.heapBytes / 1e6].map(formatNumber),
+  ])
+  console.log(`\n${table(['Library', 'Jobs', 'Runs', ...head], rows)}`)
+}
+
+function printRatios(results: readonly Result[]): void {
+  const rows = RATIOS.flatMap(([scenario, figure, peer]) => {
+    const [ours, theirs] = [SCHEDULERS[peer].server === 'Redis' ? 'holdfast-redis' : 'holdfast-postgres', peer].map(
+      (id) => results.find((each) => each.scenario === scenario && each.id === id)?.[FIGURES[figure]],
+    )
+    return ours && theirs ? [[nameOf(peer), jobsOf(scenario), figure, (ours / theirs).toFixed(1)]] : []
+  })
+  if (rows.length > 0) console.log(`\n${table(['Peer', 'Jobs', 'Figure', 'holdfast / peer'], rows)}`)
+}
+
+export async function run(args: readonly string[]): Promise<void> {
+  const { scenarios, only, profile } = parse(args)
+  if ((only ?? IDS).some((id) => !id.startsWith('holdfast'))) installSchedulers()
+  if (profile) mkdirSync(profile, { recursive: true })
+  const results: Result[] = []
+  for (const scenario of scenarios) {
+    const measure = async (id: SchedulerId): Promise<Result> => {
+      console.error(`${nameOf(id)}; jobs: ${jobsOf(scenario)}`)
+      const path = profile && resolve(profile, `${id}-${scenario}`)
+      return { scenario, id, ...(await measureMinute(id, scenario, path)) }
+    }
+    const ids = only ?? defaultIds(scenario)
+    // Idle contestants do not compete for the cores.
+    if (scenario === 'idle') results.push(...(await Promise.all(ids.map(measure))))
+    else for (const id of ids) results.push(await measure(id))
+  }
+  printResults(results)
+  printRatios(results)
+  const wrong = results.filter(({ isCorrect }) => !isCorrect)
+  const failures = wrong.map(({ id, scenario }) => `${nameOf(id)} (${jobsOf(scenario)})`).join('; ')
+  console.log(
+    `\ngoal: each job that is due runs once; goal met: ${wrong.length > 0 ? `no, not by ${failures}` : 'yes'}`,
+  )
+  if (wrong.length > 0) process.exitCode = 1
+}
