@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
-import { schedule } from '../src/cron/index.js'
 import { type Clock, createLeases, type Key, type Store, sleep } from '../src/index.js'
+import { schedule } from '../src/jobs/schedule/index.js'
 import { virtualEnvironment } from '../src/simulation/index.js'
 import { memoryServer } from '../src/stores/memory.js'
 import { table } from './support/table.js'

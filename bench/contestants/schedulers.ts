@@ -48,7 +48,7 @@ function holdfast(server: Scheduler['server'], query: string): Scheduler {
     settings: `\`?${query}\``,
     async start({ url, keys, cron, ran }) {
       const { connect } = await import('../../src/connect/index.js')
-      const { schedule } = await import('../../src/cron/index.js')
+      const { schedule } = await import('../../src/jobs/schedule/index.js')
       const leases = await connect(`${url}?${query}`)
       for (const key of keys) schedule(leases, key, { cron }, () => ran(key))
     },

@@ -1,7 +1,7 @@
 /** One replica of the benchmark `schedules`. It reports every second. */
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import { connect } from '../../src/connect/index.js'
-import { schedule } from '../../src/cron/index.js'
+import { schedule } from '../../src/jobs/schedule/index.js'
 
 export interface Progress {
   /** The CPU time until the event loop is free again. The registrations reach the store afterwards. */

@@ -1,5 +1,5 @@
-import { createLeases, type Leases } from '../core/leases.js'
 import type { LeasesOptions } from '../core/options.js'
+import { createLeases, type Leases } from '../leases.js'
 import type { QuorumOptions } from '../stores/quorum.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import { describeValue } from '../util/validate.js'

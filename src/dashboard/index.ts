@@ -1,5 +1,5 @@
 /** A web page for jobs and leases. */
-import type { Leases } from '../core/leases.js'
+import type { Leases } from '../leases.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import { Dashboard } from './dashboard.js'
 import { type NodeRequest, type NodeResponse, toFetchHandler, toNodeHandler } from './handlers.js'

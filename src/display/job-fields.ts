@@ -1,5 +1,5 @@
 import { formatExactDuration } from '../connect/duration.js'
-import type { JobRun, JobStatus } from '../core/jobs/history/status.js'
+import type { JobRun, JobStatus } from '../jobs/history/status.js'
 import { formatDuration } from '../util/format-duration.js'
 import { fullTime } from './wall-time.js'
 

@@ -1,7 +1,7 @@
 /** Explains the problem of a job. A reason states what the store shows, and names a cause only if one was observed. */
-import type { JobFailure } from '../core/jobs/archive/status.js'
-import type { JobPause, JobTrigger } from '../core/jobs/control/status.js'
-import type { JobRun, JobStatus } from '../core/jobs/history/status.js'
+import type { JobFailure } from '../jobs/archive/status.js'
+import type { JobPause, JobTrigger } from '../jobs/control/status.js'
+import type { JobRun, JobStatus } from '../jobs/history/status.js'
 import { fullTime } from './wall-time.js'
 
 /** A live scheduler records a miss within this time. */

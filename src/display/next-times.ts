@@ -1,5 +1,5 @@
-import type { JobStatus } from '../core/jobs/history/status.js'
-import { Calendar } from '../cron/calendar.js'
+import type { JobStatus } from '../jobs/history/status.js'
+import { Calendar } from '../jobs/schedule/calendar.js'
 
 /** Returns up to `count` planned times after `wall`. */
 export function nextTimes({ schedule, nextRunAt }: JobStatus, wall: number, count: number): Date[] {

@@ -1,6 +1,6 @@
 /** Recognizes the leases that make up a read-write lock, so that `ls` and `show` can present them as one. */
-import type { Leases } from '../core/leases.js'
-import { parseSlotKey, SLOTS, slotKeys, slotPrefix, WRITER_SLOT } from '../core/patterns/shared-keys.js'
+import type { Leases } from '../leases.js'
+import { parseSlotKey, SLOTS, slotKeys, slotPrefix, WRITER_SLOT } from '../patterns/shared-keys.js'
 import { systemEnvironment } from '../runtime/environment.js'
 import type { Holding } from '../store.js'
 

@@ -1,4 +1,4 @@
-import type { JobStatus } from '../core/jobs/history/status.js'
+import type { JobStatus } from '../jobs/history/status.js'
 import { currentOrLastRun } from './job-fields.js'
 import { isAbandoned, isScheduled } from './job-reasons.js'
 import { isoTime } from './wall-time.js'

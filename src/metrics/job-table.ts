@@ -1,7 +1,7 @@
-import type { AlertDelivery, JobHealth } from '../core/jobs/history/events.js'
-import type { Jobs } from '../core/jobs/jobs.js'
-import type { JOBS } from '../core/jobs/shared.js'
-import type { Leases } from '../core/leases.js'
+import type { AlertDelivery, JobHealth } from '../jobs/history/events.js'
+import type { Jobs } from '../jobs/jobs.js'
+import type { JOBS } from '../jobs/shared.js'
+import type { Leases } from '../leases.js'
 import type { Metric } from './table.js'
 
 /** The metrics of jobs. The gauges always have the label `key`, and cover the jobs that can become overdue. */

@@ -1,4 +1,4 @@
-import type { Leases } from '../core/leases.js'
+import type { Leases } from '../leases.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import * as check from '../util/validate.js'
 import { isRegistry, loadPromClient, type PrometheusRegistry } from './prom-client.js'

@@ -1,6 +1,6 @@
 import type { LeaseEvent } from '../core/events.js'
-import type { Leases } from '../core/leases.js'
 import { LeaseError } from '../errors.js'
+import type { Leases } from '../leases.js'
 import { JOB_GAUGES, JOB_METRICS, jobGaugeValues, observeAlerts } from './job-table.js'
 import { type KeyLabel, keyLabels } from './key-label.js'
 import type { Counter, Gauge, Histogram, Labels, PromClient, PrometheusRegistry } from './prom-client.js'

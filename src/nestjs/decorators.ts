@@ -1,5 +1,5 @@
 import type { Lease } from '../core/lease.js'
-import { SCHEDULE_OPTIONS, type ScheduledRun, type ScheduleOptions } from '../cron/options.js'
+import { SCHEDULE_OPTIONS, type ScheduledRun, type ScheduleOptions } from '../jobs/schedule/options.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import * as check from '../util/validate.js'
 import { metadata } from './framework.js'

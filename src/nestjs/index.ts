@@ -1,5 +1,5 @@
 /** A NestJS module that provides `Leases` and runs scheduled methods. See `docs/guides/nestjs.md`. */
-import { Leases } from '../core/leases.js'
+import { Leases } from '../leases.js'
 import { type ModuleRef, ModulesContainer } from './framework.js'
 import { Lifecycle } from './lifecycle.js'
 import { noteModule } from './missing-module.js'

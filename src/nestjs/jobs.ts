@@ -1,8 +1,9 @@
 /** Runs the methods with `@DistributedCron`, and logs where they behave differently than with `@Cron`. */
-import { JOBS } from '../core/jobs/shared.js'
-import type { Leases } from '../core/leases.js'
-import { listsEveryDay, splitZone } from '../cron/expression.js'
-import { type ScheduledJob, schedule } from '../cron/index.js'
+
+import { listsEveryDay, splitZone } from '../jobs/schedule/expression.js'
+import { type ScheduledJob, schedule } from '../jobs/schedule/index.js'
+import { JOBS } from '../jobs/shared.js'
+import type { Leases } from '../leases.js'
 import { systemEnvironment } from '../runtime/environment.js'
 import { errorMessage } from '../util/error-message.js'
 import type { CronRun } from './decorators.js'

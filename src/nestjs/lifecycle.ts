@@ -1,5 +1,5 @@
 /** Starts the jobs, drains them and closes the `Leases`. NestJS calls each shutdown method twice. */
-import type { Leases } from '../core/leases.js'
+import type { Leases } from '../leases.js'
 import { sleep, systemEnvironment } from '../runtime/environment.js'
 import { findJobs, isCronTurnedOff } from './discovery.js'
 import { logger, type ModuleRef } from './framework.js'

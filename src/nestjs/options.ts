@@ -1,6 +1,6 @@
 import { connect } from '../connect/index.js'
-import { createLeases, type Leases } from '../core/leases.js'
 import { MAX_MS } from '../core/options.js'
+import { createLeases, type Leases } from '../leases.js'
 import type { Store } from '../store.js'
 import * as check from '../util/validate.js'
 import { logger } from './framework.js'

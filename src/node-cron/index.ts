@@ -1,8 +1,8 @@
 /** A run coordinator for the distributed tasks of node-cron. It does not import that package. */
 import type { Lease } from '../core/lease.js'
-import type { Leases } from '../core/leases.js'
 import { MAX_MS } from '../core/options.js'
-import { isCalledBy } from '../core/patterns/call-marker.js'
+import type { Leases } from '../leases.js'
+import { isCalledBy } from '../patterns/election/call-marker.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import { type Deferred, deferred } from '../util/async.js'
 import * as check from '../util/validate.js'

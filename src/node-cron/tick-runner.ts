@@ -1,8 +1,8 @@
-import type { OnceOptions } from '../core/jobs/once.js'
-import { mayHaveUsedSlot } from '../core/jobs/start.js'
-import type { Leases } from '../core/leases.js'
 import type { Work } from '../core/run.js'
 import { LeaseLostError, StoreUnavailableError, StoreUnsafeError } from '../errors.js'
+import type { OnceOptions } from '../jobs/run/once.js'
+import { mayHaveUsedSlot } from '../jobs/run/start.js'
+import type { Leases } from '../leases.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 
 /** Covers a restart or failover and the grace period that follows it. */

@@ -1,6 +1,7 @@
 /** OpenTelemetry metrics and spans for leases. See `docs/reference/monitoring.md`. */
-import type { Leases } from '../core/leases.js'
+
 import { SET_TRACER } from '../core/tracing.js'
+import type { Leases } from '../leases.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import * as check from '../util/validate.js'
 import { loadApi, type Meter, type Tracer } from './api.js'

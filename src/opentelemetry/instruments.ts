@@ -1,4 +1,4 @@
-import type { Leases } from '../core/leases.js'
+import type { Leases } from '../leases.js'
 import { JOB_GAUGES, JOB_METRICS, jobGaugeValues, observeAlerts } from '../metrics/job-table.js'
 import { type KeyLabel, keyLabels } from '../metrics/key-label.js'
 import { METRICS, type Metric, type Sample, samplesOf } from '../metrics/table.js'

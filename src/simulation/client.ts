@@ -1,6 +1,6 @@
 import type { LeaseEvent } from '../core/events.js'
 import type { Lease } from '../core/lease.js'
-import { createLeases, type Leases } from '../core/leases.js'
+import { createLeases, type Leases } from '../leases.js'
 import { sleep } from '../runtime/environment.js'
 import type { Store } from '../store.js'
 import { LazyAbortController } from '../util/cancellation.js'

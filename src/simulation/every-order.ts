@@ -7,8 +7,8 @@
  */
 
 import type { Lease } from '../core/lease.js'
-import { createLeases } from '../core/leases.js'
 import { LeaseError } from '../errors.js'
+import { createLeases } from '../leases.js'
 import type { Store } from '../store.js'
 import { quorumStore } from '../stores/quorum.js'
 import { SimulatedServer } from './server.js'

@@ -1,8 +1,9 @@
 /** What a simulated client does in one round of each workload. */
+
+import { permitKey } from '../core/derived-keys.js'
 import type { Lease } from '../core/lease.js'
-import type { Leases } from '../core/leases.js'
-import { permitKey } from '../core/patterns/permit-key.js'
 import { LeaseError } from '../errors.js'
+import type { Leases } from '../leases.js'
 import { sleep } from '../runtime/environment.js'
 import type { StoreTuning } from '../store.js'
 import type { History } from './history.js'

@@ -1,4 +1,4 @@
-import { createLeases } from '../core/leases.js'
+import { createLeases } from '../leases.js'
 import type { Store } from '../store.js'
 import { quorumStore } from '../stores/quorum.js'
 import { Client } from './client.js'

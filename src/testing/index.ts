@@ -1,9 +1,9 @@
 /** Leases for unit tests: the real core on the memory store, with a manual clock. */
 import { isDate } from 'node:util/types'
 import type { Lease } from '../core/lease.js'
-import { createLeases, type Leases } from '../core/leases.js'
 import type { LeasesOptions, TryAcquireOptions } from '../core/options.js'
 import { faultyStore } from '../faults/faulty-store.js'
+import { createLeases, type Leases } from '../leases.js'
 import type { Environment } from '../runtime/environment.js'
 import { SeededRandom } from '../simulation/random.js'
 import { memoryServer } from '../stores/memory.js'

@@ -45,7 +45,7 @@ interface EntryPoints {
   './cas': typeof import('../../src/stores/cas.js')
   './conformance': typeof import('../../src/conformance/index.js')
   './connect': typeof import('../../src/connect/index.js')
-  './cron': typeof import('../../src/cron/index.js')
+  './cron': typeof import('../../src/jobs/schedule/index.js')
   './dashboard': typeof import('../../src/dashboard/index.js')
   './dynamodb': typeof import('../../src/stores/dynamodb.js')
   './etcd': typeof import('../../src/stores/etcd.js')

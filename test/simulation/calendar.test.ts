@@ -33,13 +33,13 @@ for (const [name, message, edit] of [
   [
     'a replica does not catch up times from before its start',
     /although it could have/,
-    { file: 'cron/registrar.js', from: 'return time > this.#since;', to: 'return time > this.#createdAt;' },
+    { file: 'jobs/schedule/registrar.js', from: 'return time > this.#since;', to: 'return time > this.#createdAt;' },
   ],
   [
     'attempts are not counted in the store',
     /repeated an attempt|started \d+ times/,
     {
-      file: 'core/jobs/start.js',
+      file: 'jobs/run/start.js',
       from: 'if (countsAttempt)',
       to: 'if (countsAttempt) recorder.start = recorder.prepare = () => true; if (false)',
     },
@@ -50,7 +50,7 @@ for (const [name, message, edit] of [
     t.after(end)
     symlinkSync(new URL('../../../node_modules', import.meta.url), new URL('../../node_modules', module))
     const load = (path: string) => import(new URL(path, module).href)
-    const code = { ...(await load('../index.js')), ...(await load('../cron/index.js')) }
+    const code = { ...(await load('../index.js')), ...(await load('../jobs/schedule/index.js')) }
     for (const timeZone of Object.keys(DAYS))
       if ((await runDay(timeZone, code)).violations.some((each) => message.test(each))) return
     assert.fail('the mutant survived')

@@ -34,9 +34,9 @@ async function assertCaught(t, rule: string, only: string[], mutant, firstSeed =
   assert.fail('the mutant survived')
 }
 
-const history = (file: string, from: string, to: string) => ({ file: `core/jobs/history/${file}.js`, from, to })
-const control = (from: string, to: string) => ({ file: 'core/jobs/control/controls.js', from, to })
-const cron = (file: string, from: string, to: string) => ({ file: `cron/${file}.js`, from, to })
+const history = (file: string, from: string, to: string) => ({ file: `jobs/history/${file}.js`, from, to })
+const control = (from: string, to: string) => ({ file: 'jobs/control/controls.js', from, to })
+const cron = (file: string, from: string, to: string) => ({ file: `jobs/schedule/${file}.js`, from, to })
 const LATE_END = cron('waiting', '? UNSAVED_POLL', '? { baseMs: 500, capMs: 60_000 }')
 
 for (const [rule, name, only, edit, firstSeed] of [
@@ -99,7 +99,7 @@ for (const [rule, name, only, edit, firstSeed] of [
     'triggered twice',
     'a trigger leaves no slot',
     ['trigger'],
-    { file: 'core/jobs/start.js', from: 'slots.add(slot,', to: 'slots.add(plan.trigger ? "other" : slot,' },
+    { file: 'jobs/run/start.js', from: 'slots.add(slot,', to: 'slots.add(plan.trigger ? "other" : slot,' },
   ],
   [
     'not triggered',
@@ -199,7 +199,7 @@ for (const [rule, name, only, edit, firstSeed] of [
     t.after(end)
     symlinkSync(new URL('../../../node_modules', import.meta.url), new URL('../../node_modules', module))
     const load = (path: string) => import(new URL(path, module).href)
-    const code = { ...(await load('../index.js')), ...(await load('../cron/index.js')) }
+    const code = { ...(await load('../index.js')), ...(await load('../jobs/schedule/index.js')) }
     await assertCaught(t, rule, only, { code }, firstSeed)
   })
 

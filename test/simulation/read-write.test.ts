@@ -10,7 +10,7 @@ const MUTANTS = [
 
 for (const [name, file, from, to, expected] of MUTANTS) {
   test(`the scenario detects: ${name}`, async (t) => {
-    const { simulation, end } = await mutate([{ file: `core/patterns/${file}.js`, from, to }])
+    const { simulation, end } = await mutate([{ file: `patterns/read-write/${file}.js`, from, to }])
     t.after(end)
     const scenario = simulation.SCENARIOS.find((each) => each.name === 'readers-and-writers')
     assert.match((await scenario.run()).outcome, expected)

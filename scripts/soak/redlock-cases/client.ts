@@ -2,8 +2,8 @@
 import { openMembers } from '../../../src/connect/open.js'
 import { parseStoreUrl } from '../../../src/connect/store-url.js'
 import type { Lease } from '../../../src/core/lease.js'
-import { createLeases } from '../../../src/core/leases.js'
 import { LeaseError } from '../../../src/errors.js'
+import { createLeases } from '../../../src/leases.js'
 
 export type Command = keyof typeof COMMANDS
 

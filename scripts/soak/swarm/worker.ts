@@ -1,6 +1,6 @@
 /** A worker process. Its arguments are the directory of the package whose public API it tests, and the plan. */
 
-import type { Leases } from '../../../src/core/leases.js'
+import type { Leases } from '../../../src/leases.js'
 import { workerName } from '../../../src/torture/history.js'
 import { now } from '../../../src/torture/time.js'
 import type { LockClient, WorkerConfig } from '../../../src/torture/worker/protocol.js'

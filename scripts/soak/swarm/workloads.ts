@@ -1,9 +1,9 @@
 /** The loops that a worker runs side by side. Each reports the periods in which it may rely on a lease. */
 import { setMaxListeners } from 'node:events'
 import type { Lease } from '../../../src/core/lease.js'
-import type { Leases } from '../../../src/core/leases.js'
 import type { AcquireOptions } from '../../../src/core/options.js'
-import type { schedule } from '../../../src/cron/index.js'
+import type { schedule } from '../../../src/jobs/schedule/index.js'
+import type { Leases } from '../../../src/leases.js'
 import { SeededRandom } from '../../../src/simulation/random.js'
 import type { Hold } from '../../../src/torture/history.js'
 import { delay, now } from '../../../src/torture/time.js'

@@ -1,5 +1,5 @@
-import { createLeases, type Leases } from '../../core/leases.js'
 import { DEFAULTS } from '../../core/options.js'
+import { createLeases, type Leases } from '../../leases.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import type { Store, WarningListener } from '../../store.js'
 import * as check from '../../util/validate.js'

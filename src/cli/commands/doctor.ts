@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
-import type { Leases } from '../../core/leases.js'
 import { clockTime } from '../../display/wall-time.js'
 import { StoreUnavailableError, StoreUnsafeError } from '../../errors.js'
+import type { Leases } from '../../leases.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { Finding, Probe, StoreTraits } from '../../store.js'
 import { formatDuration } from '../../util/format-duration.js'

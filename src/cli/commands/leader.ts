@@ -1,5 +1,5 @@
-import type { Leases } from '../../core/leases.js'
-import type { Leader } from '../../core/patterns/leaders.js'
+import type { Leases } from '../../leases.js'
+import type { Leader } from '../../patterns/election/leaders.js'
 import { EXIT } from '../exit.js'
 import { print, printable, say } from '../output/output.js'
 import { has, type Parsed } from '../parser/args.js'

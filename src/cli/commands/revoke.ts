@@ -1,7 +1,7 @@
 import { createInterface } from 'node:readline'
 import { isatty } from 'node:tty'
-import type { Leases } from '../../core/leases.js'
 import { inspectWithReaders, type KeyState } from '../../display/read-write.js'
+import type { Leases } from '../../leases.js'
 import type { Holding, RevokeOutcome, Store, StoreTraits } from '../../store.js'
 import { EXIT, usageError } from '../exit.js'
 import { describeHolding, describeLeftovers, mayBeWriters, readerAdvice } from '../output/holdings.js'

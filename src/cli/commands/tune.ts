@@ -1,6 +1,6 @@
 import type { Lease } from '../../core/lease.js'
-import { createLeases } from '../../core/leases.js'
 import { MIN_P99_SAMPLES } from '../../core/ttl-rule.js'
+import { createLeases } from '../../leases.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { WarningListener } from '../../store.js'
 import { asUsage, EXIT, signalExitCode, usageError } from '../exit.js'

@@ -1,5 +1,5 @@
 /** Warns about the defaults that surprise someone who moves a job from a crontab. */
-import { Calendar } from '../../cron/calendar.js'
+import { Calendar } from '../../jobs/schedule/calendar.js'
 import type { LeaseWarning } from '../../store.js'
 import { has, type Parsed } from '../parser/args.js'
 import type { CommandSession } from '../run/session.js'

@@ -1,7 +1,7 @@
 /** Parses the text of a crontab, as Debian's crontab(5) describes it. Messages never quote a command or a value. */
-import { dateFormatOf } from '../../core/jobs/slot-plan.js'
-import { Calendar, NoSuchDateError } from '../../cron/calendar.js'
-import { otherMeaning } from '../../cron/expression.js'
+import { dateFormatOf } from '../../jobs/run/slot-plan.js'
+import { Calendar, NoSuchDateError } from '../../jobs/schedule/calendar.js'
+import { otherMeaning } from '../../jobs/schedule/expression.js'
 import { errorMessage } from '../../util/error-message.js'
 import * as check from '../../util/validate.js'
 import { UsageErrors } from '../exit.js'

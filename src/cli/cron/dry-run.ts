@@ -1,4 +1,4 @@
-import { Calendar } from '../../cron/calendar.js'
+import { Calendar } from '../../jobs/schedule/calendar.js'
 import { table } from '../output/layout.js'
 import { AT_STARTUP } from './crontab.js'
 import type { Job } from './job.js'

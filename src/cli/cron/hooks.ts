@@ -1,7 +1,7 @@
 /** Runs `--on-failure` and `--on-success`. What a hook learns is in its environment and stdin, never in its text. */
 
-import type { JobAlert } from '../../cron/alerts/failure.js'
-import type { ScheduledRun } from '../../cron/options.js'
+import type { JobAlert } from '../../jobs/schedule/alerts/failure.js'
+import type { ScheduledRun } from '../../jobs/schedule/options.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { formatDuration } from '../../util/format-duration.js'
 import { within } from '../../util/within.js'

@@ -1,5 +1,5 @@
-import type { ScheduledRun, ScheduleOptions } from '../../cron/options.js'
 import { fullTime } from '../../display/wall-time.js'
+import type { ScheduledRun, ScheduleOptions } from '../../jobs/schedule/options.js'
 import type { Leftovers } from '../run/leftovers.js'
 import type { Variables } from './crontab.js'
 

@@ -1,7 +1,7 @@
 /** Runs the command of a job under its lease, apart from the other jobs of the process. */
 import { statSync } from 'node:fs'
-import { Calendar } from '../../cron/calendar.js'
-import type { ScheduledRun } from '../../cron/options.js'
+import { Calendar } from '../../jobs/schedule/calendar.js'
+import type { ScheduledRun } from '../../jobs/schedule/options.js'
 import { EXIT } from '../exit.js'
 import { say } from '../output/output.js'
 import type { LaunchOptions } from '../process/child.js'

@@ -1,4 +1,4 @@
-import type { JobHealth } from '../../core/jobs/history/events.js'
+import type { JobHealth } from '../../jobs/history/events.js'
 import { JOB_GAUGES, JOB_METRICS } from '../../metrics/job-table.js'
 import { type Family, formatSeries } from './textfile.js'
 

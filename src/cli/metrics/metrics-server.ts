@@ -1,6 +1,6 @@
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
-import { JOBS } from '../../core/jobs/shared.js'
-import type { Leases } from '../../core/leases.js'
+import { JOBS } from '../../jobs/shared.js'
+import type { Leases } from '../../leases.js'
 import { JOB_METRICS, observeAlerts } from '../../metrics/job-table.js'
 import { METRICS, type Metric, samplesOf } from '../../metrics/table.js'
 import { formatAddress } from '../../util/address.js'

@@ -1,6 +1,6 @@
-import { historyRecord } from '../../core/jobs/history/format.js'
-import { JOBS } from '../../core/jobs/shared.js'
-import type { Leases } from '../../core/leases.js'
+import { historyRecord } from '../../jobs/history/format.js'
+import { JOBS } from '../../jobs/shared.js'
+import type { Leases } from '../../leases.js'
 import { within } from '../../util/within.js'
 
 /** A probe of Kubernetes waits for one second by default. */

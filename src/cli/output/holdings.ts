@@ -1,9 +1,9 @@
 /** Formats lease information as tables, messages and JSON. The owner token is never included. */
 import { hostname } from 'node:os'
 import { DEFAULTS } from '../../core/options.js'
-import { SLOTS } from '../../core/patterns/shared-keys.js'
 import { type Entry, type KeyState, withoutRepeatedSlots } from '../../display/read-write.js'
 import { fullTime, isoTime, localTime } from '../../display/wall-time.js'
+import { SLOTS } from '../../patterns/shared-keys.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { Holding, Store } from '../../store.js'
 import { formatDuration } from '../../util/format-duration.js'

@@ -1,8 +1,9 @@
 /** Formats the earlier runs and the replicas of jobs. */
-import { hasFailed, type RunSummary } from '../../core/jobs/archive/status.js'
-import type { JobStatus } from '../../core/jobs/history/status.js'
+
 import { explainReplicas } from '../../display/job-reasons.js'
 import { fullTime } from '../../display/wall-time.js'
+import { hasFailed, type RunSummary } from '../../jobs/archive/status.js'
+import type { JobStatus } from '../../jobs/history/status.js'
 import { formatDuration } from '../../util/format-duration.js'
 
 type Field = readonly [name: string, value: string | undefined]

@@ -1,6 +1,5 @@
 /** Formats the status of jobs as tables. */
 
-import type { JobRun, JobStatus } from '../../core/jobs/history/status.js'
 import { currentOrLastRun, formatRunDuration, formatSchedule, formatSlot } from '../../display/job-fields.js'
 import {
   describePause,
@@ -13,6 +12,7 @@ import {
   NO_MESSAGES,
 } from '../../display/job-reasons.js'
 import { fullTime, localTime } from '../../display/wall-time.js'
+import type { JobRun, JobStatus } from '../../jobs/history/status.js'
 import { detailFields, replicaNotes } from './job-details.js'
 import { type Column, formatFields, table } from './layout.js'
 import { printable } from './printable.js'

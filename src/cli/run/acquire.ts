@@ -1,12 +1,12 @@
 /** Acquires the key of a request, and explains why if that is not possible. */
 
 import { acquire, leaseOrThrow } from '../../core/host.js'
-import { beginHeldSlot, recordsToRead } from '../../core/jobs/once.js'
-import { JOBS } from '../../core/jobs/shared.js'
-import type { SlotPlan } from '../../core/jobs/slot-plan.js'
 import { Lease } from '../../core/lease.js'
 import type { AcquireOptions } from '../../core/options.js'
 import { AcquireTimeoutError, LeaseLostError } from '../../errors.js'
+import { beginHeldSlot, recordsToRead } from '../../jobs/run/once.js'
+import type { SlotPlan } from '../../jobs/run/slot-plan.js'
+import { JOBS } from '../../jobs/shared.js'
 import { formatDuration } from '../../util/format-duration.js'
 import { CliError, EXIT, exitCodeOf, signalExitCode, signalName } from '../exit.js'
 import { describeHolding } from '../output/holdings.js'

@@ -1,8 +1,8 @@
 /** A lease for a command, and the run of a job that it may stand for. */
 
-import type { SlotRun } from '../../core/jobs/slot-run.js'
 import { coreOf, type Lease, type ReleaseResult, releaseUnused } from '../../core/lease.js'
 import { LeaseLostError } from '../../errors.js'
+import type { SlotRun } from '../../jobs/run/finish.js'
 import type { CommandResult } from '../process/child.js'
 
 export interface Grant {

@@ -1,7 +1,7 @@
 /** Validates the options of `run`, `cron`, `elect` and `acquire`. */
 
-import { planSlot, type SlotPlan } from '../../core/jobs/slot-plan.js'
 import { DEFAULTS } from '../../core/options.js'
+import { planSlot, type SlotPlan } from '../../jobs/run/slot-plan.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { parseKey } from '../commands/common.js'
 import { asUsage, EXIT, usageError } from '../exit.js'

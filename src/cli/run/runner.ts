@@ -1,6 +1,6 @@
 /** The steps that `run`, `cron` and `elect` share. */
 
-import { partsOf } from '../../core/patterns/composite-lease.js'
+import { partsOf } from '../../patterns/composite-lease.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { Store } from '../../store.js'
 import { closeWithTimeout } from '../commands/common.js'

@@ -1,6 +1,6 @@
 import type { Observe } from '../../core/events.js'
-import { createLeases, type Leases } from '../../core/leases.js'
 import { DEFAULTS, type LeasesOptions } from '../../core/options.js'
+import { createLeases, type Leases } from '../../leases.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import type { Store, WarningListener } from '../../store.js'
 import { asUsage } from '../exit.js'

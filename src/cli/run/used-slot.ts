@@ -1,10 +1,10 @@
 /** The messages for a slot that has been used, or whose job is paused. */
 import { formatExactDuration } from '../../connect/duration.js'
-import { toJobPause } from '../../core/jobs/control/status.js'
-import { JOBS } from '../../core/jobs/shared.js'
-import type { SlotPlan } from '../../core/jobs/slot-plan.js'
 import { describePause } from '../../display/job-reasons.js'
 import { fullTime, isoTime } from '../../display/wall-time.js'
+import { toJobPause } from '../../jobs/control/status.js'
+import type { SlotPlan } from '../../jobs/run/slot-plan.js'
+import { JOBS } from '../../jobs/shared.js'
 import { suggestCommand } from '../stores/target.js'
 import { formatStore } from './progress.js'
 import type { CommandSession } from './session.js'

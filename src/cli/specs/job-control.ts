@@ -1,5 +1,5 @@
 import { parseDurationOrForever } from '../../connect/duration.js'
-import { MAX_RETAIN_MS } from '../../core/jobs/slot-record.js'
+import { MAX_RETAIN_MS } from '../../jobs/slot-record.js'
 import { period } from '../parser/flags.js'
 import { parseInstant } from '../parser/instant.js'
 import { type CommandSpec, type Flags, HELP, STORE } from './spec.js'

@@ -1,6 +1,6 @@
 import { isBareZero, parseDuration, parseDurationOrForever } from '../../connect/duration.js'
-import { MAX_RETAIN_MS } from '../../core/jobs/slot-record.js'
-import type * as job from '../../cron/options.js'
+import type * as job from '../../jobs/schedule/options.js'
+import { MAX_RETAIN_MS } from '../../jobs/slot-record.js'
 import { usageError } from '../exit.js'
 import { integer, oneOf, positiveDuration } from '../parser/flags.js'
 import { SUPERVISE_FLAGS } from './run.js'

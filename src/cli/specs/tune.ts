@@ -1,5 +1,5 @@
 import { parseDuration } from '../../connect/duration.js'
-import { DAY_MS } from '../../core/jobs/slot-record.js'
+import { DAY_MS } from '../../jobs/slot-record.js'
 import { STORES_WITH } from '../../util/stores-with.js'
 import { usageError } from '../exit.js'
 import { type CommandSpec, type Flags, HELP, JSON_OPTION, STORE } from './spec.js'

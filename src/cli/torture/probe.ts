@@ -1,4 +1,4 @@
-import { createLeases } from '../../core/leases.js'
+import { createLeases } from '../../leases.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { Deployment } from '../../torture/deployments/deployment.js'
 import { openWorkerStore } from '../../torture/worker/holdfast-client.js'

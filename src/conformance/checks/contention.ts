@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { createLeases, type Leases } from '../../core/leases.js'
+import { createLeases, type Leases } from '../../leases.js'
 import { sleep } from '../../runtime/environment.js'
 import type { Key, Store } from '../../store.js'
 import { observedStore } from '../../stores/observed.js'

@@ -2,9 +2,9 @@
 
 import type { LeaseEvent } from '../../core/events.js'
 import type { Lease } from '../../core/lease.js'
-import { createLeases, type Leases } from '../../core/leases.js'
 import type { AcquireOptions, LeasesOptions } from '../../core/options.js'
 import { LeaseError } from '../../errors.js'
+import { createLeases, type Leases } from '../../leases.js'
 import { sleep } from '../../runtime/environment.js'
 import { quorumStore } from '../../stores/quorum.js'
 import type { Moment } from '../history.js'

@@ -1,9 +1,9 @@
 /** The workloads, written against holdfast's public API. Each uses its own name as the key. */
 import { openMembers } from '../../connect/open.js'
 import { parseStoreUrl } from '../../connect/store-url.js'
-import { createLeases, type Leases } from '../../core/leases.js'
-import { slotKeys } from '../../core/patterns/shared-keys.js'
 import { LeaseError } from '../../errors.js'
+import { createLeases, type Leases } from '../../leases.js'
+import { slotKeys } from '../../patterns/shared-keys.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { Store } from '../../store.js'
 import { threadStore } from '../../thread/connect.js'

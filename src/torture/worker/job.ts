@@ -1,7 +1,8 @@
 /** A worker's part in the schedule workload: it is one replica of the job, and passes on what holdfast reports. */
-import type { Leases } from '../../core/leases.js'
-import { schedule } from '../../cron/index.js'
+
 import { LeaseError } from '../../errors.js'
+import { schedule } from '../../jobs/schedule/index.js'
+import type { Leases } from '../../leases.js'
 import { errorMessage } from '../../util/error-message.js'
 import { delay } from '../time.js'
 import type { Section } from './protocol.js'

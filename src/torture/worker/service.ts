@@ -1,7 +1,7 @@
 /** A worker's part in the service workload: it campaigns, and makes the calls that the coordinator asks for. */
 import type { Lease } from '../../core/lease.js'
-import type { Leases } from '../../core/leases.js'
-import type { Election } from '../../core/patterns/election.js'
+import type { Leases } from '../../leases.js'
+import type { Election } from '../../patterns/election/election.js'
 import { errorMessage } from '../../util/error-message.js'
 import { delay, now } from '../time.js'
 import { LEADER_KEY, type ServiceInstruction } from './protocol.js'

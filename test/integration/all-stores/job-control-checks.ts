@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { controlRecord } from '../../../src/core/jobs/control/format.js'
-import { JOBS } from '../../../src/core/jobs/shared.js'
-import { schedule } from '../../../src/cron/index.js'
+import { controlRecord } from '../../../src/jobs/control/format.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
+import { JOBS } from '../../../src/jobs/shared.js'
 import { systemEnvironment } from '../../../src/runtime/environment.js'
 import { until } from '../../support/waiting/until.js'
 

@@ -4,7 +4,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { hostname, userInfo } from 'node:os'
 import { describe } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
-import { schedule } from '../../../src/cron/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 import { isolatedTest } from '../../support/cli/fixture.js'
 import { registerEarlier, waitForStatus } from '../../support/cli/jobs.js'
 

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
-import { slotKey } from '../../../src/core/patterns/shared-keys.js'
+import { slotKey } from '../../../src/patterns/shared-keys.js'
 import { checkReadWrite, checkSeveralPermits } from '../../support/checks/shared-lease-checks.js'
 
 async function open(t, ...options: object[]) {

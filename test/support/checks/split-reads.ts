@@ -1,8 +1,8 @@
 /** A table store behind a proxy that sends reads to a replica, which has stopped applying changes. */
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
-import { schedule } from '../../../src/cron/index.js'
 import { createLeases, type Store } from '../../../src/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 import { until } from '../waiting/until.js'
 
 export interface SplitSetup {

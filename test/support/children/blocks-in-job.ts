@@ -4,7 +4,7 @@
  */
 import { writeSync } from 'node:fs'
 import { connect } from '../../../src/connect/index.js'
-import { schedule } from '../../../src/cron/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 
 const [url, key, blockMs, heartbeat] = process.argv.slice(2)
 const onWarning = ({ code, message }) => code === 'HOLDFAST_HISTORY' && writeSync(1, `${message}\n`)

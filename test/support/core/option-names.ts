@@ -1,18 +1,18 @@
 /** The names of the options that each call of the core accepts, from the lists with which it validates them. */
 
 import { ADOPT_OPTIONS } from '../../../src/core/adopt.js'
-import { CLEAR_HISTORY_OPTIONS } from '../../../src/core/jobs/clear.js'
-import { PAUSE_OPTIONS, TRIGGER_OPTIONS } from '../../../src/core/jobs/control/operations.js'
-import { STOP_OPTIONS } from '../../../src/core/jobs/control/stop.js'
-import { ONCE_OPTIONS } from '../../../src/core/jobs/once.js'
-import { HISTORY_OPTIONS } from '../../../src/core/jobs/queries.js'
-import { REVOKE_OPTIONS } from '../../../src/core/leases.js'
 import { ACQUIRE_OPTIONS, LEASES_OPTIONS, TRY_OPTIONS } from '../../../src/core/options.js'
-import { ELECT_OPTIONS } from '../../../src/core/patterns/election.js'
-import { LEADERS_OPTIONS } from '../../../src/core/patterns/leaders.js'
-import { READ_WRITE_OPTIONS } from '../../../src/core/patterns/read-write.js'
-import { SEMAPHORE_OPTIONS } from '../../../src/core/patterns/semaphore.js'
-import { SCHEDULE_OPTIONS } from '../../../src/cron/options.js'
+import { CLEAR_HISTORY_OPTIONS } from '../../../src/jobs/clear.js'
+import { PAUSE_OPTIONS, TRIGGER_OPTIONS } from '../../../src/jobs/control/operations.js'
+import { STOP_OPTIONS } from '../../../src/jobs/control/stop.js'
+import { HISTORY_OPTIONS } from '../../../src/jobs/queries.js'
+import { ONCE_OPTIONS } from '../../../src/jobs/run/once.js'
+import { SCHEDULE_OPTIONS } from '../../../src/jobs/schedule/options.js'
+import { REVOKE_OPTIONS } from '../../../src/leases.js'
+import { ELECT_OPTIONS } from '../../../src/patterns/election/election.js'
+import { LEADERS_OPTIONS } from '../../../src/patterns/election/leaders.js'
+import { READ_WRITE_OPTIONS } from '../../../src/patterns/read-write/read-write.js'
+import { SEMAPHORE_OPTIONS } from '../../../src/patterns/semaphore/semaphore.js'
 
 export const OPTION_NAMES = {
   createLeases: LEASES_OPTIONS,

@@ -4,7 +4,7 @@ import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { afterEach, beforeEach, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Calendar } from '../../../src/cron/calendar.js'
+import { Calendar } from '../../../src/jobs/schedule/calendar.js'
 import { deferred } from '../../../src/util/async.js'
 import { eventually } from '../cli/fixture.js'
 

@@ -11,31 +11,38 @@ const sourcesIn = (files: Files, directory: string) =>
 
 // ---------------------------------------------------------------------------------------------- import directions
 
-const BELOW_CLI = 'base core stores connect thread cron faults simulation conformance fencing metrics torture'.split(
-  ' ',
-)
+/** The public class, and the layers that it joins. */
+const LEASES = ['core', 'patterns', 'jobs', 'leases']
+const BELOW_CLI = [
+  ...LEASES,
+  ...'base stores connect thread cron faults simulation conformance fencing metrics torture'.split(' '),
+]
 
 /** The layers that each layer may import, and those from which it may import only types. */
 const DIRECTIONS: Record<string, { readonly values: readonly string[]; readonly types?: readonly string[] }> = {
   base: { values: ['base'] },
   core: { values: ['base', 'core'] },
+  patterns: { values: ['base', 'core', 'patterns'] },
+  jobs: { values: ['base', 'core', 'jobs'] },
+  leases: { values: ['base', ...LEASES] },
   stores: { values: ['base', 'stores'] },
   faults: { values: ['base', 'faults'] },
-  simulation: { values: ['base', 'core', 'stores', 'simulation'] },
-  conformance: { values: ['base', 'core', 'stores', 'conformance'] },
-  fencing: { values: ['base', 'fencing'], types: ['core'] },
-  metrics: { values: ['base', 'metrics'], types: ['core'] },
-  opentelemetry: { values: ['base', 'core', 'metrics', 'opentelemetry'] },
-  testing: { values: ['base', 'core', 'stores', 'faults', 'simulation', 'testing'] },
-  'node-cron': { values: ['base', 'core', 'node-cron'] },
+  simulation: { values: ['base', ...LEASES, 'stores', 'simulation'] },
+  conformance: { values: ['base', ...LEASES, 'stores', 'conformance'] },
+  fencing: { values: ['base', 'fencing'], types: LEASES },
+  metrics: { values: ['base', 'metrics'], types: LEASES },
+  opentelemetry: { values: ['base', ...LEASES, 'metrics', 'opentelemetry'] },
+  testing: { values: ['base', ...LEASES, 'stores', 'faults', 'simulation', 'testing'] },
+  'node-cron': { values: ['base', ...LEASES, 'node-cron'] },
   // `connect()` starts the thread, whose worker opens its stores as `connect()` does.
-  connect: { values: ['base', 'core', 'stores', 'connect', 'thread'] },
-  thread: { values: ['base', 'core', 'stores', 'connect', 'thread'] },
-  cron: { values: ['base', 'core', 'cron'] },
-  display: { values: ['base', 'core', 'connect', 'cron', 'display'] },
+  connect: { values: ['base', ...LEASES, 'stores', 'connect', 'thread'] },
+  thread: { values: ['base', ...LEASES, 'stores', 'connect', 'thread'] },
+  // `jobs/schedule/`, which nothing in `LEASES` may load, because it loads Croner.
+  cron: { values: ['base', 'core', 'jobs', 'cron'], types: ['leases'] },
+  display: { values: ['base', ...LEASES, 'connect', 'cron', 'display'] },
   // It reaches the store only through the public methods of `Leases`.
-  dashboard: { values: ['base', 'display', 'dashboard'], types: ['core'] },
-  nestjs: { values: ['base', 'core', 'connect', 'cron', 'nestjs'] },
+  dashboard: { values: ['base', 'display', 'dashboard'], types: LEASES },
+  nestjs: { values: ['base', ...LEASES, 'connect', 'cron', 'nestjs'] },
   torture: { values: BELOW_CLI },
   cli: { values: [...BELOW_CLI, 'display', 'dashboard', 'cli'] },
 }
@@ -44,7 +51,8 @@ const DIRECTIONS: Record<string, { readonly values: readonly string[]; readonly 
 function layerOf(path: string): string {
   const name = path.split('/')[1] ?? ''
   if (['store.ts', 'errors.ts', 'util', 'runtime'].includes(name)) return 'base'
-  return name === 'index.ts' ? 'core' : name
+  if (path.startsWith('src/jobs/schedule/')) return 'cron'
+  return name === 'index.ts' || name === 'leases.ts' ? 'leases' : name
 }
 
 export const importDirections: Rule = (files) =>

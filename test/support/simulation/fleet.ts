@@ -1,6 +1,7 @@
 /** Replicas that run `schedule()` in virtual time, each with its own clock and its own link to one memory server. */
-import * as cron from '../../../src/cron/index.js'
+
 import * as core from '../../../src/index.js'
+import * as cron from '../../../src/jobs/schedule/index.js'
 import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { plainClaim } from '../core/claims.js'

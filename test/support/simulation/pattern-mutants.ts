@@ -5,22 +5,22 @@ const mutant = (workload: Workload, name: string, file: string, from: string, to
   name,
   check: 'exclusion' as const,
   setting: { workload, memory: 'kept' },
-  edits: [{ file: `core/${file}.js`, from, to }],
+  edits: [{ file: `${file}.js`, from, to }],
 })
 
 export const PATTERN_MUTANTS = [
   mutant(
     'election',
     'a leader releases before its callback returns',
-    'patterns/term',
+    'patterns/election/term',
     'this.#end = end;',
     'this.#end = end; this.#drained.resolve();',
   ),
-  mutant('once', 'a slot is recorded only after its work', 'jobs/slot-plan', 'retry = false,', 'retry = true,'),
+  mutant('once', 'a slot is recorded only after its work', 'jobs/run/slot-plan', 'retry = false,', 'retry = true,'),
   mutant(
     'semaphore',
     'a semaphore has one permit too many',
-    'patterns/permits',
+    'patterns/semaphore/permits',
     'this.limit = limit;',
     'this.limit = limit + 1;',
   ),

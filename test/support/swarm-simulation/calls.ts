@@ -1,6 +1,7 @@
 /** Makes the call that an action describes, through the public API, and records how it ended. */
-import { schedule } from '../../../src/cron/index.js'
+
 import type { Lease } from '../../../src/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 import { DAY_MS } from './choices.js'
 import type { Action, Options } from './plan.js'
 import { CANCELLED, type Call, ms, WorkError } from './records.js'

@@ -1,6 +1,7 @@
 /** What a simulation records, and the tally of its checks. All times are true times. */
-import type { JobAlert } from '../../../src/cron/index.js'
+
 import type { JobPause, TriggerResult } from '../../../src/index.js'
+import type { JobAlert } from '../../../src/jobs/schedule/index.js'
 import type { Client } from './client.js'
 import type { Action, Options } from './plan.js'
 

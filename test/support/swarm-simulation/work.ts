@@ -1,8 +1,8 @@
 /** The application's work under a lease, and the checks that can be made only while it runs. */
 import type { ActiveLease } from '../../../src/core/active-lease.js'
 import { coreOf } from '../../../src/core/lease.js'
-import { CompositeLease } from '../../../src/core/patterns/composite-lease.js'
 import type { Election, Lease, LeaseGroup, PermitGroup } from '../../../src/index.js'
+import { CompositeLease } from '../../../src/patterns/composite-lease.js'
 import { type Call, type Hold, ms, WorkError } from './records.js'
 import type { World } from './world.js'
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { schedule } from '../../../src/cron/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 import { casWorld } from '../../support/cas/server.js'
 import { checkTurns, UNEQUAL } from '../../support/cas/unequal.js'
 import { plainClaim } from '../../support/core/claims.js'

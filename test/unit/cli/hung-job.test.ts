@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { formatJobTable } from '../../../src/cli/output/jobs.js'
-import type { JobStatus } from '../../../src/core/jobs/history/status.js'
 import { remedies } from '../../../src/display/remedies.js'
+import type { JobStatus } from '../../../src/jobs/history/status.js'
 
 const job = {
   key: 'sync',

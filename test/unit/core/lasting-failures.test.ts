@@ -1,8 +1,8 @@
 /** A caller that retries without limit says why, within one TTL. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { schedule } from '../../../src/cron/index.js'
 import { createLeases, type Leases, StoreError } from '../../../src/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 import { markPermanent } from '../../../src/util/permanent-error.js'
 import { casWorld } from '../../support/cas/server.js'
 import { fixture } from '../../support/core/fixture.js'

@@ -1,9 +1,9 @@
 /** Calls that programs bring along from other lock libraries. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { schedule } from '../../../src/cron/index.js'
 import { faultyStore } from '../../../src/faults/index.js'
 import { createLeases, sleep } from '../../../src/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'

@@ -1,8 +1,8 @@
 /** The meaning of cron expressions: clock changes, other schedulers' syntax, and the warnings about it. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Calendar } from '../../../src/cron/calendar.js'
-import { schedule } from '../../../src/cron/index.js'
+import { Calendar } from '../../../src/jobs/schedule/calendar.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 import { SeededRandom } from '../../../src/simulation/random.js'
 import { testLeases } from '../../../src/testing/index.js'
 

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'
 import { test } from 'node:test'
-import { schedule } from '../../../src/cron/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 import { createFleet, MINUTE } from '../../support/simulation/fleet.js'
 
-const copy = createRequire(import.meta.url)('../../../cjs/cron/index.js')
+const copy = createRequire(import.meta.url)('../../../cjs/jobs/schedule/index.js')
 const NIGHTLY = { cron: '0 2 * * *' }
 
 test('schedules from two copies share the limit, the replica and the check for duplicates', async () => {

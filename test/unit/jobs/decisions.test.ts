@@ -1,8 +1,8 @@
 /** The states of a planned time, and the decision whether it starts. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decideStart } from '../../../src/cron/decisions.js'
-import { planTime } from '../../../src/cron/planned-time.js'
+import { decideStart } from '../../../src/jobs/schedule/decisions.js'
+import { planTime } from '../../../src/jobs/schedule/planned-time.js'
 import { createFleet, HOUR, SECOND } from '../../support/simulation/fleet.js'
 
 const newTime = () => planTime({ jitterMs: 0 }, 0)

@@ -1,8 +1,8 @@
 /** The warnings about calling `once()` for every order or webhook. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { JOBS } from '../../../src/core/jobs/shared.js'
-import { schedule } from '../../../src/cron/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
+import { JOBS } from '../../../src/jobs/shared.js'
 import { testLeases } from '../../../src/testing/index.js'
 
 const work = () => {}

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { formatHistory } from '../../../src/cli/output/jobs.js'
-import { HistoryRecord } from '../../../src/core/jobs/history/record.js'
-import { statusOf } from '../../../src/core/jobs/history/status.js'
-import { SlotRecord } from '../../../src/core/jobs/slot-record.js'
 import { explain } from '../../../src/display/job-reasons.js'
+import { HistoryRecord } from '../../../src/jobs/history/record.js'
+import { statusOf } from '../../../src/jobs/history/status.js'
+import { SlotRecord } from '../../../src/jobs/slot-record.js'
 import { testLeases } from '../../../src/testing/index.js'
 
 const NOW = 200_000

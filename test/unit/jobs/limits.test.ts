@@ -1,8 +1,8 @@
 /** Many schedules in one process: the limit on starts, and `maxRunningJobs`. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { StartQueue } from '../../../src/cron/start-queue.js'
 import { explain } from '../../../src/display/job-reasons.js'
+import { StartQueue } from '../../../src/jobs/schedule/start-queue.js'
 import { createFleet, DAY, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const DUE = Date.parse('2030-01-01T02:00Z')

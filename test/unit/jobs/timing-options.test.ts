@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { JOBS } from '../../../src/core/jobs/shared.js'
+import { JOBS } from '../../../src/jobs/shared.js'
 import { IDLE_MS } from '../../../src/stores/shared/responsiveness.js'
 import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 

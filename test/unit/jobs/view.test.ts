@@ -1,7 +1,7 @@
 /** A schedule reads its history only when its view of it is too old. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { HistoryRecord } from '../../../src/core/jobs/history/record.js'
+import { HistoryRecord } from '../../../src/jobs/history/record.js'
 import { createFleet, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const DUE = Date.parse('2030-01-01T02:00Z')

@@ -1,8 +1,8 @@
 /** Cases in which two options or features meet. The simulated swarm found them. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { schedule } from '../../../src/cron/index.js'
 import { createLeases, sleep } from '../../../src/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 import { fixture, onFixture, settling } from '../../support/core/fixture.js'
 
 onFixture('a group without a heartbeat keeps its first keys while it waits', async ({ leases, others, advance }) => {

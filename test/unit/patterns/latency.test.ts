@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { test } from 'node:test'
-import { permitKey } from '../../../src/core/patterns/permit-key.js'
+import { permitKey } from '../../../src/core/derived-keys.js'
 import { faultyStore } from '../../../src/faults/index.js'
 import { createLeases, type Leases, type LeasesOptions, sleep } from '../../../src/index.js'
 import { virtualEnvironment } from '../../../src/simulation/index.js'

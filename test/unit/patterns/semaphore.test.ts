@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { permitKey } from '../../../src/core/patterns/permit-key.js'
+import { permitKey } from '../../../src/core/derived-keys.js'
 import { createLeases, type Leases, StoreUnavailableError, sleep } from '../../../src/index.js'
 import { onFixture, settling } from '../../support/core/fixture.js'
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { slotKey, slotKeys } from '../../../src/core/patterns/shared-keys.js'
+import { slotKey, slotKeys } from '../../../src/patterns/shared-keys.js'
 import { distantWorld, inDistantWorld, RTT, times } from '../../support/core/distant-world.js'
 
 const FORCE = { force: true }

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { Acquirer } from '../../../src/core/patterns/acquirer.js'
-import { Semaphore } from '../../../src/core/patterns/semaphore.js'
 import { Leases } from '../../../src/index.js'
+import { Acquirer } from '../../../src/patterns/acquirer.js'
+import { Semaphore } from '../../../src/patterns/semaphore/semaphore.js'
 import { OPTION_NAMES } from '../../support/core/option-names.js'
 import { DRAWS, EXCLUDED, OTHER_METHODS, PATTERNS } from '../../support/swarm-simulation/choices.js'
 import { allActions, drawPlan } from '../../support/swarm-simulation/plan.js'
@@ -71,16 +71,18 @@ test('OPTION_NAMES has every list with which the core validates options', () => 
   const known = read('test/support/core/option-names.ts')
   const validation =
     /(?:knownOptions|checkCallOptions|optionsAndWork<.*>)\(\s*'(\w+)',\s+(?:(?:options|given), )?([^,)]+)/g
-  const files = ['src/core/', 'src/cron/'].flatMap((directory) =>
+  const files = ['src/core/', 'src/patterns/', 'src/jobs/'].flatMap((directory) =>
     readdirSync(new URL(directory, root), { recursive: true }).map((file) => directory + file),
   )
-  const uses = files.filter((file) => file.endsWith('.ts')).flatMap((file) => [...read(file).matchAll(validation)])
+  const uses = [...files, 'src/leases.ts']
+    .filter((file) => file.endsWith('.ts'))
+    .flatMap((file) => [...read(file).matchAll(validation)])
   assert.ok(uses.length >= 15, `found only ${uses.length} validations`)
   assert.deepEqual(
     uses.filter(([, , list]) => !known.includes(`: ${list},`)).map(([, method]) => method),
     [],
   )
-  const [declaration] = /interface CloseOptions \{[^}]*/.exec(read('src/core/patterns/drain.ts'))
+  const [declaration] = /interface CloseOptions \{[^}]*/.exec(read('src/core/drain.ts'))
   assert.deepEqual(
     [...declaration.matchAll(/readonly (\w+)/g)].map(([, name]) => name),
     OPTION_NAMES.close,

@@ -1,0 +1,52 @@
+import { type Clock, sleep } from '../runtime/environment.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
+import { LazyAbortController } from '../util/cancellation.js'
+import * as check from '../util/validate.js'
+import type { Warn } from '../util/warnings.js'
+import type { ActiveLease } from './active-lease.js'
+import { MAX_MS } from './options.js'
+
+export interface CloseOptions {
+  /** How long to keep renewing leases so that running work can finish. Default 0. */
+  readonly drainMs?: number
+  /**
+   * Keeps granting leases until the work that is running now has ended, in case it needs other keys. No new slot of
+   * `once()` or term of `elect()` starts. Requires `drainMs`. Default `false`.
+   */
+  readonly acceptCalls?: boolean
+}
+
+const MAX_EXIT_CODE = 255
+
+/** Accepts any argument without `drainMs`, because a bound `close` that is used as a hook receives the hook's. */
+export function resolveCloseOptions(
+  options: AllowUndefined<CloseOptions> | undefined,
+  warn: Warn,
+): Required<CloseOptions> {
+  const { drainMs, acceptCalls = false } = options ?? {}
+  check.boolean('acceptCalls', acceptCalls)
+  if (acceptCalls && drainMs === undefined) throw new TypeError('close: acceptCalls requires drainMs')
+  if (drainMs !== undefined) check.duration('drainMs', drainMs, MAX_MS)
+  else if (resemblesDrainPeriod(options))
+    warn(
+      'HOLDFAST_CLOSE_ARGUMENT',
+      'close() ignored its argument and aborts running work immediately. To let it finish, call close({ drainMs }).',
+    )
+  return { drainMs: drainMs ?? 0, acceptCalls: acceptCalls && drainMs !== 0 }
+}
+
+function resemblesDrainPeriod(argument: unknown): boolean {
+  if (typeof argument === 'number') return !Number.isInteger(argument) || argument > MAX_EXIT_CODE
+  if (typeof argument === 'string') return /^\d/.test(argument)
+  if (argument?.constructor?.name !== 'Object') return false
+  return Object.keys(argument).some((name) => name !== 'drainMs' && /^(drain|grace|timeout|wait)/i.test(name))
+}
+
+type DrainedLease = ActiveLease | Promise<ActiveLease | undefined>
+
+/** Waits until the release of every lease has begun, or for `ms`. */
+export function drain(clock: Clock, leases: readonly DrainedLease[], ms: number): Promise<void> {
+  const drained = new LazyAbortController()
+  void Promise.all(leases.map(async (lease) => (await lease)?.releaseStarted)).then(() => drained.abort())
+  return sleep(clock, ms, { signal: drained, keepAlive: true })
+}

@@ -1,0 +1,87 @@
+/** The record that keeps what leaves a job's history. See `docs/internals/formats.md`. */
+import { redactText } from '../../util/redact.js'
+import { MAX_VALUE_LENGTH, OUTCOMES, type StoredRun } from '../history/format.js'
+import type { HistoryRecord } from '../history/record.js'
+import { latestValue, type SideRecord, sideRecord, stringify } from '../side-record.js'
+
+export const MAX_RECENT_RUNS = 100
+/** As stored, where a character outside ASCII takes six. */
+const MAX_MESSAGE_LENGTH = 2_000
+const MAX_READ_LENGTH = 16_384
+
+/** `outcome` is an index of `OUTCOMES`. `amount` is the duration or, for missed times, their number. */
+type ArchivedRun = readonly [order: number, outcome: number, at: number | null, amount: number | null]
+
+export interface StoredMessage extends Pick<StoredRun, 'fence' | 'startedAt'> {
+  readonly text: string
+}
+
+export interface Archive {
+  readonly order: number
+  /** Newest first. `running` means that no end was recorded. */
+  readonly runs: readonly ArchivedRun[]
+  readonly failure?: StoredRun | undefined
+  readonly message?: StoredMessage | undefined
+}
+
+export const NO_ARCHIVE: Archive = { order: 0, runs: [] }
+
+export const archiveRecord = (key: string): SideRecord => sideRecord(key, '#holdfast-archive', 'earlier runs')
+
+const isValid = ({ runs, failure, message }: Archive): boolean =>
+  runs.every((run) => run.length === 4 && !!OUTCOMES[run[1]] && run.every((each) => Number.isFinite(each ?? 0))) &&
+  (!failure || (Number.isFinite(failure.order) && OUTCOMES.includes(failure.outcome))) &&
+  (!message || typeof message.text === 'string')
+
+export const parseArchive = (key: string, values: readonly string[], skipsDamaged = false): Archive =>
+  latestValue(archiveRecord(key), values, { kind: 'archive', isValid, skipsDamaged }) ?? NO_ARCHIVE
+
+/** Drops old runs until the value fits. */
+export function encodeArchive(archive: Archive): string {
+  for (let count = MAX_RECENT_RUNS; ; count--) {
+    const value = stringify({ archive: 1, ...archive, runs: archive.runs.slice(0, count) })
+    if (value.length <= MAX_VALUE_LENGTH || count === 0) return value
+  }
+}
+
+/** An error's message says the most at its start, and a command's output at its end. */
+export function shortenMessage(message: string, keep: 'start' | 'end'): string {
+  // After the cut, a display could no longer recognise a password.
+  const text = redactText(keep === 'start' ? message.slice(0, MAX_READ_LENGTH) : message.slice(-MAX_READ_LENGTH))
+  for (let length = MAX_MESSAGE_LENGTH; ; length = Math.floor(length * 0.95)) {
+    const cut = keep === 'start' ? `${text.slice(0, length)}…` : `…${text.slice(-length)}`
+    const kept = (text.length <= length ? text : cut).toWellFormed()
+    if (stringify([kept]).length <= MAX_MESSAGE_LENGTH) return kept
+  }
+}
+
+/** Leaves out the entry that may still be running. */
+export function endedRuns({ runs }: HistoryRecord): StoredRun[] {
+  const latest = runs.find(({ attempt }) => attempt > 0)
+  return runs.filter((run) => run !== latest || run.outcome !== 'running')
+}
+
+/** The history decides about the period that it covers, because it revises and withdraws entries. */
+export const precedes = ({ runs, cleared }: HistoryRecord, order: number): boolean =>
+  order > cleared && order < (runs.at(-1)?.order ?? Number.POSITIVE_INFINITY)
+
+/** Adds the entries of a history. Another process may have added those of a later one already. */
+export function withHistory(archive: Archive, record: HistoryRecord): Archive {
+  const ended = endedRuns(record)
+  const follows = (order: number) => order > (ended[0]?.order ?? record.cleared)
+  const isKept = (order: number) => precedes(record, order) || follows(order)
+  const runs = [...archive.runs.filter(([order]) => isKept(order)), ...ended.map(toArchived)]
+  const failures = ended.filter(({ outcome }) => outcome !== 'succeeded' && outcome !== 'missed')
+  if (archive.failure && isKept(archive.failure.order)) failures.push(archive.failure)
+  const [failure] = failures.sort((a, b) => b.order - a.order)
+  // Nothing shows the message of an earlier failure, and it can be a secret.
+  const isOfMessage = ({ startedAt }: StoredRun) => startedAt === archive.message?.startedAt
+  const isSuperseded = failures.some(isOfMessage) && failure && !isOfMessage(failure)
+  return { ...archive, runs: runs.sort(([a], [b]) => b - a), failure, ...(isSuperseded && { message: undefined }) }
+}
+
+function toArchived({ order, outcome, slot, startedAt, endedAt, count = 1 }: StoredRun): ArchivedRun {
+  const durationMs = startedAt === undefined || endedAt === undefined ? null : Math.max(endedAt - startedAt, 0)
+  const at = startedAt ?? (typeof slot === 'number' ? slot : null)
+  return [order, OUTCOMES.indexOf(outcome), at, outcome === 'missed' ? count : durationMs]
+}

@@ -1,0 +1,120 @@
+/** The record that holds a job's pauses and triggers. See `docs/internals/formats.md`. */
+import { LeaseError } from '../../errors.js'
+import { type SideRecord, sideRecord, stringify } from '../side-record.js'
+
+const VERSION = 1
+export const MAX_PAUSES = 4
+export const MAX_TRIGGERS = 8
+/** A trigger counts as expired this long after `expiresAt`, when a start at the last moment has reached the store. */
+export const EXPIRY_DELAY_MS = 5_000
+
+export interface StoredPause {
+  readonly id: string
+  readonly from: number
+  readonly by: string
+  /** Only the newest pause keeps its reason. */
+  readonly reason?: string | undefined
+  /** When it ends by itself. */
+  readonly until?: number | undefined
+  /** When the job was last paused again during this pause. Version 0.4.0 does not set it. */
+  readonly repeatedAt?: number | undefined
+  readonly resumedAt?: number | undefined
+}
+
+export interface StoredTrigger {
+  readonly id: string
+  readonly plannedAt: number
+  readonly by: string
+  readonly expiresAt: number
+}
+
+/** A request to end the run that has this fencing token and start. */
+export interface StoredStop {
+  readonly by: string
+  readonly at: number
+  readonly fence: string
+  readonly startedAt: number
+  /** The time of the last stopped run that could be retried. The request also applies to every attempt at it. */
+  readonly plannedAt?: number | undefined
+}
+
+export interface Control {
+  /** Increases with every change, and resembles Unix milliseconds. */
+  readonly order: number
+  /** Newest first. Those that have ended explain why their times did not run. */
+  readonly pauses: readonly StoredPause[]
+  /** Oldest first. A trigger is used up when its slot is. */
+  readonly triggers: readonly StoredTrigger[]
+  /** The latest request. */
+  readonly stop?: StoredStop
+}
+
+export const NO_CONTROL: Control = { order: 0, pauses: [], triggers: [] }
+
+export const controlRecord = (key: string): SideRecord => sideRecord(key, '#holdfast-control', 'pauses and triggers')
+
+export const triggerSlot = ({ id }: Pick<StoredTrigger, 'id'>): string => `trigger-${id}`
+
+export const endOf = ({ until, resumedAt }: StoredPause): number =>
+  Math.min(until ?? Number.POSITIVE_INFINITY, resumedAt ?? Number.POSITIVE_INFINITY)
+
+/** A resume takes effect whatever the clock of its host showed. */
+export function activePause({ pauses: [pause] }: Control, wallMs: number): StoredPause | undefined {
+  return pause && pause.resumedAt === undefined && wallMs < endOf(pause) ? pause : undefined
+}
+
+/** Returns whether the job was paused at some moment of this period. */
+export const wasPaused = ({ pauses }: Control, from: number, to: number): boolean =>
+  pauses.some((pause) => pause.from <= to && from < endOf(pause))
+
+/** Returns the request to stop this run, if there is one. */
+export function stopOf(
+  { stop }: Control,
+  run: { readonly slot: string | number; readonly fence?: string; readonly startedAt?: number },
+): StoredStop | undefined {
+  const isSameRun = stop?.fence === run.fence && stop?.startedAt === run.startedAt
+  return isSameRun || stop?.plannedAt === run.slot ? stop : undefined
+}
+
+export const encodeControl = (control: Control): string => stringify({ control: VERSION, ...control })
+
+export const isFromNewerVersion = (value: string): boolean => Number(/^\{"control":(\d+)/.exec(value)?.[1]) > VERSION
+
+/** Returns `null` if the value is damaged or has another version. */
+export function tryParse(value: string): Control | null {
+  try {
+    const { control, order, pauses, triggers, stop } = JSON.parse(value) as Control & { readonly control: number }
+    const areTimes = (...times: number[]) => times.every((time) => Math.abs(time) <= 8.64e15 && Number.isInteger(time))
+    const isValid =
+      control === VERSION &&
+      areTimes(order) &&
+      (!stop || (areTimes(stop.at, stop.startedAt) && areText(stop.by, stop.fence))) &&
+      pauses.every(
+        ({ id, by, from, until = 0, resumedAt = 0 }) => areTimes(from, until, resumedAt) && areText(id, by),
+      ) &&
+      triggers.every(({ id, by, plannedAt, expiresAt }) => areTimes(plannedAt, expiresAt) && areText(id, by))
+    return isValid ? { order, pauses, triggers, ...(stop && { stop }) } : null
+  } catch {
+    return null
+  }
+}
+
+const areText = (...values: unknown[]): boolean => values.every((value) => typeof value === 'string')
+
+/** A quorum has a value for each member, of which the latest counts. */
+export function parseControl(key: string, values: readonly string[]): Control {
+  let latest = NO_CONTROL
+  for (const value of values) {
+    const control = tryParse(value)
+    if (!control) throw unreadable(key, value)
+    if (control.order > latest.order) latest = control
+  }
+  return latest
+}
+
+function unreadable(key: string, value: string): LeaseError {
+  const cause = isFromNewerVersion(value)
+    ? 'a newer version of holdfast wrote their record; upgrade this process'
+    : 'their record is damaged; pause or resume the job to replace it'
+  return new LeaseError('ERR_LEASE_BAD_RECORD', `cannot read ${controlRecord(key).title}: ${cause}`)
+}

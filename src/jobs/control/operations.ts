@@ -1,0 +1,306 @@
+/** `pauseJob()`, `resumeJob()` and `triggerJob()`. They only write records, which the job's replicas read. */
+import { isDate } from 'node:util/types'
+import { checkCallOptions, MAX_MS } from '../../core/options.js'
+import { LeaseError } from '../../errors.js'
+import { sleep } from '../../runtime/environment.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
+import { backoff } from '../../util/backoff.js'
+import { errorMessage } from '../../util/error-message.js'
+import { optionName } from '../../util/message-style.js'
+import { nearest } from '../../util/nearest.js'
+import * as check from '../../util/validate.js'
+import { shorten } from '../history/format.js'
+import type { HistoryRecord } from '../history/record.js'
+import { isHeldBy, type JobRun, type RunOutcome } from '../history/status.js'
+import { wakeTimeOf } from '../idle-poll.js'
+import type { Jobs } from '../jobs.js'
+import { listKeys, readStatus } from '../queries.js'
+import { DAY_MS, digest, MAX_RETAIN_MS, type SlotRecord } from '../slot-record.js'
+import {
+  activePause,
+  EXPIRY_DELAY_MS,
+  MAX_PAUSES,
+  MAX_TRIGGERS,
+  type StoredPause,
+  type StoredTrigger,
+  triggerSlot,
+} from './format.js'
+import { POLL_MS } from './inbox.js'
+import { type JobPause, type JobTrigger, toJobPause, toJobTrigger, waitingTriggers } from './status.js'
+
+/** The option that `pauseJob()`, `triggerJob()` and `stopJob()` share. */
+export interface OperatorOptions {
+  /** Who is asking. It is shortened to 64 characters. Default: the `label` of this instance. */
+  readonly by?: string | undefined
+}
+
+/** The options of `pauseJob()`. */
+export interface PauseOptions extends OperatorOptions {
+  /** Ends the pause after this long. By default it lasts until `resumeJob()`. */
+  readonly forMs?: number
+  /** Shown with the job's state. At most 256 bytes. */
+  readonly reason?: string
+}
+
+/** The options of `triggerJob()`. */
+export interface TriggerOptions extends OperatorOptions {
+  /** What the work receives as `run.plannedAt`. Default: the time of the request. */
+  readonly plannedAt?: Date
+  /** How long to wait for the run to end. Default 0. */
+  readonly waitMs?: number
+}
+
+/** The result of `triggerJob()`. */
+export interface TriggerResult extends JobTrigger {
+  /** `pending` if no replica has taken the trigger yet, and `expired` if none did in time. */
+  readonly outcome: 'pending' | 'expired' | RunOutcome
+  /** Its entry in the history, once it has started. */
+  readonly run?: JobRun
+}
+
+export const PAUSE_OPTIONS = ['forMs', 'reason', 'by']
+export const TRIGGER_OPTIONS = ['plannedAt', 'waitMs', 'by']
+
+export const MAX_REASON_BYTES = 256
+/** Replicas need time to notice a trigger, and its slot must be remembered for as long as it could start. */
+const TRIGGER_LIFE = { minMs: 3 * POLL_MS, maxMs: DAY_MS }
+/** What a replica that has woken up needs to read a trigger and take the key. */
+const WAKE_UP_MS = 1_000
+const RESULT_POLL = { baseMs: 250, capMs: 2_000 }
+const SUGGESTION_MS = 2_000
+const TRIGGER_STORED = 'the trigger is stored and may still run'
+
+export async function pauseJob(jobs: Jobs, key: string, options: AllowUndefined<PauseOptions>): Promise<JobPause> {
+  jobs.checkCall('pauseJob()', key)
+  checkCallOptions('pauseJob', options, PAUSE_OPTIONS)
+  const { forMs, reason } = options
+  if (forMs !== undefined) check.positiveDuration('forMs', forMs, MAX_RETAIN_MS)
+  if (reason !== undefined) check.text('reason', reason, MAX_REASON_BYTES)
+  const by = operatorOf(jobs, options)
+  const { record, slots } = await findJob(jobs, key)
+  const wallMs = Math.floor(jobs.clock.wall())
+  const terms = { by, reason, until: forMs && wallMs + forMs }
+  let pause: StoredPause = { id: newId(jobs), from: wallMs, ...terms }
+  await jobs.controls.update(key, (control) => {
+    const active = activePause(control, wallMs)
+    if (active) pause = { ...active, ...terms, repeatedAt: Math.max(wallMs, (active.repeatedAt ?? 0) + 1) }
+    const earlier = control.pauses.filter(({ id }) => id !== pause.id).map((each) => ({ ...each, reason: undefined }))
+    return { pauses: [pause, ...earlier].slice(0, MAX_PAUSES) }
+  })
+  if (record && slots) warnOfOldReplica(jobs, record, slots)
+  await Promise.all([announceQuietly(jobs, key), record && keepListed(jobs, record)])
+  return toJobPause(pause)
+}
+
+/** Resolves with whether the job was paused. */
+export async function resumeJob(jobs: Jobs, key: string): Promise<boolean> {
+  jobs.checkCall('resumeJob()', key)
+  await findJob(jobs, key)
+  let wasPaused = false
+  await jobs.controls.update(key, (control) => {
+    const wallMs = Math.floor(jobs.clock.wall())
+    const [pause, ...earlier] = control.pauses
+    wasPaused ||= activePause(control, wallMs) !== undefined
+    // A pause that has run out by this clock may still be in force by a replica's.
+    if (!pause || pause.resumedAt !== undefined) return {}
+    return { pauses: [{ ...pause, resumedAt: Math.max(wallMs, pause.from) }, ...earlier] }
+  })
+  await announceQuietly(jobs, key)
+  return wasPaused
+}
+
+export async function triggerJob(
+  jobs: Jobs,
+  key: string,
+  options: AllowUndefined<TriggerOptions>,
+): Promise<TriggerResult> {
+  jobs.checkCall('triggerJob()', key)
+  checkCallOptions('triggerJob', options, TRIGGER_OPTIONS)
+  const { plannedAt = new Date(jobs.clock.wall()) } = options
+  if (!isDate(plannedAt) || Number.isNaN(plannedAt.getTime()))
+    throw new TypeError(`${optionName('plannedAt')} must be a valid Date, but got ${check.describeValue(plannedAt)}`)
+  const waitUntil = jobs.clock.now() + checkWait(options.waitMs)
+  const by = operatorOf(jobs, options)
+  const { record, slots, damage } = await findJob(jobs, key)
+  if (!record || !slots) throw damage
+  const [schedule] = record.schedules
+  if (!schedule)
+    throw new LeaseError(
+      'ERR_LEASE_NO_JOB',
+      `the job ${JSON.stringify(key)} has no schedule, so no replica is waiting for a trigger; run it with a new slot`,
+    )
+  const windowMs = Math.max(schedule.due - schedule.next, TRIGGER_LIFE.minMs)
+  const trigger = { id: newId(jobs), plannedAt: plannedAt.getTime(), by, expiresAt: 0 }
+  await jobs.controls.update(key, (control) => {
+    const wallMs = Math.floor(jobs.clock.wall())
+    trigger.expiresAt ||= expiryOf(record, waitingTriggers(control, slots, wallMs), windowMs, wallMs)
+    const others = control.triggers.filter(({ id }) => id !== trigger.id)
+    if (others.length === control.triggers.length) assertWakesInTime(key, wakeTimeOf(schedule, wallMs), trigger)
+    return { triggers: [...makeRoom(key, others, slots, wallMs), trigger] }
+  })
+  await jobs.controls.inbox.announce(key).catch((cause) => {
+    throw storedDespite(TRIGGER_STORED, 'the replicas were not told', cause)
+  })
+  warnOfOldReplica(jobs, record, slots)
+  return awaitRun(jobs, key, toJobTrigger(trigger), waitUntil)
+}
+
+export function checkWait(waitMs = 0): number {
+  if (waitMs !== Number.POSITIVE_INFINITY) check.duration('waitMs', waitMs, MAX_MS, 0, ', or Infinity')
+  return waitMs
+}
+
+function assertWakesInTime(key: string, wakesAt: number | undefined, { expiresAt }: StoredTrigger): void {
+  if (wakesAt === undefined || wakesAt + WAKE_UP_MS <= expiresAt) return
+  throw new LeaseError(
+    'ERR_LEASE_NO_JOB',
+    `the replicas of ${JSON.stringify(key)} sleep until ${new Date(wakesAt).toJSON()}, and a trigger would expire at ` +
+      `${new Date(expiresAt).toJSON()}; start a replica without idlePollMs or --idle-poll, and try again`,
+  )
+}
+
+/** A caller who took the failure for a refusal would trigger the job twice. */
+export function storedDespite(stored: string, failure: string, cause: LeaseError): LeaseError {
+  const message = `${stored}, but ${failure}: ${errorMessage(cause)}`
+  return new LeaseError(cause.code ?? 'ERR_LEASE_UNAVAILABLE', message, { cause })
+}
+
+/** Each trigger ahead may use its own window and then run, and a planned time may run after it. */
+function expiryOf(
+  { runs }: HistoryRecord,
+  waiting: readonly StoredTrigger[],
+  windowMs: number,
+  wallMs: number,
+): number {
+  const latest = runs.find(({ attempt }) => attempt > 0)
+  const ahead = waiting.length + (latest?.trigger && latest.outcome === 'running' ? 1 : 0)
+  const longestMs = Math.max(
+    0,
+    ...runs.map(({ startedAt, endedAt }) => (startedAt && endedAt ? endedAt - startedAt : 0)),
+  )
+  return wallMs + Math.ceil(Math.min(windowMs + ahead * (windowMs + 2 * longestMs), TRIGGER_LIFE.maxMs))
+}
+
+/** A trigger that has run makes room first, because an expired one is the only record of its miss. */
+function makeRoom(key: string, triggers: StoredTrigger[], slots: SlotRecord, wallMs: number): StoredTrigger[] {
+  if (triggers.length < MAX_TRIGGERS) return triggers
+  const over = triggers.find((each) => slots.has(triggerSlot(each))) ?? triggers.find((each) => each.expiresAt < wallMs)
+  if (over) return triggers.filter((each) => each !== over)
+  throw new LeaseError('ERR_LEASE_OVERLOADED', `${JSON.stringify(key)} has ${MAX_TRIGGERS} triggers waiting already`)
+}
+
+/** Polls until the run has ended, or the monotonic clock has reached `until`. */
+export const awaitRun = (jobs: Jobs, key: string, trigger: JobTrigger, until: number): Promise<TriggerResult> =>
+  pollUntil<TriggerResult>(jobs, until, {
+    first: { ...trigger, outcome: 'pending' },
+    read: (signal) => readResult(jobs, key, trigger, signal),
+    isOpen: ({ outcome }) => outcome === 'pending' || outcome === 'running',
+    stored: TRIGGER_STORED,
+  })
+
+interface Poll<T> {
+  readonly first: T
+  read(signal: AbortSignal): Promise<T>
+  isOpen(result: T): boolean
+  /** Begins the message of an error. */
+  readonly stored: string
+}
+
+export async function pollUntil<T>(jobs: Jobs, until: number, { first, read, isOpen, stored }: Poll<T>): Promise<T> {
+  const { clock, host } = jobs
+  const closing = new AbortController()
+  const registration = host.cancelOnClose({ cancel: (reason) => closing.abort(reason) })
+  let result = first
+  try {
+    for (let tries = 0; clock.now() < until && isOpen(result); tries++) {
+      host.assertOpen()
+      const pauseMs = Math.min(
+        backoff(tries, host.settings.environment.random.next(), RESULT_POLL),
+        until - clock.now(),
+      )
+      await sleep(clock, Math.max(pauseMs, 0), { signal: closing.signal, keepAlive: true })
+      closing.signal.throwIfAborted()
+      result = await read(closing.signal).catch((error: LeaseError) => {
+        // The run goes on without this process.
+        if (error.code !== 'ERR_LEASE_UNAVAILABLE') throw error
+        if (clock.now() < until) return result
+        throw storedDespite(stored, 'its result could not be read', error)
+      })
+    }
+    return result
+  } finally {
+    registration.remove()
+  }
+}
+
+async function readResult(jobs: Jobs, key: string, trigger: JobTrigger, signal: AbortSignal): Promise<TriggerResult> {
+  const isLate = jobs.clock.wall() > +trigger.expiresAt + EXPIRY_DELAY_MS
+  if (!(await jobs.peekSlots(key)).has(triggerSlot(trigger)))
+    return { ...trigger, outcome: isLate ? 'expired' : 'pending' }
+  const find = async () =>
+    (await readStatus(jobs, key, 'none', signal))?.runs.find((each) => each.trigger?.id === trigger.id)
+  let run = await find()
+  // The entry of a start that failed stays until the next start has written its own.
+  if (run?.outcome === 'failed' && run.attempt === undefined) {
+    if (await isRunning(jobs, key, triggerSlot(trigger))) return { ...trigger, outcome: 'running' }
+    run = await find()
+  }
+  return run ? { ...trigger, outcome: run.outcome, run } : { ...trigger, outcome: 'unknown' }
+}
+
+/** Returns whether the run that has used a named slot still holds the key. */
+async function isRunning(jobs: Jobs, key: string, slot: string): Promise<boolean> {
+  const fence = (await jobs.peekSlots(key)).fenceOf(digest(slot))
+  return fence !== undefined && isHeldBy({ slot, attempt: 0, fence }, await jobs.sideRecords.inspect(key))
+}
+
+/** Throws unless the key has a job. One whose records are damaged can still be paused. */
+export async function findJob(
+  jobs: Jobs,
+  key: string,
+): Promise<{ record?: HistoryRecord; slots?: SlotRecord; damage?: unknown }> {
+  try {
+    const [record, slots, control] = await Promise.all([jobs.peek(key), jobs.peekSlots(key), jobs.controls.peek(key)])
+    if (!record.isEmpty || activePause(control, jobs.clock.wall())) return { record, slots }
+  } catch (error) {
+    if ((error as LeaseError).code === 'ERR_LEASE_BAD_RECORD') return { damage: error }
+    throw error
+  }
+  const keys = await listKeys(jobs, SUGGESTION_MS).catch(() => [])
+  const similar = nearest(key, keys) ?? keys.find((each) => each.toLowerCase().includes(key.toLowerCase()))
+  const hint = similar ? `; did you mean ${JSON.stringify(similar)}?` : ''
+  const { namespace } = jobs.host.settings
+  const message = `no job in the namespace ${JSON.stringify(namespace)} has the key ${JSON.stringify(key)}${hint}`
+  throw new LeaseError('ERR_LEASE_NO_JOB', message)
+}
+
+function warnOfOldReplica(jobs: Jobs, record: HistoryRecord, slots: SlotRecord): void {
+  const run = record.runs.find(({ attempt, label }) => attempt > 0 && label !== undefined)
+  const [schedule] = record.schedules
+  const isUnrecorded = jobs.statusFrom(record, slots)?.runs[0]?.outcome === 'unrecorded'
+  const isOld = (run !== undefined && !run.controlled) || (schedule !== undefined && !schedule.confirmed)
+  if (!isOld && !isUnrecorded) return
+  const who = run && !run.controlled && !isUnrecorded ? ` (${run.label})` : ''
+  const message =
+    `The job ${JSON.stringify(record.key)} was last run or scheduled by a process${who} that has holdfast 0.3.0 or ` +
+    'older, or keeps no history. Such a process ignores pauses and triggers, so upgrade it, turn its history on ' +
+    'or stop it.'
+  jobs.host.settings.warn('HOLDFAST_OLD_REPLICA', message, record.key)
+}
+
+/** Replicas read a pause before each run. The notice only brings their metrics up to date sooner. */
+const announceQuietly = (jobs: Jobs, key: string): Promise<void> => jobs.controls.inbox.announce(key).catch(() => {})
+
+/** The history of `once()` would otherwise expire during a long pause. Its next run sets the retention again. */
+async function keepListed(jobs: Jobs, { key, retainMs }: HistoryRecord): Promise<void> {
+  if (retainMs >= MAX_RETAIN_MS) return
+  const writer = jobs.writer(key, jobs.host.options.resolve('try').options)
+  await jobs.save(key, writer, (record) => record.retainFor(MAX_RETAIN_MS), false)
+}
+
+export function operatorOf({ host }: Jobs, { by }: OperatorOptions): string {
+  if (by !== undefined) check.text('by', by, 1024)
+  return shorten(by ?? host.options.resolve('try').label)
+}
+
+const newId = ({ host }: Jobs): string => host.settings.environment.random.id().slice(0, 12)

@@ -1,0 +1,72 @@
+/** `stopJob()`. It only writes a request, which the process that runs the job reads. */
+
+import { checkCallOptions } from '../../core/options.js'
+import type { LeaseError } from '../../errors.js'
+import type { JobRun } from '../history/status.js'
+import type { Jobs } from '../jobs.js'
+import { readStatus } from '../queries.js'
+import { checkWait, findJob, type OperatorOptions, operatorOf, pollUntil, storedDespite } from './operations.js'
+
+/** The options of `stopJob()`. */
+export interface StopOptions extends OperatorOptions {
+  /** How long to wait for the run to end. Default 0. */
+  readonly waitMs?: number | undefined
+}
+
+/** The result of `stopJob()`. */
+export interface StopResult {
+  /**
+   * - `asked`: the request is stored, and the run has not ended yet.
+   * - `stopped`: the run has ended because of it.
+   * - `ended`: the run has ended in another way.
+   * - `retry-cancelled`: no run was in progress, but a retry was pending.
+   * - `not-running`: there was nothing to stop.
+   * - `unsupported`: the runner has version 0.4.0 or older, or has not recorded its start. Nothing was changed.
+   */
+  readonly outcome: 'asked' | 'stopped' | 'ended' | 'retry-cancelled' | 'not-running' | 'unsupported'
+  readonly run?: JobRun
+}
+
+export const STOP_OPTIONS = ['by', 'waitMs']
+
+const STORED = 'the request is stored and may still stop the run'
+
+export async function stopJob(jobs: Jobs, key: string, options: StopOptions): Promise<StopResult> {
+  jobs.checkCall('stopJob()', key)
+  checkCallOptions('stopJob', options, STOP_OPTIONS)
+  const until = jobs.clock.now() + checkWait(options.waitMs)
+  const by = operatorOf(jobs, options)
+  const status = await readStatus(jobs, key)
+  const { record, damage } = await findJob(jobs, key)
+  if (!record) throw damage
+  const running = status?.runs.find(({ outcome }) => outcome === 'running')
+  const run = running ?? status?.runs.find((each) => isAttemptAt(each, status.retry?.plannedAt))
+  if (!run) return { outcome: 'not-running' }
+  const entry = record.runs.find(({ startedAt, slot, trigger }) =>
+    run.startedAt ? startedAt === +run.startedAt : (trigger?.plannedAt ?? slot) === Number(run.slot),
+  )
+  if (!entry?.stoppable) return { outcome: 'unsupported', run }
+
+  const { fence = '', startedAt = 0 } = entry
+  const plannedAt = entry.retry && Number(entry.slot)
+  const stop = { by, at: Math.floor(jobs.clock.wall()), fence, startedAt }
+  // A retry that the previous request cancelled may still be within its window.
+  await jobs.controls.update(key, (control) => ({ stop: { ...stop, plannedAt: plannedAt ?? control.stop?.plannedAt } }))
+  await jobs.controls.inbox.announce(key).catch((cause: LeaseError) => {
+    throw storedDespite(STORED, 'the replicas were not told', cause)
+  })
+  // A retry may have started meanwhile. The request also applies to that.
+  const isTarget = (each: JobRun) => Number(each.startedAt) === startedAt || isAttemptAt(each, plannedAt)
+  const read = async (signal?: AbortSignal): Promise<StopResult> => {
+    const latest = (await readStatus(jobs, key, 'none', signal))?.runs.find(isTarget)
+    if (!latest) return { outcome: 'ended' }
+    if (latest.outcome === 'running') return { outcome: 'asked', run: latest }
+    if (!running && latest.attempt === run.attempt) return { outcome: 'retry-cancelled', run: latest }
+    return { outcome: latest.stoppedBy === undefined ? 'ended' : 'stopped', run: latest }
+  }
+  const first: StopResult = running ? { outcome: 'asked', run } : await read()
+  return pollUntil(jobs, until, { first, read, isOpen: ({ outcome }) => outcome === 'asked', stored: STORED })
+}
+
+const isAttemptAt = ({ slot, trigger, attempt }: JobRun, plannedAt: Date | number | undefined): boolean =>
+  !trigger && attempt !== undefined && slot instanceof Date && +slot === Number(plannedAt)

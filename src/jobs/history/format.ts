@@ -1,0 +1,190 @@
+/** The stored form of a job's history. See `docs/internals/formats.md`. */
+
+import { HASHED_PREFIX } from '../../core/derived-keys.js'
+import { LeaseError } from '../../errors.js'
+import type { Holding, RecordFilter } from '../../store.js'
+import { HISTORY_SUFFIX } from '../../util/history-suffix.js'
+import type { StoredTrigger } from '../control/format.js'
+import { type SideRecord, sideRecord } from '../side-record.js'
+import { digest, type Slot } from '../slot-record.js'
+
+export { HISTORY_SUFFIX }
+
+export const VERSION = 1
+export const MAX_VALUE_LENGTH = 8_192
+const MAX_TEXT_LENGTH = 64
+
+export const OUTCOMES = ['running', 'succeeded', 'failed', 'lost', 'missed'] as const
+
+/** `order` increases with every change to the record, and resembles Unix milliseconds. */
+interface Ordered {
+  readonly order: number
+}
+
+export interface StoredRun extends Ordered {
+  /** A name is shortened. For `missed`, the latest of the times. */
+  readonly slot: Slot
+  /** The digest of a name that was shortened. */
+  readonly digest?: string
+  /** 0 if the work did not start. */
+  readonly attempt: number
+  readonly outcome: (typeof OUTCOMES)[number]
+  /** The `order` of the latest change, if there was one. */
+  readonly revised?: number
+  readonly label?: string
+  readonly fence?: string
+  readonly startedAt?: number
+  readonly endedAt?: number
+  /** Set if the process that ran it obeys pauses and triggers, which 0.3.0 does not. */
+  readonly controlled?: 1
+  /** Set if that process obeys `stopJob()`, which 0.4.0 does not. */
+  readonly stoppable?: 1
+  readonly stoppedBy?: string
+  /** Set if a schedule would retry the run: the most attempts, and the latest start of the next. */
+  readonly retry?: readonly [maxAttempts: number, until: number]
+  /** The request, if the slot is that of a trigger. */
+  readonly trigger?: Omit<StoredTrigger, 'expiresAt'> | undefined
+  /** For `running`, with retries: when the run last reported that it was alive. */
+  readonly aliveAt?: number
+  readonly error?: string
+  /** For `missed`: the label of the holder that the writer found when it last tried. */
+  readonly holder?: string
+  /** For `missed`: the number of times, the first of them, and the one before `slot`. */
+  readonly count?: number
+  readonly first?: number
+  readonly previous?: number
+}
+
+/** What the latest call of `once()` said about the job. */
+export interface StoredPlan extends Ordered {
+  readonly everyMs?: number | undefined
+  readonly timeZone?: string | undefined
+  readonly overdueAfterMs?: number | undefined
+  /** When `overdueAfterMs` was first set. */
+  readonly since?: number | undefined
+}
+
+export interface Registration extends Ordered {
+  readonly cron: string
+  readonly timeZone: string
+  /** Only later times are planned. */
+  readonly since: number
+  /** Every planned time up to this one has started or was recorded as missed. */
+  readonly through?: number | undefined
+  /** The first planned time that is not accounted for, and the end of its catch-up window. */
+  readonly next: number
+  readonly due: number
+  /** The end of the window of the planned time after `next`. */
+  readonly laterDue: number
+  /** Absent if an older release wrote the registration last. */
+  readonly confirmed?: Confirmation | undefined
+}
+
+/** When a scheduler last wrote, since when one has done so without a gap, and by when one will write again. */
+export interface Confirmation {
+  readonly at: number
+  readonly since: number
+  readonly by: number
+  /** Set if the writer sleeps between planned times: the interval of its polls, at most `Number.MAX_SAFE_INTEGER`. */
+  readonly idlePollMs?: number | undefined
+}
+
+export interface StoredHistory {
+  readonly history: typeof VERSION
+  /** Both are percent-encoded. */
+  readonly namespace: string
+  readonly key: string
+  readonly retainMs: number
+  /** Whatever has this `order` or a lower one was cleared. */
+  readonly cleared: number
+  /** Runs up to this time may have left the list. */
+  readonly floor: number
+  /** Entries up to this `order` were handed to the archive. */
+  readonly archived?: number | undefined
+  readonly success?: (Ordered & { readonly at: number }) | undefined
+  readonly plan?: StoredPlan | undefined
+  readonly schedules: readonly Registration[]
+  readonly attempts: readonly (readonly [plannedAt: number, count: number])[]
+  readonly runs: readonly StoredRun[]
+}
+
+export const historyRecord = (key: string): SideRecord => sideRecord(key, HISTORY_SUFFIX, 'history')
+
+/** A store that lists only the hashes of keys may still know the label. */
+export const isHistoryLease = ({ key, label }: Holding): boolean =>
+  key.endsWith(HISTORY_SUFFIX) || label === HISTORY_SUFFIX
+
+/** How the value begins in every version. */
+export const VALUE_PREFIX = '{"history":'
+
+/** Selects the histories of the jobs whose keys start with `prefix`. The name of a long key's record is a hash. */
+export const historyFilter = (namespace: string, prefix: string): RecordFilter => ({
+  namespace,
+  nameIncludes: HISTORY_SUFFIX,
+  valuePrefix: VALUE_PREFIX,
+  ...(prefix !== '' && {
+    namePrefixes: [prefix, HASHED_PREFIX],
+    valueField: { marker: '"key":"', prefix: encodeURIComponent(prefix) },
+  }),
+})
+
+/** Returns whose history a value is, as far as it still shows. It may be damaged, or have a later version. */
+export function ownerOf(value: string): { readonly [field in 'namespace' | 'key']: string | undefined } {
+  const field = (name: string) => {
+    const text = new RegExp(`"${name}":\\s*"([^"]+)"`).exec(value)?.[1]
+    try {
+      return text && decodeURIComponent(text)
+    } catch {
+      return text
+    }
+  }
+  return { namespace: field('namespace'), key: field('key') }
+}
+
+export const shorten = (text: string): string =>
+  text.length > MAX_TEXT_LENGTH ? `${text.slice(0, MAX_TEXT_LENGTH - 1).toWellFormed()}…` : text
+
+export const storedSlot = (slot: Slot): Pick<StoredRun, 'slot' | 'digest'> =>
+  typeof slot === 'string' && shorten(slot) !== slot ? { slot: shorten(slot), digest: digest(slot) } : { slot }
+
+/** Returns the form in which the slot record has the slot. */
+export const slotId = (run: Pick<StoredRun, 'slot' | 'digest'>): Slot =>
+  typeof run.slot === 'string' ? (run.digest ?? digest(run.slot)) : run.slot
+
+export const isFromNewerVersion = (value: string): boolean => Number(/^\{"history":(\d+)/.exec(value)?.[1]) > VERSION
+
+/** Returns `null` if the value is damaged or has another version. */
+export function tryParse(value: string): StoredHistory | null {
+  try {
+    const stored = JSON.parse(value) as StoredHistory
+    return isValid(stored) ? stored : null
+  } catch {
+    return null
+  }
+}
+
+/** Treating an unreadable record as empty would reset its attempt counts, so it is an error. */
+export function parse(key: string, value: string): StoredHistory {
+  const stored = tryParse(value)
+  if (stored) return stored
+  const cause = isFromNewerVersion(value)
+    ? 'a newer version of holdfast wrote it; upgrade this process'
+    : 'it is damaged; clear the history'
+  throw new LeaseError('ERR_LEASE_BAD_RECORD', `cannot read the history of ${JSON.stringify(key)}: ${cause}`)
+}
+
+const areNumbers = (...values: unknown[]): boolean => values.every(Number.isFinite)
+
+const isValid = ({ history, key, retainMs, cleared, floor, success, plan, ...lists }: StoredHistory): boolean =>
+  history === VERSION &&
+  decodeURIComponent(key.toString()) !== '' &&
+  areNumbers(retainMs, cleared, floor) &&
+  (!success || areNumbers(success.order, success.at)) &&
+  (!plan || areNumbers(plan.order, plan.everyMs ?? 0, plan.overdueAfterMs ?? 0, plan.since ?? 0)) &&
+  lists.schedules.every((each) => areNumbers(each.order, each.since, each.next, each.due, each.laterDue)) &&
+  lists.schedules.every(({ confirmed }) => !confirmed || areNumbers(confirmed.at, confirmed.since, confirmed.by)) &&
+  lists.attempts.every(([plannedAt, count]) => areNumbers(plannedAt, count)) &&
+  lists.runs.every(
+    ({ order, attempt, slot, outcome }) =>
+      areNumbers(order, attempt, typeof slot === 'string' ? 0 : slot) && OUTCOMES.includes(outcome),
+  )

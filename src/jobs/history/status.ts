@@ -1,0 +1,316 @@
+/** Derives what `history()` reports from the stored records. */
+
+import type { Holding } from '../../store.js'
+import type { Archive } from '../archive/format.js'
+import { earlierRuns, type JobFailure, type RunSummary } from '../archive/status.js'
+import { activePause, type Control, NO_CONTROL, stopOf, triggerSlot, wasPaused } from '../control/format.js'
+import {
+  afterPauses,
+  expiredTriggers,
+  type JobPause,
+  type JobTrigger,
+  toJobPause,
+  toJobTrigger,
+  waitingTriggers,
+} from '../control/status.js'
+import { wakeTimeOf } from '../idle-poll.js'
+import type { JobReplicas } from '../replicas/status.js'
+import { digest, type SlotRecord } from '../slot-record.js'
+import { confirmationOf, deadlineOf, isFromFuture, rivalOf } from './deadline.js'
+import { type StoredRun, shorten, slotId } from './format.js'
+import type { JobRun, RunOutcome } from './job-run.js'
+import { type HistoryRecord, MAX_RUNS, MAX_SKEW_MS, timeOf } from './record.js'
+
+export type { JobRun, RunOutcome }
+
+/**
+ * - `failed`: a run failed, lost its lease or died, and no later one has succeeded.
+ * - `overdue`: a planned time was missed and no later run has succeeded, or `overdueAfterMs` has passed.
+ * - `conflict`: replicas have had different schedules for more than an hour.
+ * - `clock`: the schedule was last written by a host whose clock is ahead of the reader's.
+ * - `unreadable`: a record of the job is damaged, or has a later format.
+ */
+export type JobProblem = 'failed' | 'overdue' | 'conflict' | 'clock' | 'unreadable'
+
+/** An attempt that a schedule has yet to start. */
+export interface JobRetry {
+  readonly plannedAt: Date
+  readonly attempt: number
+  readonly maxAttempts: number
+  /** When its window closes. After a crash, replicas that saw the run alive can allow somewhat longer. */
+  readonly until: Date
+}
+
+/** The result of `history()`. For display and monitoring only. */
+export interface JobStatus {
+  readonly key: string
+  readonly schedule?:
+    | { readonly cron: string; readonly timeZone: string }
+    | { readonly everyMs: number; readonly timeZone?: string }
+  /** Reflects the latest planned time. `new` means that there has been none. `paused` takes precedence. */
+  readonly state: 'ok' | 'running' | 'failed' | 'overdue' | 'new' | 'paused'
+  /** With the state `paused`: by whom, why and until when. */
+  readonly pause?: JobPause
+  /** The triggers that are waiting for a replica, if there are any. */
+  readonly triggers?: readonly JobTrigger[]
+  /** Absent if the job is healthy or paused. Unlike `state`, it stays during the next run. Alert on this. */
+  readonly problem?: JobProblem
+  /** The last ten, newest first. */
+  readonly runs: readonly JobRun[]
+  /** Set between a failed attempt and the next. */
+  readonly retry?: JobRetry
+  /** Set if `stopJob()` has asked the run in progress to end. */
+  readonly stop?: { readonly by: string; readonly at: Date }
+  /** With `details`: the last 100 runs, newest first. */
+  readonly recent?: readonly RunSummary[]
+  /** With `details`: the last run that failed, lost its lease or died, however many have succeeded since. */
+  readonly lastFailure?: JobFailure
+  /** With `details`, for `schedule()`. It affects neither `state` nor `problem`. */
+  readonly replicas?: JobReplicas
+  /** With `details`: why some of them could not be read. */
+  readonly detailsError?: string
+  /** When the last successful run ended. */
+  readonly lastSuccessAt?: Date
+  /** For `schedule()`: the earliest planned time that has neither started nor been recorded as missed. */
+  readonly nextRunAt?: Date
+  /** When the job becomes or became overdue for lack of a run. */
+  readonly overdueAt?: Date
+  /** For `schedule()`: when a scheduler last confirmed that it has the job. */
+  readonly confirmedAt?: Date
+  /** With an `idlePollMs` above 5 s: when the schedulers next look for triggers, unless they should be awake now. */
+  readonly wakesAt?: Date
+  /** With the problem `overdue`: who holds the key now, unless that is a run of the job. */
+  readonly holder?: string
+  /** With the problem `conflict`: the other schedule. */
+  readonly otherSchedule?: { readonly cron: string; readonly timeZone: string }
+  /** With the problem `unreadable`: why. */
+  readonly error?: string
+}
+
+const STATES = {
+  running: 'running',
+  succeeded: 'ok',
+  unrecorded: 'ok',
+  failed: 'failed',
+  lost: 'failed',
+  unknown: 'failed',
+  missed: 'overdue',
+} as const satisfies Record<RunOutcome, JobStatus['state']>
+
+/** A run without a recorded end. `attempt` is 0 if only the slot record shows it. */
+export type OpenRun = Pick<StoredRun, 'slot' | 'digest' | 'attempt' | 'fence' | 'label'>
+
+export function isHeldBy(run: OpenRun, holding: Holding | null): boolean {
+  if (!holding || holding.state === 'kept' || holding.isForeign) return false
+  // Stores without fencing tokens report 0.
+  if (holding.fence === 0n || String(holding.fence) === run.fence) return true
+  return holding.fenceIsEstimate === true && (run.label === undefined || shorten(holding.label ?? '') === run.label)
+}
+
+/** Returns the slots that have begun and have no entry. Those with a fencing token are unrecorded starts. */
+function bareSlots(record: HistoryRecord, slots: SlotRecord, wallMs: number) {
+  const recorded = new Set(record.runs.filter(({ outcome }) => outcome !== 'missed').map(slotId))
+  const oldest = record.runs.at(-1)
+  // A wrong clock can leave the floor in the future.
+  const floor = oldest && record.floor > wallMs + MAX_SKEW_MS ? timeOf(oldest) : record.floor
+  return slots
+    .begun()
+    .filter(({ id, at }) => at > floor && at <= wallMs + MAX_SKEW_MS && !recorded.has(id))
+    .map(({ id, at }) => {
+      const fence = slots.fenceOf(id)
+      return { id, at, open: fence === undefined ? undefined : { slot: id, attempt: 0, fence } }
+    })
+}
+
+/** Returns the runs about which only the holder of the key can decide. */
+export function openRuns(record: HistoryRecord, slots: SlotRecord, wallMs: number): OpenRun[] {
+  const latest = record.runs.find(({ attempt }) => attempt > 0)
+  const unrecorded = bareSlots(record, slots, wallMs).flatMap(({ open }) => open ?? [])
+  return latest?.outcome === 'running' ? [latest, ...unrecorded] : unrecorded
+}
+
+/** Returns `null` if there is nothing to report. `isRunning` decides about a run that has no recorded end. */
+export function statusOf(
+  record: HistoryRecord,
+  slots: SlotRecord,
+  isRunning: (run: OpenRun) => boolean,
+  wallMs: number,
+  control: Control = NO_CONTROL,
+  archive?: Archive,
+): JobStatus | null {
+  const used = slots.entries()
+  record.withdrawMisses((time) => used.some(({ id }) => id === time))
+  const bare = bareSlots(record, slots, wallMs)
+  const pause = activePause(control, wallMs)
+  if (record.isEmpty && bare.length === 0 && !pause) return null
+
+  const runs = listRuns(record, slots, bare, isRunning, wallMs, control)
+  const { schedule, next, due } = expectationOf(record, slots, bare, wallMs, control)
+  const isOverdue = due !== undefined && wallMs > due
+  if (isOverdue && next !== undefined) runs.unshift({ slot: new Date(next), outcome: 'missed', count: 1 })
+  const [newest] = record.schedules
+  const triggers = waitingTriggers(control, slots, wallMs).map(toJobTrigger)
+  const facts = {
+    ...(triggers.length > 0 && { triggers }),
+    runs: placeMisses(joinMisses(runs).slice(0, MAX_RUNS)),
+    ...pendingOf(record, slots, isRunning, wallMs, control),
+    ...(archive && earlierRuns(archive, record, placeMisses(joinMisses(runs)), (run) => toRun(run, false))),
+    ...dates({
+      lastSuccessAt: record.lastSuccessAt,
+      nextRunAt: pause ? undefined : next,
+      overdueAt: pause ? undefined : due,
+      confirmedAt: newest && confirmationOf(newest).at,
+      wakesAt: newest && wakeTimeOf(newest, wallMs),
+    }),
+  }
+  const job = { key: record.key, ...(schedule && { schedule }) }
+  if (pause) return { ...job, state: 'paused', pause: toJobPause(pause), ...facts }
+
+  const rival = newest && rivalOf(newest, record.schedules, wallMs)
+  const isAhead = newest !== undefined && isFromFuture(newest, wallMs)
+  // A run for a time that has not come says nothing about the times that have.
+  const isEarly = ({ slot, outcome, trigger }: JobRun) =>
+    !!newest && !trigger && outcome === 'succeeded' && slot instanceof Date && +slot > wallMs + MAX_SKEW_MS
+  const problem = isAhead
+    ? 'clock'
+    : isOverdue
+      ? 'overdue'
+      : (problemOfRuns(runs.filter((run) => !isEarly(run))) ?? (rival && 'conflict'))
+  return {
+    ...job,
+    state: isOverdue ? 'overdue' : runs[0] ? STATES[runs[0].outcome] : 'new',
+    ...(problem && { problem }),
+    ...facts,
+    ...(rival && problem === 'conflict' && { otherSchedule: { cron: rival.cron, timeZone: rival.timeZone } }),
+  }
+}
+
+/** Returns the stop and the retry that have yet to happen. */
+function pendingOf(
+  { runs }: HistoryRecord,
+  slots: SlotRecord,
+  isRunning: (run: OpenRun) => boolean,
+  wallMs: number,
+  control: Control,
+): Pick<JobStatus, 'retry' | 'stop'> {
+  const started = runs.filter(({ attempt }) => attempt > 0)
+  const running = started[0]?.outcome === 'running' && isRunning(started[0]) ? started[0] : undefined
+  const stop = running && stopOf(control, running)
+  const pending = stop ? { stop: { by: stop.by, at: new Date(stop.at) } } : {}
+  const last = started.find(({ slot }) => typeof slot === 'number')
+  if (!last || last === running || !Array.isArray(last.retry)) return pending
+  const [plannedAt, [maxAttempts, until]] = [Number(last.slot), last.retry]
+  const isRerun = ({ trigger, outcome, order }: StoredRun) =>
+    trigger?.plannedAt === plannedAt && outcome === 'succeeded' && order > last.order
+  const isCancelled = stopOf(control, last) || wasPaused(control, plannedAt, Number.POSITIVE_INFINITY)
+  if (isCancelled || wallMs > until || slots.has(plannedAt) || runs.some(isRerun)) return pending
+  const retry = { plannedAt: new Date(plannedAt), attempt: last.attempt + 1, maxAttempts, until: new Date(until) }
+  return { ...pending, retry }
+}
+
+type BareSlots = ReturnType<typeof bareSlots>
+
+/** Returns the stored entries, with one for each slot and expired trigger that has none. Newest first. */
+function listRuns(
+  record: HistoryRecord,
+  slots: SlotRecord,
+  bare: BareSlots,
+  isRunning: (run: OpenRun) => boolean,
+  wallMs: number,
+  control: Control,
+): JobRun[] {
+  const latest = record.runs.find(({ attempt }) => attempt > 0)
+  const entries = record.runs.map((run) => ({ at: timeOf(run), run: toRun(run, run === latest && isRunning(run)) }))
+  const insert = (at: number, run: JobRun) => {
+    const index = entries.findIndex((entry) => entry.at < at || entry.at > wallMs + MAX_SKEW_MS)
+    entries.splice(index < 0 ? entries.length : index, 0, { at, run })
+  }
+  for (const each of bare) {
+    const { id, at, open } = each
+    const outcome = !open ? 'unrecorded' : each === bare.at(-1) && isRunning(open) ? 'running' : 'unknown'
+    const trigger = control.triggers.find((candidate) => digest(triggerSlot(candidate)) === id)
+    insert(at, { slot: typeof id === 'number' ? new Date(id) : null, outcome, ...asTriggered(trigger) })
+  }
+  for (const trigger of expiredTriggers(control, slots, wallMs))
+    if (trigger.expiresAt > record.completeSince && !record.runs.some((run) => run.trigger?.id === trigger.id))
+      insert(trigger.expiresAt, { slot: null, outcome: 'missed', count: 1, ...asTriggered(trigger) })
+  return entries.map(({ run }) => run)
+}
+
+/** Returns the job's schedule, its next planned time, and when it becomes overdue. */
+function expectationOf(
+  record: HistoryRecord,
+  slots: SlotRecord,
+  bare: BareSlots,
+  wallMs: number,
+  control: Control,
+): { readonly schedule: JobStatus['schedule']; readonly next?: number | undefined; readonly due?: number } {
+  const deadline = deadlineOf(record.schedules, slots, wallMs)
+  if (deadline) {
+    const { cron, timeZone, next, laterDue } = deadline.registration
+    return { schedule: { cron, timeZone }, ...afterPauses(control, deadline, laterDue - next) }
+  }
+  const { everyMs, timeZone, overdueAfterMs, since = 0 } = record.plan ?? {}
+  const schedule = everyMs === undefined ? undefined : { everyMs, ...(timeZone !== undefined && { timeZone }) }
+  if (overdueAfterMs === undefined) return { schedule }
+  const from = Math.max(record.lastSuccessAt ?? since, ...bare.flatMap(({ at, open }) => (open ? [] : at)))
+  return { schedule, ...afterPauses(control, { next: undefined, due: from + overdueAfterMs }, overdueAfterMs) }
+}
+
+const asTriggered = (trigger: StoredRun['trigger']): Partial<Pick<JobRun, 'slot' | 'trigger'>> =>
+  trigger ? { slot: new Date(trigger.plannedAt), trigger: { id: trigger.id, by: trigger.by } } : {}
+
+/** A run in progress has proved nothing yet, so the newest entry that has ended decides. */
+function problemOfRuns(runs: readonly JobRun[]): JobProblem | undefined {
+  const ended = runs.find(({ outcome }) => outcome !== 'running')
+  const state = ended && STATES[ended.outcome]
+  return state === 'failed' || state === 'overdue' ? state : undefined
+}
+
+export const unreadableStatus = (key: string, error: string): JobStatus => ({
+  key,
+  state: 'failed',
+  problem: 'unreadable',
+  runs: [],
+  error,
+})
+
+function joinMisses(runs: JobRun[]): JobRun[] {
+  const [first, second, ...rest] = runs
+  if (first?.outcome !== 'missed' || second?.outcome !== 'missed' || first.trigger || second.trigger) return runs
+  return [{ ...first, count: (first.count ?? 1) + (second.count ?? 1) }, ...rest]
+}
+
+/** A miss is noticed late, so it moves below the runs that have started since its planned time. */
+function placeMisses(runs: JobRun[]): JobRun[] {
+  const placed: JobRun[] = []
+  for (const run of runs.toReversed()) {
+    const isNewer = ({ startedAt }: JobRun) =>
+      run.outcome === 'missed' && !run.trigger && Number(startedAt) > Number(run.slot)
+    placed.splice(placed.findLastIndex(isNewer) + 1, 0, run)
+  }
+  return placed
+}
+
+function toRun(run: StoredRun, isRunning: boolean): JobRun {
+  const { outcome, label, attempt, startedAt, endedAt, error, holder, count = 1 } = run
+  const slot = typeof run.slot === 'number' ? new Date(run.slot) : run.slot
+  if (outcome === 'missed')
+    return { slot, outcome, count, ...(error !== undefined && { error }), ...(holder && { holder }) }
+  return {
+    slot,
+    outcome: outcome === 'running' && !isRunning ? 'unknown' : outcome,
+    ...asTriggered(run.trigger),
+    ...(label !== undefined && { label }),
+    ...(attempt > 0 && { attempt }),
+    ...dates({ startedAt, endedAt }),
+    ...(run.stoppedBy !== undefined && { stoppedBy: run.stoppedBy }),
+    ...(error !== undefined && { error }),
+  }
+}
+
+/** Converts times to dates, and leaves out those that are undefined. */
+const dates = <K extends string>(times: Record<K, number | undefined>): { [name in K]?: Date } =>
+  Object.fromEntries(
+    Object.entries<number | undefined>(times).flatMap(([name, ms]) => (ms === undefined ? [] : [[name, new Date(ms)]])),
+  ) as { [name in K]?: Date }

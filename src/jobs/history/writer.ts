@@ -1,0 +1,125 @@
+import type { ResolvedAcquireOptions } from '../../core/options.js'
+import type { Timer } from '../../runtime/environment.js'
+import type { LockedRecord, SideRecords } from '../side-records.js'
+import { historyRecord } from './format.js'
+import { HistoryRecord } from './record.js'
+
+/** The end of a run that is shorter than this needs no second lease. */
+const LINGER_MS = 2_000
+
+/** Modifies a history. It is called again if the write has to be repeated, and its effect may then already be there. */
+export type Change = (record: HistoryRecord) => void
+
+interface OpenRecord {
+  readonly locked: LockedRecord
+  values: readonly string[]
+  /** What was last written under the lease. The next change needs no parsing. */
+  written?: HistoryRecord
+}
+
+/** Applies changes to one history, in order. Those that are waiting together share a write. */
+export class HistoryWriter {
+  readonly #sideRecords: SideRecords
+  readonly #key: string
+  readonly #options: ResolvedAcquireOptions
+  readonly #accepts: (value: string) => boolean
+  #changes: Change[] = []
+  #open: OpenRecord | undefined
+  #opening: Promise<OpenRecord> | undefined
+  #lingering: Timer | undefined
+  #expectsMore = false
+  /** The write that will include a change that is added now. */
+  #next: Promise<HistoryRecord> | undefined
+  #last: Promise<unknown> = Promise.resolve()
+
+  /** Stored values for which `accepts` returns false are discarded. */
+  constructor(sideRecords: SideRecords, key: string, options: ResolvedAcquireOptions, accepts = (_: string) => true) {
+    this.#sideRecords = sideRecords
+    this.#key = key
+    this.#options = options
+    this.#accepts = accepts
+  }
+
+  /** Starts to take the lease and read the record, for a change that will follow. That change reports a failure. */
+  open(): void {
+    this.#expectsMore = true
+    this.#last = this.#last.then(async () => {
+      this.#opening = this.#openRecord()
+      await this.#opening.catch(() => this.#release())
+      this.#lingerOrRelease()
+    })
+  }
+
+  /** Resolves with the record that was stored. With `expectsMore`, the lease is kept briefly for the next change. */
+  update(change: Change, expectsMore = false): Promise<HistoryRecord> {
+    this.#changes.push(change)
+    this.#expectsMore = expectsMore
+    this.#lingering?.cancel()
+    if (!this.#next) {
+      this.#next = this.#last.then(() => this.#flush())
+      this.#last = this.#next.catch(() => {})
+    }
+    return this.#next
+  }
+
+  async #flush(): Promise<HistoryRecord> {
+    let batch: Change[] | undefined
+    const takeBatch = () => {
+      if (batch) return batch
+      this.#next = undefined
+      batch = this.#changes.splice(0)
+      return batch
+    }
+    try {
+      return await this.#write(takeBatch).catch((error) => {
+        this.#release()
+        // The lease was obtained and then failed, so a new one may well work.
+        if (!batch) throw error
+        return this.#write(takeBatch)
+      })
+    } catch (error) {
+      takeBatch()
+      this.#release()
+      throw error
+    } finally {
+      this.#lingerOrRelease()
+    }
+  }
+
+  async #openRecord(): Promise<OpenRecord> {
+    if (this.#open) return this.#open
+    const open: OpenRecord = {
+      locked: await this.#sideRecords.acquire(historyRecord(this.#key), this.#options),
+      values: [],
+    }
+    this.#open = open
+    open.values = (await open.locked.read()).filter(this.#accepts)
+    return open
+  }
+
+  async #write(takeBatch: () => Change[]): Promise<HistoryRecord> {
+    const opening = this.#opening
+    this.#opening = undefined
+    // An attempt that has just failed is not repeated.
+    await opening
+    const open = await this.#openRecord()
+    const record = open.written ?? new HistoryRecord(this.#key, open.values)
+    for (const change of takeBatch()) change(record)
+    const value = record.encode(this.#options.namespace, this.#options.environment.clock.wall())
+    await open.locked.write({ value, retainMs: record.retainMs })
+    open.written = record
+    return record
+  }
+
+  #lingerOrRelease(): void {
+    if (!this.#open || this.#next) return
+    if (!this.#expectsMore) return this.#release()
+    const ms = Math.min(LINGER_MS, this.#open.locked.lease.remainingMs() / 2)
+    this.#lingering = this.#options.environment.clock.timer(ms, () => this.#release())
+  }
+
+  #release(): void {
+    if (this.#open) this.#sideRecords.release(this.#open.locked)
+    this.#open = undefined
+  }
+}

@@ -1,0 +1,194 @@
+import { channel } from 'node:diagnostics_channel'
+import { notify } from '../core/events.js'
+import type { PatternHost } from '../core/host.js'
+import { graceWarningOf } from '../core/messages.js'
+import type { ResolvedAcquireOptions } from '../core/options.js'
+import { LeaseError } from '../errors.js'
+import type { Clock } from '../runtime/environment.js'
+import type { Store } from '../store.js'
+import { backoff } from '../util/backoff.js'
+import { BoundedMap } from '../util/bounded-map.js'
+import { errorMessage } from '../util/error-message.js'
+import * as check from '../util/validate.js'
+import { Archiver, claimBatch } from './archive/archiver.js'
+import { Controls } from './control/controls.js'
+import { currentStatus } from './history/current-status.js'
+import { type AlertDelivery, healthOf, type JobEvent, type JobHealth, type ObserveJobs } from './history/events.js'
+import { historyRecord } from './history/format.js'
+import { HistoryRecord } from './history/record.js'
+import { type JobStatus, statusOf } from './history/status.js'
+import { type Change, HistoryWriter } from './history/writer.js'
+import { OnceWarnings } from './run/once-warnings.js'
+import { UnsavedEnds } from './run/unsaved-ends.js'
+import { JOBS_REVISION, type SharedJobs } from './shared.js'
+import { SideRecords } from './side-records.js'
+import { type Slot, SlotRecord } from './slot-record.js'
+import { Tasks } from './tasks.js'
+
+const MAX_REMEMBERED_KEYS = 10_000
+/** `once()` has no schedule that would end its tries to store the end of a run. */
+const RESAVE = { baseMs: 4_000, capMs: 120_000, tries: 8 }
+
+const jobChannel = channel('holdfast:job')
+
+/** Connects the parts of the jobs of one `Leases` instance, saves their histories, and emits their events. */
+export class Jobs implements SharedJobs {
+  readonly revision: number = JOBS_REVISION
+  readonly host: PatternHost
+  readonly clock: Clock
+  readonly observers = new Set<ObserveJobs>()
+  readonly alertObservers = new Set<(delivery: AlertDelivery) => void>()
+  readonly tasks = new Tasks()
+  readonly beforeClose = { add: (listener: () => void): void => this.tasks.signal.addEventListener('abort', listener) }
+  readonly sideRecords: SideRecords
+  /** The name that released schedulers use for `sideRecords`. */
+  readonly companions: SideRecords
+  readonly controls: Controls
+  readonly archiver: Archiver = new Archiver(this)
+  readonly onceWarnings: OnceWarnings
+  readonly unsavedEnds: UnsavedEnds
+  readonly #store: Store
+  /** The keys whose latest write failed or is overdue. */
+  readonly #failing = new BoundedMap<string, true>(MAX_REMEMBERED_KEYS)
+  /** The latest records of the jobs that `health` reports. */
+  readonly #watched = new Map<string, HistoryRecord | undefined>()
+
+  constructor(host: PatternHost, store: Store) {
+    const { clock, random } = host.settings.environment
+    const { signal } = this.tasks
+    this.host = host
+    this.clock = clock
+    this.#store = store
+    this.sideRecords = this.companions = new SideRecords(host, store)
+    this.controls = new Controls(this.sideRecords, host.settings, signal)
+    this.onceWarnings = new OnceWarnings(host.settings.warn)
+    const pauseMs = (tries: number) => (tries < RESAVE.tries ? backoff(tries, random.next(), RESAVE) : undefined)
+    this.unsavedEnds = new UnsavedEnds(this, { signal, pauseMs })
+  }
+
+  get isClosed(): boolean {
+    return this.tasks.signal.aborted
+  }
+
+  get isSupported(): boolean {
+    return this.#store.peekRecord !== undefined && this.#store.writeRecord !== undefined
+  }
+
+  assertSupported(method: string, needs: keyof Store = 'peekRecord'): void {
+    if (this.isSupported && this.#store[needs]) return
+    const message = `${method} needs the store methods ${needs} and writeRecord, which ${this.#store.name} lacks`
+    throw new LeaseError('ERR_LEASE_UNSUPPORTED', message)
+  }
+
+  checkCall(method: string, key: string): void {
+    check.key(key)
+    this.host.assertOpen()
+    this.assertSupported(method)
+  }
+
+  /** Resolves with `known` itself if the store still has the values from which that was read. */
+  async peek(key: string, known?: HistoryRecord, sinceGrantTo?: string): Promise<HistoryRecord> {
+    const values = await this.sideRecords.peek(historyRecord(key), sinceGrantTo)
+    return this.cache(known?.isReadFrom(values) ? known : new HistoryRecord(key, values))
+  }
+
+  async peekSlots(key: string): Promise<SlotRecord> {
+    return new SlotRecord(key, await this.sideRecords.peek({ ...historyRecord(key), name: key }))
+  }
+
+  /** For a job that this process runs. Reads the history unless it is given, and falls back on the known pauses. */
+  async ownStatus(key: string, signal: AbortSignal, record?: HistoryRecord): Promise<JobStatus | null> {
+    const records = await Promise.all([record ?? this.peek(key), this.peekSlots(key), this.controls.refresh(key)])
+    return currentStatus(this, ...records, signal)
+  }
+
+  /** Takes every run that has no recorded end to be alive. */
+  statusFrom(record: HistoryRecord, slots = new SlotRecord(record.key, [])): JobStatus | null {
+    // Only the current slots show whether a trigger has started.
+    return statusOf(record, slots, () => true, this.clock.wall(), { ...this.controls.known(record.key), triggers: [] })
+  }
+
+  writer(key: string, options: ResolvedAcquireOptions): HistoryWriter {
+    return new HistoryWriter(this.sideRecords, key, options)
+  }
+
+  /**
+   * Makes a change whose failure must not affect the job. Resolves with whether it was stored. With `mayBeBusy`, a
+   * history that other writers keep locked does not count as failing.
+   */
+  save(key: string, writer: HistoryWriter, change: Change, expectsMore: boolean, mayBeBusy = false): Promise<boolean> {
+    let hasBatch = false
+    const changeAndClaim: Change = (record) => {
+      change(record)
+      if (!expectsMore && claimBatch(record)) hasBatch = true
+    }
+    const saved = writer.update(changeAndClaim, expectsMore).then(
+      (record) => {
+        this.#failing.delete(key)
+        this.cache(record)
+        if (hasBatch) this.archiver.add(record)
+        return true
+      },
+      (error) => {
+        if (mayBeBusy && (error as LeaseError).code === 'ERR_LEASE_HELD') return false
+        this.markFailing(key)
+        this.warn(error)
+        return false
+      },
+    )
+    this.track(saved)
+    return saved
+  }
+
+  track(write: Promise<unknown>): void {
+    this.tasks.track(write)
+  }
+
+  markFailing(key: string): void {
+    this.#failing.set(key, true)
+  }
+
+  isFailing(key: string): boolean {
+    return this.#failing.has(key)
+  }
+
+  warn(error: unknown): void {
+    const grace = graceWarningOf(error)
+    if (grace) return this.host.settings.warn('HOLDFAST_RESTART_GRACE', grace)
+    const consequence = 'The history of jobs may be incomplete, and no job can start while the whole store is failing'
+    this.host.settings.warn('HOLDFAST_HISTORY', `${consequence}: ${errorMessage(error)}`)
+  }
+
+  emit(key: string, slot: Slot, details: Omit<JobEvent, 'namespace' | 'key' | 'store' | 'slot'>): void {
+    if (this.observers.size === 0 && !jobChannel.hasSubscribers) return
+    const { namespace } = this.host.settings
+    const event = { namespace, key, store: this.#store.name, slot: typeof slot === 'number' ? new Date(slot) : slot }
+    jobChannel.publish({ ...event, ...details })
+    notify(this.observers, { ...event, ...details })
+  }
+
+  /** Adds the job to `health`. Returns a function that removes it. */
+  watch(key: string): () => void {
+    if (!this.#watched.has(key) && this.#watched.size < MAX_REMEMBERED_KEYS) this.#watched.set(key, undefined)
+    return () => void this.#watched.delete(key)
+  }
+
+  /** Keeps a record that was just read or written for `health`, if its job is watched. */
+  cache(record: HistoryRecord): HistoryRecord {
+    if (this.#watched.has(record.key)) this.#watched.set(record.key, record)
+    return record
+  }
+
+  health(): JobHealth[] {
+    return [...this.#watched.values()].flatMap((record) => {
+      const status = record && this.statusFrom(record)
+      return status ? [healthOf(status)] : []
+    })
+  }
+
+  async close(): Promise<void> {
+    this.#watched.clear()
+    await this.tasks.close(this.clock, this.sideRecords.patienceMs)
+    await this.sideRecords.close()
+  }
+}

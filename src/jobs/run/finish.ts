@@ -1,0 +1,134 @@
+/** A run from the start of its work to the release of its lease: steps 6 and 7 of the outline in `start.ts`. */
+
+import type { ActiveLease } from '../../core/active-lease.js'
+import type { PatternHost } from '../../core/host.js'
+import type { Lease } from '../../core/lease.js'
+import { SharedLease } from '../../core/reentrancy.js'
+import type { Work } from '../../core/run.js'
+import type { LeaseLostError } from '../../errors.js'
+import { shorten } from '../history/format.js'
+import type { Slot } from '../slot-record.js'
+import type { RunFailure, RunRecorder, RunResult } from './recorder.js'
+
+/** A final failure uses the slot up as a success does, so that it is not retried. */
+type SlotFailure = RunFailure & { readonly isFinal?: boolean }
+
+/** A run whose work may start. */
+export interface SlotRun {
+  /** Whether the slot is recorded only after success, for which the lease must still be held. */
+  readonly usesSlotOnSuccess: boolean
+  /**
+   * Call this when the work has ended, before releasing the lease. It rejects only if the work succeeded, the lease is
+   * valid and the slot could not be recorded.
+   */
+  end(failure?: SlotFailure): Promise<void>
+  /** Leaves it to the caller to limit the rest of the work. */
+  liftMaxHold(): void
+  /** Sets the function that ends the work after `stopJob()`. The lease stays valid, and the slot is used up. */
+  onStop(listener: (by: string) => void): void
+  /** Who has asked the run to stop. */
+  readonly stoppedBy: string | undefined
+  /** Stores the end of a command's output, if the run has ended and did not succeed. */
+  recordOutput(text: string): void
+  /** What the history says about its end, once it has ended or lost its lease. */
+  readonly result: RunResult | undefined
+  /** Set if the work returned while the lease was valid. */
+  readonly hasSucceeded: boolean
+  /** Set once the slot of a success or a final failure is recorded. A later loss does not concern the work. */
+  readonly isComplete: boolean
+}
+
+export const slotText = (slot: Slot): string =>
+  typeof slot === 'string' ? shorten(slot) : new Date(slot).toISOString()
+
+/** Unlike a loss that the store reports, these cannot have happened earlier than they were noticed. */
+const LOCAL_ENDS: readonly unknown[] = ['expired', 'max-hold', 'closed']
+
+/** With `usesSlotOnSuccess`, a success calls `write` to record the slot. */
+export function runningSlot(
+  lease: ActiveLease,
+  recorder: RunRecorder,
+  write: () => Promise<void>,
+  usesSlotOnSuccess: boolean,
+): SlotRun {
+  // Work that ignores its signal may never end.
+  lease.addEndListener(() => lease.lost && void recorder.end())
+  let usingSlot: Promise<boolean> | undefined
+  const run = {
+    usesSlotOnSuccess,
+    onStop: (listener: (by: string) => void) =>
+      recorder.watchForStop((by) => {
+        // The work may never end, so this does not wait for it.
+        if (usesSlotOnSuccess)
+          usingSlot = write().then(
+            () => true,
+            () => false,
+          )
+        listener(by)
+      }),
+    get stoppedBy() {
+      return recorder.stoppedBy
+    },
+    recordOutput(text: string) {
+      if (recorder.result && !run.hasSucceeded) recorder.recordMessage(text, 'end')
+    },
+    get result() {
+      return recorder.result
+    },
+    liftMaxHold: () => lease.liftMaxHold(),
+    hasSucceeded: false,
+    isComplete: false,
+    async end(failure?: SlotFailure) {
+      const ended = recorder.end(failure)
+      lease.liftMaxHold()
+      run.hasSucceeded = !failure && !lease.lost
+      try {
+        const isUsed = usingSlot && (await usingSlot)
+        if (failure && !failure.isFinal && !isUsed) return
+        if (usesSlotOnSuccess && !isUsed) await write()
+        run.isComplete = lease.isHeld
+      } catch (error) {
+        // The caller reports a loss, together with the result.
+        if (!lease.lost) throw error
+      } finally {
+        await ended
+      }
+    },
+  }
+  return run
+}
+
+/** Calls the work, ends the run and releases the lease, with the results and errors of `Leases.run`. */
+export async function finishRun<T>(host: PatternHost, active: ActiveLease, run: SlotRun, work: Work<T>): Promise<T> {
+  let completed: { readonly value: T } | undefined
+  const runAndEnd = async (lease: Lease) => {
+    let value: T
+    let stop: LeaseLostError | undefined
+    run.onStop((by) => {
+      stop = active.interrupt(`the run of ${JSON.stringify(active.key)} was stopped by ${by}`)
+    })
+    try {
+      lease.assertHeld()
+      // The slot can be recorded only under the lease, so an early release takes effect when the work has ended.
+      value = await work(
+        run.usesSlotOnSuccess ? new SharedLease(active, async () => (active.lost ? 'lost' : 'released')) : lease,
+      )
+      // Work that has the signal may have returned early. Other work has run to its end.
+      if (stop && active.isSignalUsed) throw stop
+    } catch (error) {
+      await run.end({ error })
+      throw error
+    }
+    await run.end()
+    active.checkExpiry()
+    if (run.isComplete && LOCAL_ENDS.includes(active.lost?.reason)) completed = { value }
+    return value
+  }
+  try {
+    return await host.runner.run(active, runAndEnd)
+  } catch (error) {
+    // Waiting for the history must not turn a success into a loss.
+    if (completed) return completed.value
+    throw error
+  }
+}

@@ -1,0 +1,156 @@
+import { inspect } from 'node:util'
+import { isDate } from 'node:util/types'
+import type { ActiveLease } from '../../core/active-lease.js'
+import { acquireUnlessClosing, checkWork, leaseOrNull } from '../../core/host.js'
+import { coreOf, type Lease } from '../../core/lease.js'
+import { describeCurrentTimeSlot } from '../../core/messages.js'
+import { ACQUIRE_OPTIONS, type AcquireRequest, checkCallOptions, type TryAcquireOptions } from '../../core/options.js'
+import { releaseAfterWork, type Work } from '../../core/run.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
+import { activePause, controlRecord } from '../control/format.js'
+import type { HistoryRecord } from '../history/record.js'
+import type { RunOutcome } from '../history/status.js'
+import type { Jobs } from '../jobs.js'
+import { JOBS } from '../shared.js'
+import { finishRun, type SlotRun, slotText } from './finish.js'
+import { planSlot, SLOT_OPTIONS, type SlotOptions, type SlotPlan } from './slot-plan.js'
+import { startRun } from './start.js'
+
+/** The options of `once()`. Exactly one of `slot` and `everyMs` is required. */
+export interface OnceOptions extends SlotOptions, TryAcquireOptions {
+  /** How long to wait if the key is held. Default 0. */
+  readonly waitMs?: number
+}
+
+/**
+ * The result of `once()`. `held` means that the key is in use, `done` that the slot was already recorded, and `paused`
+ * that `pauseJob()` has paused the job. `outcome` is that of the slot's latest run, if the history has one.
+ */
+export type OnceResult<T> =
+  | { readonly ran: true; readonly value: T }
+  | { readonly ran: false; readonly reason: 'held' | 'done' | 'paused'; readonly outcome?: RunOutcome }
+
+/** Why the holder of the key does not run a slot. */
+export type Skip = 'done' | 'paused'
+
+export const ONCE_OPTIONS = [...SLOT_OPTIONS, ...ACQUIRE_OPTIONS]
+
+export async function once<T>(
+  jobs: Jobs,
+  key: string,
+  options: AllowUndefined<OnceOptions>,
+  work: Work<T>,
+): Promise<OnceResult<T>> {
+  if (typeof options !== 'object' || options === null)
+    throw new TypeError('once: pass everyMs or slot before the work, as in once(key, { everyMs: 60_000 }, work)')
+  checkCallOptions('once', options, ONCE_OPTIONS)
+  checkWork(options, work)
+  const { host } = jobs
+  const plan = planSlot(options, jobs.clock.wall())
+  const {
+    slot,
+    everyMs,
+    timeZone,
+    retry,
+    retainMs,
+    history,
+    overdueAfterMs,
+    recordErrors,
+    waitMs = 0,
+    ...rest
+  } = options
+  if (overdueAfterMs !== undefined) jobs.assertSupported('overdueAfterMs')
+  if (isCurrentTime(slot, plan.wallMs)) host.settings.warn('HOLDFAST_SLOT_IS_NOW', describeCurrentTimeSlot(key))
+  const warnIfEarly = jobs.onceWarnings.noteCall(key, plan)
+  const request = {
+    slot: slotText(plan.slot),
+    readAhead: recordsToRead(key, plan),
+    ...host.options.resolve('wait', { waitMs, ...rest }),
+  }
+  const active = leaseOrNull(await acquireUnlessClosing(host, key, request))
+  if (overdueAfterMs !== undefined) jobs.watch(key)
+  if (!active) return skip(jobs, key, plan, 'held')
+  let run: SlotRun | Skip
+  try {
+    run = await beginRun(jobs, active, plan, request)
+  } catch (error) {
+    await releaseAfterWork(active)
+    throw error
+  }
+  if (typeof run === 'object') return { ran: true, value: await finishRun(host, active, run, work) }
+  if (run === 'done') warnIfEarly()
+  const [, result] = await Promise.all([releaseAfterWork(active), skip(jobs, key, plan, run)])
+  return result
+}
+
+/** The `readAhead` of the job's lease. */
+export const recordsToRead = (key: string, { history }: SlotPlan): string[] =>
+  history ? [controlRecord(key).name] : []
+
+/** Recognizes `new Date()`. A scheduler's planned time is also recent, but is a round number. */
+function isCurrentTime(slot: unknown, wallMs: number): boolean {
+  return isDate(slot) && Math.abs(wallMs - slot.getTime()) < 20 && slot.getTime() % 50 !== 0
+}
+
+async function skip(jobs: Jobs, key: string, plan: SlotPlan, reason: 'held' | Skip): Promise<OnceResult<never>> {
+  jobs.emit(key, plan.slot, { outcome: 'skipped' })
+  const record = plan.history && jobs.isSupported ? await jobs.peek(key).catch(() => {}) : undefined
+  const outcome = record?.runsOf(plan.slot)[0]?.outcome
+  if (!outcome) return { ran: false, reason }
+  // Unless the key was held, this call has had it. A run without a recorded end has then lost it, and probably died.
+  return withOutcome({ ran: false, reason }, outcome === 'running' && reason !== 'held' ? 'unknown' : outcome)
+}
+
+/** Programs compare results with `{ ran: false, reason }`, also as JSON, so `outcome` is not enumerable. */
+function withOutcome(result: OnceResult<never>, outcome: RunOutcome): OnceResult<never> {
+  const shown = { value: () => ({ ...result, outcome }) }
+  return Object.defineProperties(result, { outcome: { value: outcome }, [inspect.custom]: shown })
+}
+
+/** Begins a run under a lease that the caller holds and releases. */
+export function beginHeldSlot(
+  leases: { readonly [JOBS]: Jobs },
+  lease: Lease,
+  plan: SlotPlan,
+): Promise<SlotRun | Skip> {
+  const jobs = leases[JOBS]
+  return beginRun(jobs, coreOf(lease) as ActiveLease, plan, jobs.host.options.resolve('try'))
+}
+
+function beginRun(
+  jobs: Jobs,
+  lease: ActiveLease,
+  plan: SlotPlan,
+  request: Pick<AcquireRequest, 'options' | 'label'>,
+): Promise<SlotRun | Skip> {
+  const { slot, retry, retainMs, wallMs, history, job } = plan
+  const { onceWarnings, unsavedEnds } = jobs
+  const { key } = lease
+  const hasHistory = history && jobs.isSupported
+  return startRun<Skip>(jobs, lease, {
+    slot,
+    readsPause: hasHistory,
+    decide(slots, isNewKey) {
+      slots.checkFloor(slot, wallMs)
+      if (slots.has(slot)) return 'done'
+      if (hasHistory && activePause(jobs.controls.known(key), jobs.clock.wall())) return 'paused'
+      if (hasHistory && !plan.wantsHistory && isNewKey) onceWarnings.noteNewHistory(key, jobs.clock.now())
+      const describe = (record: HistoryRecord) => {
+        record.setPlan(job, Math.floor(wallMs))
+        record.retainFor(slots.retainMs)
+      }
+      return {
+        slot,
+        request,
+        wallMs,
+        retainMs,
+        usesSlotOnSuccess: retry,
+        unsavedEnds,
+        dropsLateEnd: true,
+        recordErrors: plan.recordErrors,
+        describe: hasHistory ? describe : undefined,
+        onSlotAdded: () => onceWarnings.noteSlot(key, slots, plan),
+      }
+    },
+  })
+}

@@ -1,0 +1,249 @@
+import type { ActiveLease } from '../../core/active-lease.js'
+import type { AcquireRequest } from '../../core/options.js'
+import { LeaseError } from '../../errors.js'
+import type { Timer } from '../../runtime/environment.js'
+import { within } from '../../util/within.js'
+import { shortenMessage } from '../archive/format.js'
+import { stopOf } from '../control/format.js'
+import { type StoredRun, shorten, storedSlot } from '../history/format.js'
+import type { HistoryRecord } from '../history/record.js'
+import type { Change, HistoryWriter } from '../history/writer.js'
+import type { SharedJobs } from '../shared.js'
+import { patienceOf } from '../side-records.js'
+import type { Slot } from '../slot-record.js'
+import type { UnsavedEnds } from './unsaved-ends.js'
+
+/** How a run failed. `summary` is stored; by default it is the name and code of the error. */
+export interface RunFailure {
+  readonly error: unknown
+  readonly summary?: string
+}
+
+export interface RunResult {
+  readonly outcome: 'succeeded' | 'failed' | 'lost'
+  readonly summary: string | undefined
+}
+
+export interface RunDetails {
+  readonly slot: Slot
+  readonly trigger?: StoredRun['trigger']
+  /** By default, one more than the history has for the slot. */
+  readonly attempt?: number
+  readonly request: Pick<AcquireRequest, 'options' | 'label'>
+  /** Set if a schedule would retry the run. It receives the last time at which the run was alive. */
+  readonly retryTerms?: ((aliveAt: number) => NonNullable<StoredRun['retry']>) | undefined
+  /** Whether the message of an error is stored. */
+  readonly recordErrors?: boolean | undefined
+  /** Stores the rest of what the caller knows about the job. Absent if the run has no history. */
+  readonly describe: Change | undefined
+  /** Takes the end of the run if it could not be stored. */
+  readonly unsavedEnds: UnsavedEnds
+  /** An end that is stored late is left out if a later run has begun, whose result it could hide. */
+  readonly dropsLateEnd?: boolean
+  /** Receives the history that was stored with the end of the run. */
+  readonly onSaved?: (record: HistoryRecord) => void
+}
+
+/** One run of a job under its lease. Reports it to the history, to observers and to the tracer. */
+export class RunRecorder {
+  result: RunResult | undefined
+  /** Who has asked the run to stop. */
+  stoppedBy: string | undefined
+  readonly #jobs: SharedJobs
+  readonly #lease: ActiveLease
+  readonly #details: RunDetails
+  readonly #writer: HistoryWriter
+  readonly #startedAt: number
+  #attempt: number | undefined
+  #isCounted = false
+  #workStartedAt: number
+  #ended: Promise<void> | undefined
+  #lifeTimer: Timer | undefined
+  /** The history into which the run was last put. */
+  #record: HistoryRecord | undefined
+
+  constructor(jobs: SharedJobs, lease: ActiveLease, details: RunDetails) {
+    this.#jobs = jobs
+    this.#lease = lease
+    this.#details = details
+    this.#writer = jobs.writer(lease.key, details.request.options)
+    this.#attempt = details.attempt
+    this.#startedAt = Math.floor(jobs.clock.wall())
+    this.#workStartedAt = jobs.clock.now()
+  }
+
+  /** Takes the history's lease and reads the history while the caller writes the slot. */
+  prepare(): void {
+    if (this.#details.describe && !this.#isCounted) this.#writer.open()
+  }
+
+  /** Records the start. It waits briefly for the store, and resolves with `false` if the entry is still missing. */
+  async start(): Promise<boolean> {
+    const change: Change = (record) => this.#put(record, { outcome: 'running' })
+    const needsEntry = this.#details.describe && !this.#isCounted
+    const isSaved = !needsEntry || (await this.#waitFor(this.#jobs.save(this.#lease.key, this.#writer, change, true)))
+    this.#workStartedAt = this.#jobs.clock.now()
+    return isSaved === true
+  }
+
+  /** Calls `onStop` once if `stopJob()` asks for it before the run ends. */
+  watchForStop(onStop: (by: string) => void): void {
+    const { controls } = this.#jobs
+    const { slot, describe } = this.#details
+    const { key, fence } = this.#lease
+    if (!describe) return
+    const look = () => {
+      const stop = stopOf(controls.known(key), { slot, fence: String(fence), startedAt: this.#startedAt })
+      if (!stop || this.#ended || this.stoppedBy !== undefined) return
+      this.stoppedBy = stop.by
+      onStop(stop.by)
+    }
+    const unfollow = controls.follow?.(key, look)
+    if (unfollow) this.#lease.addEndListener(unfollow)
+    look()
+  }
+
+  /** Stores, in the background, why the run has failed. */
+  recordMessage(message: string, keep: 'start' | 'end'): void {
+    if (!this.#record || message === '') return
+    const text = shortenMessage(message, keep)
+    this.#jobs.archiver?.add(this.#record, { fence: String(this.#lease.fence), startedAt: this.#startedAt, text })
+  }
+
+  /** Records at intervals that the run is still alive, so that the time of its death is roughly known. */
+  reportLife(everyMs: number): void {
+    const jobs = this.#jobs
+    if (this.#ended) return
+    this.#lifeTimer = jobs.clock.timer(everyMs, () => {
+      const aliveAt = Math.floor(jobs.clock.wall())
+      const change: Change = (record) => this.#put(record, { outcome: 'running', aliveAt })
+      void jobs.save(this.#lease.key, this.#writer, change, false).then(() => this.reportLife(everyMs))
+    })
+  }
+
+  /** Records in the background that the slot may have been used up, although the work did not start. */
+  cancel(error: unknown): void {
+    const { slot, trigger, request, describe } = this.#details
+    if (this.#isCounted) return void this.end({ error })
+    const failure = { outcome: 'failed', endedAt: this.#startedAt, error: shorten(summarize(error)) } as const
+    const entry = { ...storedSlot(slot), trigger, attempt: 0, label: shorten(request.label), ...failure }
+    if (describe) void this.#save((record) => record.putRun(entry, this.#jobs.clock.wall()))
+  }
+
+  /** Stores the attempt's number and its start. The work must not begin unless this resolves. */
+  async count(): Promise<void> {
+    const { slot, attempt = 1 } = this.#details
+    const change: Change = (record) => {
+      const isOwn = ({ startedAt, fence }: StoredRun) =>
+        startedAt === this.#startedAt && fence === String(this.#lease.fence)
+      if (record.attemptsAt(slot as number) >= attempt && !record.runsOf(slot).some(isOwn))
+        throw new LeaseError('ERR_LEASE_LOST', `another process has counted attempt ${attempt}`)
+      record.countAttempt(slot as number, attempt)
+      this.#put(record, { outcome: 'running' })
+    }
+    await this.#writer.update(change, true)
+    this.#isCounted = true
+  }
+
+  /** Call this before releasing the lease. It waits briefly for the store, never rejects, and acts only once. */
+  end(failure?: RunFailure): Promise<void> {
+    this.#lifeTimer?.cancel()
+    // This can report a loss, whose listener calls this method again.
+    this.#lease.checkExpiry()
+    this.#ended ??= this.#end(failure)
+    return this.#ended
+  }
+
+  async #end(failure: RunFailure | undefined): Promise<void> {
+    const [jobs, lease] = [this.#jobs, this.#lease]
+    const { slot, trigger, describe } = this.#details
+    const { lost } = lease
+    const outcome = lost ? 'lost' : failure ? 'failed' : 'succeeded'
+    const cause = lost ? { error: lost, summary: `${summarize(lost)} ${lost.reason}` } : failure
+    const stoppedBy = cause && this.stoppedBy
+    const stopped = stoppedBy && !lost ? `stopped by ${stoppedBy}` : undefined
+    const error = cause && shorten(stopped ?? cause.summary ?? summarize(cause.error))
+    const durationMs = jobs.clock.now() - this.#workStartedAt
+    const endedAt = Math.floor(jobs.clock.wall())
+    this.result = { outcome, summary: error }
+    lease.trace?.job?.(outcome, error)
+    const details = { outcome, durationMs, ...(cause && { error: cause.error }) } as const
+    jobs.emit(lease.key, trigger?.plannedAt ?? slot, trigger ? { ...details, triggered: true } : details)
+    if (!describe) return
+    const change: Change = (record) =>
+      this.#put(record, { outcome, endedAt, ...(error && { error }), ...(stoppedBy && { stoppedBy }) })
+    const saved = this.#save(change)
+    if (cause && !failure?.summary && this.#details.recordErrors) this.recordMessage(messageOf(cause.error), 'start')
+    if (!lost) await this.#waitFor(saved)
+  }
+
+  /** A history that is known to be failing must not slow down every run. */
+  async #waitFor<T>(write: Promise<T>): Promise<T | undefined> {
+    const [jobs, lease] = [this.#jobs, this.#lease]
+    const waitMs = Math.min(patienceOf(this.#details.request.options), lease.remainingMs() / 2)
+    if (jobs.isFailing(lease.key) || waitMs <= 0) return undefined
+    const result = write.then((value) => ({ value }))
+    const settled = await within(jobs.clock, waitMs, result)
+    if (!settled) jobs.markFailing(lease.key)
+    return settled?.value
+  }
+
+  async #save(change: Change): Promise<void> {
+    const { key, fence } = this.#lease
+    const { unsavedEnds, dropsLateEnd, onSaved } = this.#details
+    if (await this.#jobs.save(key, this.#writer, change, false)) return this.#record && onSaved?.(this.#record)
+    const isLater = (run: StoredRun) => Number(run.startedAt) > this.#startedAt || Number(run.fence) > Number(fence)
+    void unsavedEnds.save(key, this.#writer, (record) => {
+      if (!dropsLateEnd || !record.runs.some(isLater)) change(record)
+    })
+  }
+
+  #put(
+    record: HistoryRecord,
+    result: Pick<StoredRun, 'outcome' | 'endedAt' | 'aliveAt' | 'error' | 'stoppedBy'>,
+  ): void {
+    const { slot, trigger, request, describe } = this.#details
+    describe?.(record)
+    this.#attempt ??= Math.max(0, ...record.runsOf(slot).map(({ attempt }) => attempt)) + 1
+    const mayRetry = result.outcome !== 'succeeded' && this.stoppedBy === undefined
+    const retry = mayRetry && this.#details.retryTerms?.(result.endedAt ?? result.aliveAt ?? this.#startedAt)
+    const run = {
+      attempt: this.#attempt,
+      controlled: 1,
+      label: shorten(request.label),
+      fence: String(this.#lease.fence),
+      startedAt: this.#startedAt,
+      ...storedSlot(slot),
+      ...(trigger && { trigger }),
+      ...(this.#jobs.controls.follow && ({ stoppable: 1 } as const)),
+      ...(retry && { retry }),
+      ...result,
+    } as const
+    record.putRun(run, this.#jobs.clock.wall())
+    this.#record = record
+  }
+}
+
+/** Includes the causes, because a message such as `fetch failed` says little. */
+function messageOf(error: unknown, causes = 3): string {
+  try {
+    const { message, cause, errors } = Object(error) as Partial<AggregateError>
+    const inner: unknown = cause ?? errors?.[0]
+    const own = String(message || error)
+    return inner === undefined || causes === 0 ? own : `${own}\ncaused by: ${messageOf(inner, causes - 1)}`
+  } catch {
+    return ''
+  }
+}
+
+/** Messages can contain secrets, and so can a thrown value that is not an error. */
+export function summarize(error: unknown): string {
+  try {
+    const { name, code } = Object(error) as { name?: unknown; code?: unknown }
+    const isError = typeof name === 'string' && name !== '' && 'message' in Object(error)
+    const suffix = typeof code === 'string' || typeof code === 'number' ? ` ${code}` : ''
+    return `${isError ? name : typeof error}${suffix}`
+  } catch {
+    return typeof error
+  }
+}

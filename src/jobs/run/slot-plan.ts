@@ -1,0 +1,130 @@
+/** Turns the options of `once()` into a slot. */
+import { isDate } from 'node:util/types'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
+import { forAudience, optionMs, optionName } from '../../util/message-style.js'
+import * as check from '../../util/validate.js'
+import { DAY_MS, DEFAULT_RETAIN_MS, MAX_RETAIN_MS, type Slot } from '../slot-record.js'
+
+/** Exactly one of `slot` and `everyMs` is required. */
+export interface SlotOptions {
+  /** Identifies the run: a name, or the time for which it was scheduled. */
+  readonly slot?: string | Date
+  /** Derives the slot from the local wall clock. Periods are counted from the Unix epoch, in UTC. */
+  readonly everyMs?: number
+  /** Makes `everyMs`, which must be whole days, count calendar days in this IANA time zone. */
+  readonly timeZone?: string
+  /** Records the slot after the work succeeds, so that a later call repeats failed work. Default `false`. */
+  readonly retry?: boolean
+  /** How long the key's slots are kept after the last run. Default 7 days; raised to two periods of `everyMs`. */
+  readonly retainMs?: number
+  /** Whether to record the run for `history()`. Turn it off if you use one key per entity. Default `true`. */
+  readonly history?: boolean
+  /** Stores the message of the last error, which can contain secrets, for `lastFailure`. Default `false`. */
+  readonly recordErrors?: boolean
+  /** The job counts as overdue when its last success is older than this. By default it never does. */
+  readonly overdueAfterMs?: number
+}
+
+export const SLOT_OPTIONS = [
+  'slot',
+  'everyMs',
+  'timeZone',
+  'retry',
+  'retainMs',
+  'history',
+  'overdueAfterMs',
+  'recordErrors',
+]
+
+export interface SlotPlan {
+  readonly slot: Slot
+  readonly retry: boolean
+  readonly retainMs: number
+  readonly wallMs: number
+  readonly history: boolean
+  readonly recordErrors: boolean
+  /** Whether an option asks for the history, which is otherwise only the default. */
+  readonly wantsHistory: boolean
+  /** What the history says about the job. */
+  readonly job: { readonly [name in 'everyMs' | 'timeZone' | 'overdueAfterMs']: SlotOptions[name] }
+}
+
+/** A timer may fire this early, or by a tenth of the period if that is less, and still get the intended slot. */
+const EARLY_TIMER_MS = 100
+
+/** Validates the slot options. Call it before acquiring, so that a slow store cannot move a run to the next slot. */
+export function planSlot(options: AllowUndefined<SlotOptions>, wallMs: number): SlotPlan {
+  const {
+    slot,
+    everyMs,
+    timeZone,
+    retry = false,
+    retainMs = DEFAULT_RETAIN_MS,
+    history = true,
+    recordErrors = false,
+    overdueAfterMs,
+  } = options
+  if ((slot === undefined) === (everyMs === undefined))
+    throw new TypeError('once: set exactly one of the options slot and everyMs')
+  check.boolean('retry', retry)
+  check.boolean('history', history)
+  check.boolean('recordErrors', recordErrors)
+  if (recordErrors && !history) throw new TypeError('once: recordErrors requires the history')
+  check.positiveDuration('retainMs', retainMs, MAX_RETAIN_MS)
+  if (overdueAfterMs !== undefined) check.positiveDuration('overdueAfterMs', overdueAfterMs, MAX_RETAIN_MS)
+  if (overdueAfterMs !== undefined && !history) throw new TypeError('once: overdueAfterMs requires the history')
+  if (timeZone !== undefined && everyMs === undefined) throw new TypeError('once: timeZone requires everyMs')
+  const wantsHistory = options.history === true || overdueAfterMs !== undefined
+  const plan = {
+    retry,
+    retainMs,
+    wallMs,
+    history,
+    recordErrors,
+    wantsHistory,
+    job: { everyMs, timeZone, overdueAfterMs },
+  }
+  if (everyMs === undefined) return { ...plan, slot: toSlot(slot) }
+  check.positiveDuration('everyMs', everyMs, MAX_RETAIN_MS / 2)
+  if (timeZone !== undefined && everyMs % DAY_MS !== 0)
+    throw new RangeError(
+      `with ${optionName('timeZone')}, ${optionName('everyMs')} must be whole days` +
+        `${forAudience({ library: ` (a multiple of ${DAY_MS} milliseconds)`, cli: '' })}, but got ${optionMs(everyMs)}`,
+    )
+  if (overdueAfterMs !== undefined && overdueAfterMs < everyMs)
+    throw new RangeError(
+      `${optionName('overdueAfterMs')} must be at least ${optionName('everyMs')} (${optionMs(everyMs)}), ` +
+        `but got ${optionMs(overdueAfterMs)}: it counts from the last success, so add the time of a run to the period`,
+    )
+  const time = wallMs + Math.min(EARLY_TIMER_MS, everyMs / 10)
+  const period = Math.floor((timeZone === undefined ? time : localDate(time, timeZone)) / everyMs)
+  return { ...plan, slot: period * everyMs, retainMs: Math.max(retainMs, 2 * everyMs) }
+}
+
+/** Validates the name of a time zone, and returns a format for its dates. */
+export function dateFormatOf(timeZone: unknown): Intl.DateTimeFormat {
+  check.text('timeZone', timeZone, 64)
+  try {
+    return new Intl.DateTimeFormat('en-US', { timeZone, year: 'numeric', month: 'numeric', day: 'numeric' })
+  } catch {
+    const actual = check.describeValue(timeZone)
+    throw new RangeError(`${optionName('timeZone')} must be an IANA name such as Europe/Berlin, but got ${actual}`)
+  }
+}
+
+/** Returns the UTC midnight of the date that the zone has at this time. */
+function localDate(time: number, timeZone: string): number {
+  const parts = dateFormatOf(timeZone).formatToParts(time)
+  const part = (name: string) => Number(parts.find(({ type }) => type === name)?.value)
+  return Date.UTC(part('year'), part('month') - 1, part('day'))
+}
+
+function toSlot(slot: unknown): Slot {
+  if (typeof slot === 'string') {
+    check.text('slot', slot, Number.POSITIVE_INFINITY)
+    return slot
+  }
+  if (!isDate(slot)) throw new TypeError(`slot must be a string or a Date, but got ${check.describeValue(slot)}`)
+  if (Number.isNaN(slot.getTime())) throw new RangeError('slot must be a valid date, but got Invalid Date')
+  return slot.getTime()
+}

@@ -1,0 +1,127 @@
+/**
+ * Starts a run, for `once()`, a planned time or a trigger. The whole life of a run is:
+ *
+ * 1. Acquire the job's key (the caller), and ask for the records of step 2 with `readAhead`.
+ * 2. Read the job's slots and its pause. This takes no round trip if the grant has carried them.
+ * 3. Decide whether to run (`StartRules`).
+ * 4. Write the slot. Meanwhile, acquire the history's key and read the history.
+ * 5. Write the start to the history.
+ * 6. Do the work, and write its end to the history (`finish.ts`).
+ * 7. Release both keys.
+ *
+ * A run that may be repeated writes its slot only after success, in step 6. A schedule with retries does step 5 before
+ * step 4, and counts the attempt in it. Every release of holdfast relies on this order of writes.
+ */
+
+import type { ActiveLease } from '../../core/active-lease.js'
+import { sleep } from '../../runtime/environment.js'
+import type { SharedJobs } from '../shared.js'
+import { type Slot, SlotRecord } from '../slot-record.js'
+import { runningSlot, type SlotRun, slotText } from './finish.js'
+import { type RunDetails, RunRecorder } from './recorder.js'
+
+const REWRITE_PAUSE_MS = 100
+const MIN_REWRITE_MS = 10_000
+
+/** What differs between `once()`, a planned time and a trigger. `Skip` says why nothing runs. */
+export interface StartRules<Skip extends string | null> {
+  /** The slot that is due. `decide` may choose a later one. */
+  readonly slot: Slot
+  /** Whether `decide` needs `jobs.controls.known()` to be current. */
+  readonly readsPause: boolean
+  decide(slots: SlotRecord, isNewKey: boolean): RunPlan | Skip | Promise<RunPlan | Skip>
+}
+
+/** How to record a run. */
+export interface RunPlan extends RunDetails {
+  readonly wallMs: number
+  readonly retainMs: number
+  /** The slot is written only after success. */
+  readonly usesSlotOnSuccess?: boolean
+  /** The work must not start unless the history has counted the attempt. */
+  readonly countsAttempt?: boolean
+  /** A failed write is repeated under the same lease, because no caller is there to handle the error. */
+  readonly repeatsWrites?: boolean
+  /** How often the history is told that the run is still alive. */
+  readonly reportLifeMs?: number | undefined
+  /** Called when the attempt is counted and the slot is among `slots`, before they are written. */
+  readonly onSlotAdded?: () => void
+}
+
+/** A global symbol, because `holdfast/node-cron` can come from another copy of this package. */
+const MAY_HAVE_USED_SLOT = Symbol.for('holdfast.mayHaveUsedSlot')
+
+/** Returns whether the call that failed with this error may have used up its slot without running the work. */
+export const mayHaveUsedSlot = (error: Error): boolean => MAY_HAVE_USED_SLOT in Object(error)
+
+/** Steps 2 to 5. Does not release the lease. */
+export async function startRun<Skip extends string | null>(
+  jobs: SharedJobs,
+  lease: ActiveLease,
+  rules: StartRules<Skip>,
+): Promise<SlotRun | Skip> {
+  const { key, owner, fence } = lease
+  lease.suspendHoldLimits()
+  lease.trace?.slot?.(slotText(rules.slot))
+
+  // Step 2. A pause that was stored before the grant is seen.
+  const [values] = await Promise.all([lease.readRecord(), rules.readsPause && jobs.controls.refresh(key, owner)])
+  const slots = new SlotRecord(key, values)
+
+  // Step 3.
+  const plan = await rules.decide(slots, values.length === 0)
+  if (plan === null || typeof plan === 'string') {
+    lease.trace?.job?.('skipped')
+    return plan
+  }
+  const { slot, wallMs, usesSlotOnSuccess = false, countsAttempt } = plan
+  const send = (write: () => Promise<void>) => (plan.repeatsWrites ? repeat(jobs, lease, write) : write())
+  const recorder = new RunRecorder(jobs, lease, plan)
+  if (countsAttempt) await send(() => recorder.count())
+
+  // Step 4. A slot that precedes its history entry has the fencing token, by which readers notice a death in between.
+  const precedesEntry = plan.describe && !usesSlotOnSuccess && !countsAttempt
+  slots.add(slot, wallMs, plan.retainMs, precedesEntry ? fence : undefined)
+  plan.onSlotAdded?.()
+  const writeSlot = () => send(() => writeSlots(lease, slots))
+  try {
+    recorder.prepare()
+    if (!usesSlotOnSuccess) await writeSlot()
+  } catch (error) {
+    Reflect.defineProperty(Object(error), MAY_HAVE_USED_SLOT, { value: true })
+    recorder.cancel(error)
+    throw error
+  }
+
+  // Step 5. Work that blocks the event loop and then dies must leave a trace: in the history, or else in the slots.
+  const isInHistory = await recorder.start()
+  if (!isInHistory && usesSlotOnSuccess) {
+    const unused = new SlotRecord(key, values)
+    unused.noteStart(slot, wallMs, slots.retainMs, fence)
+    await writeSlots(lease, unused, 0).catch((error) => {
+      // The write may still arrive, and would replace the one that records the slot.
+      void recorder.end({ error })
+      throw error
+    })
+  }
+
+  lease.resumeHoldLimits()
+  if (plan.reportLifeMs) recorder.reportLife(plan.reportLifeMs)
+  return runningSlot(lease, recorder, writeSlot, usesSlotOnSuccess)
+}
+
+const writeSlots = (lease: ActiveLease, slots: SlotRecord, retries?: number): Promise<void> =>
+  lease.writeRecord({ value: slots.encode(), retainMs: slots.retainMs }, retries)
+
+/** Giving up after a lost reply would use up the slot or the attempt. */
+async function repeat(jobs: SharedJobs, lease: ActiveLease, write: () => Promise<void>): Promise<void> {
+  const until = jobs.clock.now() + Math.max(lease.ttlMs, MIN_REWRITE_MS)
+  for (;;) {
+    try {
+      return await write()
+    } catch (error) {
+      if (!lease.isHeld || jobs.clock.now() >= until) throw error
+    }
+    await sleep(jobs.clock, REWRITE_PAUSE_MS, { keepAlive: true })
+  }
+}

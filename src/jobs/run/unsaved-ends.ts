@@ -1,0 +1,63 @@
+/** Keeps trying to store the ends of runs that the history has not taken, without keeping the process running. */
+import type { LeaseError } from '../../errors.js'
+import { sleep } from '../../runtime/environment.js'
+import type { Cancellation } from '../../store.js'
+import { BoundedMap } from '../../util/bounded-map.js'
+import type { Change, HistoryWriter } from '../history/writer.js'
+import type { SharedJobs } from '../shared.js'
+
+const MAX_KEYS = 10_000
+const MAX_ENDS = 10
+
+export interface SaveRules {
+  readonly signal: Cancellation
+  /** Returns the pause before a try, or `undefined` to give up. `refusals` counts those that an outage cannot explain. */
+  pauseMs(tries: number, refusals: number): number | undefined
+  onSaved?(): void
+}
+
+export class UnsavedEnds {
+  /** The latest try. It never rejects. */
+  saving: Promise<boolean> | undefined
+  readonly #jobs: SharedJobs
+  readonly #rules: SaveRules
+  readonly #waiting = new BoundedMap<string, { readonly ends: readonly Change[]; refusals: number }>(MAX_KEYS)
+
+  constructor(jobs: SharedJobs, rules: SaveRules) {
+    this.#jobs = jobs
+    this.#rules = rules
+  }
+
+  /** The key's earlier ends join this one, and the tries begin again. */
+  async save(key: string, writer: HistoryWriter, end: Change): Promise<void> {
+    const [jobs, rules] = [this.#jobs, this.#rules]
+    const { ends = [], refusals = 0 } = this.#waiting.get(key) ?? {}
+    const entry = { ends: [...ends, end].slice(-MAX_ENDS), refusals }
+    this.#waiting.set(key, entry)
+    const change: Change = (record) => {
+      for (const each of entry.ends) each(record)
+    }
+    const tryOnce = async () => {
+      // In an outage a read fails at once, whereas an acquisition would keep trying and delay a shutdown.
+      await jobs.peek(key)
+      const isSaved = !jobs.isClosed && (await jobs.save(key, writer, change, false))
+      if (isSaved) rules.onSaved?.()
+      else entry.refusals++
+      return isSaved
+    }
+    for (
+      let tries = 0, ms = rules.pauseMs(0, refusals);
+      ms !== undefined;
+      ms = rules.pauseMs(++tries, entry.refusals)
+    ) {
+      if (ms > 0) await sleep(jobs.clock, ms, { signal: rules.signal })
+      if (rules.signal.aborted || this.#waiting.get(key) !== entry) break
+      this.saving = tryOnce().catch((error: LeaseError) => {
+        if (error.code === 'ERR_LEASE_BAD_RECORD') entry.refusals++
+        return false
+      })
+      if (await this.saving) break
+    }
+    if (this.#waiting.get(key) === entry) this.#waiting.delete(key)
+  }
+}

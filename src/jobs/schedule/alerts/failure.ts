@@ -1,0 +1,48 @@
+import { triggerSlot } from '../../control/format.js'
+import type { JobRun } from '../../history/status.js'
+
+/** What `onAlert` receives: a run that has failed for good, or planned times that did not start. */
+export interface JobAlert {
+  readonly key: string
+  /** `unknown` means that the run's process has probably died. */
+  readonly outcome: 'failed' | 'lost' | 'unknown' | 'missed'
+  /** With `missed`, the latest of the times. */
+  readonly plannedAt: Date
+  /** Absent if the work did not start. */
+  readonly attempt?: number
+  /** With `missed`: the number of times since the last alert. */
+  readonly count?: number
+  /** With `missed`, a trigger has expired. */
+  readonly triggered?: true
+  /** The store could not confirm the failure, so the job may have succeeded on another replica. */
+  readonly unconfirmed?: true
+  /** The label of the process that ran it. */
+  readonly label?: string
+  /** What the history has: the error's name and code, or a command's exit status. */
+  readonly summary?: string
+  /** The error itself, if the run was in this process. */
+  readonly error?: unknown
+}
+
+/** A planned time or trigger is reported once, however many attempts it had. */
+export type FailureId = number | string
+
+/** Returns `undefined` for the run of a named slot, which is not the schedule's. */
+export const idOf = ({ slot, trigger }: JobRun): FailureId | undefined =>
+  trigger ? triggerSlot(trigger) : slot instanceof Date ? slot.getTime() : undefined
+
+/** Returns `undefined` if the entry shows no failure. */
+export function alertOf(key: string, run: JobRun): JobAlert | undefined {
+  const { outcome, slot, attempt, count, trigger, label, error } = run
+  if (outcome === 'running' || outcome === 'succeeded' || outcome === 'unrecorded') return undefined
+  return {
+    key,
+    outcome,
+    plannedAt: slot as Date,
+    ...(attempt !== undefined && { attempt }),
+    ...(count !== undefined && { count }),
+    ...(trigger && { triggered: true }),
+    ...(label !== undefined && { label }),
+    ...(error !== undefined && { summary: error }),
+  }
+}

@@ -1,0 +1,52 @@
+/** Turns the errors that no listener receives into warnings. */
+
+import { BoundedMap } from '../../util/bounded-map.js'
+import { errorMessage } from '../../util/error-message.js'
+import type { SharedJobs } from '../shared.js'
+
+/** An identical error is logged at most this often. */
+const REPEAT_MS = 600_000
+const MAX_REMEMBERED = 32
+const MAX_DEPTH = 4
+const MAX_CAUSES = 4
+
+export class ErrorLog {
+  readonly #jobs: SharedJobs
+  readonly #recent = new BoundedMap<string, { readonly loggedAt: number; repeats: number }>(MAX_REMEMBERED)
+
+  constructor(jobs: SharedJobs) {
+    this.#jobs = jobs
+  }
+
+  write(subject: string, error: unknown, code = 'HOLDFAST_SCHEDULE_ERROR'): void {
+    const { clock, host } = this.#jobs
+    const text = `${subject}: ${describe(error)}`
+    const known = this.#recent.get(text)
+    if (known && clock.now() < known.loggedAt + REPEAT_MS) return void known.repeats++
+    this.#recent.setNewest(text, { loggedAt: clock.now(), repeats: 0 })
+    const repeats = known?.repeats ? `\nRepeats that were not logged: ${known.repeats}` : ''
+    host.settings.warn(code, text + repeats, text, true)
+  }
+}
+
+/** Gives the stacks of an error and its causes. Other properties are left out, because they may hold credentials. */
+function describe(error: unknown, depth = 0): string {
+  try {
+    const { stack, cause, errors } = Object(error) as Partial<AggregateError>
+    const message = messageOf(error)
+    const own = typeof stack !== 'string' ? message : stack.includes(message) ? stack : `${message}\n${stack}`
+    const causes = depth < MAX_DEPTH ? [cause ?? [], errors ?? []].flat().slice(0, MAX_CAUSES) : []
+    return [own, ...causes.map((each) => describe(each, depth + 1))].join('\nCaused by: ')
+  } catch {
+    return 'a value that cannot be printed'
+  }
+}
+
+/** Some clients reject with a plain object, such as `{ code, message }`. */
+function messageOf(error: unknown): string {
+  const text = errorMessage(error)
+  if (text !== '[object Object]' || typeof error !== 'object') return text
+  const { name, code, status, message } = error as Record<string, unknown>
+  const parts = [name, code, status, message].filter((part) => typeof part === 'string' || typeof part === 'number')
+  return parts.join(': ') || 'an object without a message'
+}

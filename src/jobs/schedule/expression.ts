@@ -1,0 +1,140 @@
+/** Reads a cron expression, and rewrites it in the form for which Croner computes the intended times. */
+import { Cron, CronPattern } from 'croner'
+import { errorMessage } from '../../util/error-message.js'
+
+export const CRONER_OPTIONS = { mode: '5-or-6-parts', fixedTimeRule: 'no-wildcard' } as const
+
+const FIELD_NAMES: Record<string, string> = { day: 'day of month', dayOfWeek: 'day of week' }
+/** The last value of each field from the seconds to the month. Schedulers disagree on where a week ends. */
+const LAST_VALUES = [59, 59, 23, 31, 12]
+const UNIT_SECONDS: Record<string, number> = { s: 1, m: 60, h: 3600, d: 86_400 }
+const FULL_NAMES = new RegExp(
+  'january|february|march|april|june|july|august|september|october|november|december|' +
+    '(?:sun|mon|tues|wednes|thurs|fri|satur)day',
+  'gi',
+)
+/** A step from one value, such as `0/15`. */
+const OPEN_STEP = /(?<=^|,)(\d+|[a-z]{3})(?=\/)/gi
+
+const FORMS = 'write five fields, as in "30 2 * * *", six with seconds first, or a nickname such as @daily'
+
+/** Separates a leading `CRON_TZ=` or `TZ=` from the expression, whose white space is normalized. */
+export function splitZone(text: string): { cron: string; zone: string | undefined } {
+  const words = text.trim().replace(/\s+/g, ' ')
+  const [, zone, cron = words] = /^(?:CRON_)?TZ=(\S*) (.*)/.exec(words) ?? []
+  return { cron, zone: zone?.replace(/^(["'])(.*)\1$/, '$2') }
+}
+
+/** Returns six fields, with the seconds first, or nothing for a nickname. */
+function fieldsOf(cron: string): string[] {
+  const fields = cron.startsWith('@') ? [] : cron.split(' ')
+  return fields.length === 5 ? ['0', ...fields] : fields
+}
+
+/** @throws {RangeError} if the expression is invalid. */
+export function toCronerPattern(cron: string): string {
+  const invalid = (reason: string) =>
+    new RangeError(`the cron expression ${JSON.stringify(cron)} is invalid: ${reason}`)
+  const advice = adviceOnForeignForm(cron.toLowerCase())
+  if (advice) throw invalid(advice)
+  const given = fieldsOf(cron)
+  // Croner would take text with a colon for a single date.
+  if (cron.includes(':') || (cron.startsWith('@') ? cron.includes(' ') : given.length !== 6)) throw invalid(FORMS)
+  const fields = given.map((field, index) => {
+    const short = field.replace(FULL_NAMES, (name) => name.slice(0, 3))
+    return index in LAST_VALUES ? short.replace(OPEN_STEP, `$1-${LAST_VALUES[index]}`) : short
+  })
+  const pattern = fields.join(' ') || cron
+  const result = Cron.validate(pattern, CRONER_OPTIONS)
+  if (result.valid) return hasFixedTimes(given) ? withListedTimes(fields) : pattern
+  if (cron.startsWith('@')) throw invalid(FORMS)
+  const reason = errorMessage(result.message).replace(/^CronPattern: /, '')
+  const field = result.field ? `check the ${FIELD_NAMES[result.field] ?? result.field} field (${reason})` : reason
+  throw invalid(isFromEventBridge(given) ? `${field}. ${EVENT_BRIDGE}` : field)
+}
+
+/** Says what to write instead of a form that only another scheduler accepts. */
+function adviceOnForeignForm(cron: string): string | undefined {
+  if (cron === '@reboot') return 'it names no time. To keep one process running among several hosts, use elect'
+  if (/^(?:@every\b|rate ?\()/.test(cron)) {
+    const same = withPeriod(intervalSeconds(cron))
+    const advice = same
+      ? `Write "${same}"`
+      : 'Write times, as in "*/5 * * * *". For a period that does not divide a minute, an hour or a day, ' +
+        'call once() with everyMs, or holdfast run --once-per, from your own timer'
+    return `a schedule names times on the clock, not an interval. ${advice}`
+  }
+  if (cron.startsWith('cron(')) return `write it without "cron(" and ")". ${EVENT_BRIDGE}`
+  if (/^(?:\S+ ){6}(?:\*|\d{4})[\d,/-]*$/.test(cron))
+    return (
+      'a seventh field for the year, as in Quartz, is not supported. Remove it, and the job runs in every year. ' +
+      'Write names for weekdays, such as FRI, because Quartz numbers them differently'
+    )
+  return undefined
+}
+
+/** Reads `@every 1h30m` or `rate(5 minutes)`. Returns 0 for anything else. */
+function intervalSeconds(cron: string): number {
+  if (!/^(?:@every (?:\d+[smhd])+|rate ?\(\d+ (?:minute|hour|day)s?\))$/.test(cron)) return 0
+  const parts = [...cron.matchAll(/(\d+) ?([smhd])/g)]
+  return parts.reduce((sum, [, count, unit = '']) => sum + Number(count) * (UNIT_SECONDS[unit] ?? 0), 0)
+}
+
+/** A step starts again with each minute, hour or day, so only a period that divides one of them has an expression. */
+function withPeriod(seconds: number): string | undefined {
+  const step = (unit: number, range: number) =>
+    seconds % unit === 0 && seconds < range && range % seconds === 0 && (seconds === unit ? '*' : `*/${seconds / unit}`)
+  const [second, minute, hour] = [step(1, 60), step(60, 3600), step(3600, 86_400)]
+  if (second) return `${second} * * * * *`
+  if (minute) return `${minute} * * * *`
+  if (hour) return `0 ${hour} * * *`
+  return seconds === 86_400 ? '0 0 * * *' : undefined
+}
+
+/**
+ * As in Debian's cron, a job has fixed times unless a time field begins with a star. When the clocks change, such a job
+ * neither skips nor repeats a time. `0/15` counts as a starred step.
+ */
+const hasFixedTimes = (fields: readonly string[]): boolean =>
+  fields.length > 0 && !fields.slice(0, 3).some((field) => /^(?:[*?]|\d+\/)/.test(field))
+
+/** Croner takes any step, such as `0-23/2`, for an interval. */
+function withListedTimes(fields: readonly string[]): string {
+  const { second, minute, hour } = new CronPattern(fields.join(' '))
+  const lists = [second, minute, hour].map((flags) => flags.flatMap((isSet, value) => (isSet ? value : [])).join())
+  return [...lists, ...fields.slice(3)].join(' ')
+}
+
+const EVENT_BRIDGE =
+  'Six fields begin with the seconds here, but end with the year in Amazon EventBridge. ' +
+  'To convert from there, remove the last field, and write * for ? and names for weekdays'
+
+/** EventBridge requires `?` in one of its two day fields, which are the hour and the month here. */
+const isFromEventBridge = ([, , hour, , month]: readonly string[]): boolean => hour === '?' || month === '?'
+
+/** Explains how another scheduler reads a valid expression, if that gives other times. */
+export function otherMeaning(cron: string): string | undefined {
+  const fields = fieldsOf(cron)
+  const [, , , day = '*', , weekday = '*'] = fields
+  const hasSeconds = cron.split(' ').length === 6
+  if (hasSeconds && isFromEventBridge(fields)) return EVENT_BRIDGE
+  if (hasSeconds && day === '?' && /(?:^|[,-])\d/.test(weekday))
+    return 'Weekdays count from Monday as 1 here, but from Sunday as 1 in Quartz. Write names, such as FRI'
+  const days = [day, weekday]
+  if (days.some((field) => field.startsWith('*/')) && !days.some(isUnrestrictedOrRequired))
+    return (
+      "A day must match either day field here, but both in Debian's cron, because one begins with a star. " +
+      'To require both, put + before the day of the week. To keep either, write the step with a range, as in 1-31/2'
+    )
+  return undefined
+}
+
+/** Whether one day field lists all of its values, and so overrides the other, as in `0 0 1 * 0-6`. */
+export function listsEveryDay(cron: string): boolean {
+  const [, , , dayField = '*', , weekdayField = '*'] = fieldsOf(cron)
+  if ([dayField, weekdayField].some(isUnrestrictedOrRequired)) return false
+  const { day, dayOfWeek } = new CronPattern(toCronerPattern(cron))
+  return day.every(Boolean) !== dayOfWeek.every(Boolean)
+}
+
+const isUnrestrictedOrRequired = (dayField: string): boolean => /^(?:[*?]$|\+)/.test(dayField)

@@ -1,0 +1,110 @@
+/** Owns what the schedules of one `Leases` share, and starts and ends their tasks. See `docs/internals/jobs.md`. */
+
+import type { Cancellation } from '../../store.js'
+import { LazyAbortController, onAbort } from '../../util/cancellation.js'
+import { sleepsWhenIdle } from '../idle-poll.js'
+import type { SharedJobs } from '../shared.js'
+import { Alarm } from '../tasks.js'
+import type { AlertMonitor } from './alerts/monitor.js'
+import type { ScheduleContext } from './context.js'
+import { HistoryPoller } from './history-poller.js'
+import { Presence } from './presence.js'
+import { StartQueue } from './start-queue.js'
+import type { Upkeep } from './upkeep.js'
+
+/** A bundler can load this module twice for one `Leases`. Increase the number if two versions cannot share a group. */
+const GROUP: unique symbol = Symbol.for('holdfast.scheduleGroup.1')
+/** Timers stand still in a system suspend. When any timer fires, the clock notices that and fires the late ones. */
+const SUSPEND_CHECK_MS = 5_000
+
+/** The tasks of one schedule. */
+export interface Member {
+  /** The group aborts this after the schedule's last run, or when the `Leases` closes. */
+  readonly ended: LazyAbortController
+  readonly upkeep: Upkeep
+  readonly alerts: AlertMonitor | undefined
+  /** Resolves once the schedule has been stopped and its run has ended. */
+  runStarts(): Promise<void>
+  readControls(): Promise<void>
+  stop(): void
+}
+
+export class ScheduleGroup {
+  readonly queue: StartQueue
+  readonly schedulesPerKey = new Map<string, number>()
+  readonly #jobs: SharedJobs
+  readonly #closing: Cancellation
+  readonly #members = new Map<ScheduleContext, Member>()
+  readonly #pollers = new Map<number, HistoryPoller>()
+  readonly #suspendCheck: Alarm
+  #presence: Presence | undefined
+
+  static of(jobs: SharedJobs & { [GROUP]?: ScheduleGroup }): ScheduleGroup {
+    jobs[GROUP] ??= new ScheduleGroup(jobs)
+    return jobs[GROUP]
+  }
+
+  private constructor(jobs: SharedJobs) {
+    const { environment, maxRunningJobs } = jobs.host.settings
+    this.queue = new StartQueue(environment, maxRunningJobs)
+    this.#jobs = jobs
+    this.#closing = jobs.tasks?.signal ?? olderClosingSignal(jobs)
+    this.#suspendCheck = new Alarm(jobs.clock, this.#closing, () => this.#planSuspendCheck())
+    jobs.host.cancelOnClosing({
+      cancel: () => {
+        for (const member of this.#members.values()) member.stop()
+      },
+    })
+    this.#closing.addEventListener('abort', () => {
+      for (const [schedule, { ended }] of this.#members) {
+        ended.abort()
+        void this.#presence?.leave(schedule)
+      }
+    })
+  }
+
+  /** Schedules that sleep for the same time share a poller, as do all that do not sleep. */
+  poller(idlePollMs: number): HistoryPoller {
+    const sleepMs = sleepsWhenIdle(idlePollMs) ? idlePollMs : 0
+    const poller = this.#pollers.get(sleepMs) ?? new HistoryPoller(this.#jobs.clock, sleepMs, this.#closing)
+    this.#pollers.set(sleepMs, poller)
+    return poller
+  }
+
+  /** Resolves when the schedule has been stopped and all its tasks have ended. */
+  async run(schedule: ScheduleContext, member: Member): Promise<void> {
+    const { jobs, key, stopped, idlePollMs, recording } = schedule
+    const { ended, upkeep, alerts } = member
+    this.#members.set(schedule, member)
+    if (this.#members.size === 1) this.#planSuspendCheck()
+    const unwatch = jobs.watch(key)
+    // Neither the job nor a listener may run before `schedule()` has returned.
+    await undefined
+    // The upkeep and the visits go on during a run that outlasts `stop()`, but the polls for triggers do not.
+    const endVisits = this.poller(idlePollMs).join(upkeep)
+    const upkeeping = upkeep.run(ended)
+    if (!stopped.aborted && Number.isFinite(idlePollMs))
+      onAbort(stopped, jobs.controls.inbox.watch(key, member.readControls, idlePollMs))
+    this.#presence ??= new Presence(jobs, this.#closing)
+    this.#presence.join(schedule)
+    await member.runStarts()
+    ended.abort()
+    endVisits()
+    await Promise.all([upkeeping, recording.unsavedEnds.saving, alerts?.stop(), this.#presence.leave(schedule)])
+    unwatch()
+    this.#members.delete(schedule)
+    if (this.#members.size === 0) this.#suspendCheck.clear()
+  }
+
+  #planSuspendCheck(): void {
+    this.#suspendCheck.clear()
+    if (!this.#jobs.clock.hasSteadyWall) this.#suspendCheck.within(SUSPEND_CHECK_MS)
+  }
+}
+
+/** A `Leases` of 0.4.0 gives no sign, so the tasks end only with their schedules. */
+function olderClosingSignal(jobs: SharedJobs): Cancellation {
+  const closing = new LazyAbortController()
+  jobs.beforeClose?.add(() => closing.abort())
+  return closing
+}

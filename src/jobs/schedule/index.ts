@@ -1,0 +1,98 @@
+/** Jobs that run on a calendar, once across all replicas, and late if necessary. See `docs/reference/jobs.md`. */
+import type { ActiveLease } from '../../core/active-lease.js'
+import { acquireUnlessClosing } from '../../core/host.js'
+import { Lease } from '../../core/lease.js'
+import { releaseAfterWork } from '../../core/run.js'
+import { type AcquireTimeoutError, LeaseError } from '../../errors.js'
+import type { Leases } from '../../leases.js'
+import type { Clock, Timer } from '../../runtime/environment.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
+import * as check from '../../util/validate.js'
+import { finishRun, slotText } from '../run/finish.js'
+import { JOBS, JOBS_REVISION, type SharedJobs } from '../shared.js'
+import { ScheduledJob } from './job.js'
+import type { ScheduledRun, ScheduleOptions } from './options.js'
+
+export type { JobAlert } from './alerts/failure.js'
+export type { ScheduledJob } from './job.js'
+export type { ScheduledRun, ScheduleOptions } from './options.js'
+
+/** Work that ends this soon after losing its lease has its own error reported. */
+const REACTION_MS = 1_000
+
+/**
+ * Runs `work` at each planned time, in one of the processes that make this call. If no process can start it on time,
+ * it starts within `catchUpMs`, or is recorded as missed. Runs never overlap.
+ * @throws {RangeError} if the expression or the time zone is invalid.
+ * @example
+ * ```ts
+ * import { createLeases } from 'holdfast'
+ * import { schedule } from 'holdfast/cron'
+ * import { memoryStore } from 'holdfast/memory'
+ *
+ * const leases = createLeases(memoryStore())
+ * schedule(leases, 'invoices', { cron: '* * * * * *' }, (lease, run) => {
+ *   console.log(`sending the invoices of ${run.plannedAt.toISOString()}`)
+ *   void leases.close({ drainMs: 1_000 }) // A service would do this on SIGTERM.
+ * })
+ * ```
+ */
+export function schedule(
+  leases: Leases,
+  key: string,
+  options: AllowUndefined<ScheduleOptions>,
+  work: (lease: Lease, run: ScheduledRun) => unknown,
+): ScheduledJob {
+  check.leases(leases, ['history'])
+  if (typeof options !== 'object' || options === null)
+    throw new TypeError(
+      "schedule: pass the expression in the options, as in schedule(leases, key, { cron: '@daily' }, work)",
+    )
+  check.callable('work', work)
+  const jobs: SharedJobs = leases[JOBS]
+  if ((jobs?.revision ?? 1) < JOBS_REVISION)
+    throw new LeaseError(
+      'ERR_LEASE_UNSUPPORTED',
+      'schedule: leases comes from an older copy of holdfast than holdfast/cron does. ' +
+        'Find the copies with npm ls holdfast, and upgrade the older one or import both from the same',
+    )
+  return new ScheduledJob(jobs, key, options, async ({ plannedAt, request, begin, held, working }) => {
+    const active = await acquireUnlessClosing(jobs.host, key, { slot: slotText(plannedAt.getTime()), ...request })
+    // `instanceof` would fail if `leases` comes from another copy of this package.
+    if ('isBusy' in active) {
+      if (active.isBusy) return held((active.toError() as AcquireTimeoutError).holder)
+      throw active.toError()
+    }
+    const started = await begin(new Lease(active)).catch(async (error) => {
+      await releaseAfterWork(active)
+      throw error
+    })
+    if (!started) return void (await releaseAfterWork(active))
+    const { run, ...scheduled } = started
+    await new Promise((resolve, reject) => {
+      const watchedWork = async (lease: Lease) => {
+        working()
+        const unwatch = watchForHang(jobs.clock, active, reject)
+        try {
+          return await work(lease, scheduled)
+        } finally {
+          unwatch()
+        }
+      }
+      finishRun(jobs.host, active, run, watchedWork).then(resolve, reject)
+    })
+  })
+}
+
+/** Calls `giveUp` if the lease is lost and the work does not end. Returns a function that ends the watch. */
+function watchForHang(clock: Clock, lease: ActiveLease, giveUp: (loss: unknown) => void): () => void {
+  let timer: Timer | undefined
+  const onEnd = () => {
+    if (lease.lost) timer = clock.timer(REACTION_MS, () => giveUp(lease.lost), { keepAlive: true })
+  }
+  lease.addEndListener(onEnd)
+  return () => {
+    lease.removeEndListener(onEnd)
+    timer?.cancel()
+  }
+}

@@ -1,0 +1,371 @@
+import type { ActiveLease } from '../../core/active-lease.js'
+import { FailureStreak } from '../../core/failure-streak.js'
+import { coreOf, type Lease } from '../../core/lease.js'
+import { graceWarningOf } from '../../core/messages.js'
+import type { AcquireRequest } from '../../core/options.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
+import { BoundedMap } from '../../util/bounded-map.js'
+import { LazyAbortController, onAbort } from '../../util/cancellation.js'
+import { errorMessage } from '../../util/error-message.js'
+import * as check from '../../util/validate.js'
+import { type StoredTrigger, triggerSlot } from '../control/format.js'
+import { shorten } from '../history/format.js'
+import { sleepsWhenIdle } from '../idle-poll.js'
+import type { SlotRun } from '../run/finish.js'
+import { summarize } from '../run/recorder.js'
+import { UnsavedEnds } from '../run/unsaved-ends.js'
+import type { SharedJobs } from '../shared.js'
+import type { FailureId } from './alerts/failure.js'
+import { AlertMonitor } from './alerts/monitor.js'
+import type { ScheduleContext } from './context.js'
+import { nextAction } from './decisions.js'
+import { ErrorLog } from './error-log.js'
+import { ScheduleGroup } from './group.js'
+import { HistoryView } from './history-view.js'
+import { warnOfMistakes } from './mistakes.js'
+import { resolveOptions, type ScheduledRun, type ScheduleOptions } from './options.js'
+import { type PlannedTime, planTime } from './planned-time.js'
+import { Registrar } from './registrar.js'
+import { type Schedule, windowEnd } from './schedule.js'
+import type { StartQueue } from './start-queue.js'
+import { begin, delayRetry, recordsToRead } from './starter.js'
+import { Triggers } from './triggers.js'
+import { Upkeep } from './upkeep.js'
+import { Sleeper, Tries, unsavedPauseMs } from './waiting.js'
+
+/** One try at a planned time or a trigger. */
+export interface DueRun {
+  /** The run that `begin` returns can be for a later time. */
+  readonly plannedAt: Date
+  readonly triggered?: true
+  /** Describes the lease, and is cancelled when the schedule stops. */
+  readonly request: AcquireRequest
+  /** Call this with the job's lease. If it resolves with a run, do the work and end the run. Then release the lease. */
+  begin(lease: Lease): Promise<(ScheduledRun & { readonly run: SlotRun }) | null>
+  /** Call this with a store error that the runner handles itself, so that a miss can name it. */
+  failed(error: unknown): void
+  /** Call this if the key was held, with the holder's label if it is known. */
+  held(holder: string | undefined): void
+  /** Call this as the work begins, so that another schedule may start. */
+  working(): void
+}
+
+/** Tries once to acquire the key, and if that succeeds, does the run. Rejects if the work or the store fails. */
+export type Runner = (due: DueRun) => Promise<void>
+
+/** What differs between a try at a planned time and at a trigger. */
+interface StartCandidate extends Omit<DueRun, 'request' | 'begin' | 'working'> {
+  readonly readAhead: AcquireRequest['readAhead']
+  begin(lease: ActiveLease): Promise<StartedRun | null>
+}
+
+interface StartedRun {
+  readonly id: FailureId
+  readonly scheduled: ScheduledRun
+  readonly run: SlotRun
+}
+
+/** While the same run holds the key, the history is read only once in this many tries. */
+const TRIES_PER_READ = 16
+const MAX_REMEMBERED_TIMES = 64
+/** A try usually reads or writes the history. If it has done so this recently, the upkeep need not read it again. */
+const JUST_SEEN_MS = 1_000
+
+/** A schedule that runs, and keeps the process running, until it is stopped. Created by `schedule()`. */
+export class ScheduledJob implements AsyncDisposable {
+  readonly #context: ScheduleContext
+  readonly #runner: Runner
+  readonly #onError: ScheduleOptions['onError']
+  readonly #triggers: Triggers
+  readonly #failures: FailureStreak
+  readonly #alerts: AlertMonitor | undefined
+  readonly #stop = new AbortController()
+  readonly #finished: Promise<void>
+  /** Several, because the wall clock can step back. */
+  readonly #times = new BoundedMap<number, PlannedTime>(MAX_REMEMBERED_TIMES)
+  readonly #upkeep: Upkeep
+  readonly #sleeper: Sleeper
+  readonly #queue: StartQueue
+  readonly #timeTries: Tries
+  readonly #triggerTries: Tries
+  #current: PlannedTime | undefined
+  #errorLog: ErrorLog | undefined
+
+  /** Use `schedule()`. */
+  constructor(jobs: SharedJobs, key: string, options: AllowUndefined<ScheduleOptions>, runner: Runner) {
+    check.key(key)
+    const { onError, onAlert, request, ...timing } = resolveOptions(jobs, options)
+    jobs.assertSupported('schedule()')
+    jobs.host.assertNotClosing()
+    const { environment } = jobs.host.settings
+    const stopped = this.#stop.signal
+    const ended = new LazyAbortController()
+    const schedule: Schedule = { jobs, key, ...timing, request: { ...request, signal: stopped }, stopped }
+    const group = ScheduleGroup.of(jobs)
+    const poller = group.poller(timing.idlePollMs)
+    const history: HistoryView = new HistoryView(schedule, (record) => {
+      if (registrar.examine(record)) this.#alerts?.examine(record)
+    })
+    const registrar = new Registrar(schedule, history, poller)
+    const unsavedEnds = new UnsavedEnds(jobs, {
+      signal: ended,
+      pauseMs: (tries, refusals) => unsavedPauseMs(tries, refusals, environment.random),
+      onSaved: () => this.#upkeep.request(),
+    })
+    const recording = { request, recordErrors: timing.recordErrors, unsavedEnds, onSaved: history.accept.bind(history) }
+    this.#context = Object.assign(schedule, { history, registrar, recording })
+    this.#triggers = new Triggers(this.#context)
+    this.#failures = new FailureStreak(request.options)
+    this.#alerts = onAlert && new AlertMonitor(this.#context, this.#times, onAlert)
+    this.#upkeep = new Upkeep(this.#context, poller, {
+      currentTime: () => this.#current ?? this.#timeAt(jobs.clock.wall()),
+      onUpdate: (isComplete) => {
+        if (!isComplete) this.#alerts?.historyFailed()
+        else if (sleepsWhenIdle(timing.idlePollMs)) this.#alerts?.examineTriggers()
+        this.#sleeper.wake()
+      },
+    })
+    this.#sleeper = new Sleeper(jobs.clock)
+    this.#queue = group.queue
+    this.#timeTries = new Tries(environment)
+    this.#triggerTries = new Tries(environment)
+    this.#runner = runner
+    this.#onError = onError
+    this.#finished = this.#join(group, ended, request.signal)
+    if (!stopped.aborted) warnOfMistakes(schedule, group.schedulesPerKey)
+  }
+
+  /** The next planned time, or `null` once the schedule has been stopped. */
+  get nextRun(): Date | null {
+    const { jobs, calendar, stopped } = this.#context
+    return stopped.aborted ? null : new Date(calendar.next(jobs.clock.wall()))
+  }
+
+  /**
+   * Starts nothing new, and resolves when a running job has ended or lost its lease, so the job must not await it.
+   * Never rejects.
+   */
+  stop(): Promise<void> {
+    this.#stop.abort()
+    this.#sleeper.wake()
+    return this.#finished
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.stop()
+  }
+
+  async #join(group: ScheduleGroup, ended: LazyAbortController, userSignal: AbortSignal | undefined): Promise<void> {
+    if (userSignal?.aborted) return this.#stop.abort()
+    const stop = () => void this.stop()
+    const unsubscribe = userSignal && onAbort(userSignal, stop)
+    await group.run(this.#context, {
+      ended,
+      upkeep: this.#upkeep,
+      alerts: this.#alerts,
+      stop,
+      runStarts: () => this.#runStarts(),
+      readControls: () => this.#readControls(),
+    })
+    unsubscribe?.()
+  }
+
+  async #runStarts(): Promise<void> {
+    while (!this.#context.stopped.aborted) await this.#step()
+    this.#queue.leave(this.#sleeper)
+    this.#failures.end()
+  }
+
+  async #readControls(): Promise<void> {
+    const { jobs, key, stopped } = this.#context
+    if (!stopped.aborted) await jobs.controls.load(key)
+    this.#alerts?.examineTriggers()
+    if (this.#triggers.next()) this.#sleeper.wake()
+  }
+
+  async #step(): Promise<void> {
+    const { jobs, calendar, history, registrar, retries } = this.#context
+    const wallMs = jobs.clock.wall()
+    const time = this.#timeAt(wallMs)
+    const trigger = registrar.clockCheck.isBehind ? undefined : this.#triggers.next()
+    if (retries > 0) time.learn(history.record, retries)
+    if (!trigger) this.#triggerTries.reset()
+    if (!trigger && time.ending) this.#failures.end()
+    const action = nextAction({
+      now: jobs.clock.now(),
+      wallMs,
+      nextPlannedAt: calendar.next(wallMs),
+      time: this.#isOpen(time, wallMs) ? { opensAt: time.opensAt, tryAt: this.#timeTries.tryAt } : undefined,
+      trigger: trigger && this.#triggerTries,
+    })
+    if (action.kind === 'sleep') this.#queue.leave(this.#sleeper)
+    const sleepMs =
+      action.kind === 'sleep' ? action.ms : this.#enterQueue(time, wallMs, action.kind === 'try-trigger' && trigger)
+    const sleeps = action.kind === 'sleep' || sleepMs > 0
+    this.#upkeep.yieldToStart(!sleeps && action.kind === 'try-time' && this.#timeTries.count === 0)
+    if (sleeps) return this.#sleeper.sleep(sleepMs, { keepAlive: true })
+    if (action.kind === 'try-time') await this.#tryTime(time)
+    else if (trigger) {
+      await this.#tryTrigger(trigger)
+      this.#triggerTries.add()
+      if (sleepsWhenIdle(this.#context.idlePollMs) && !this.#triggers.next()) this.#upkeep.request()
+    }
+    this.#queue.leave(this.#sleeper)
+  }
+
+  /** Returns 0 if the trigger, or else the time, may be tried now. Otherwise returns the longest wait. */
+  #enterQueue(time: PlannedTime, wallMs: number, trigger: StoredTrigger | false | undefined): number {
+    const { calendar, registrar } = this.#context
+    const isOpen = this.#isOpen(time, wallMs)
+    const closesAt = isOpen ? windowEnd(this.#context, time.at, time.aliveAt) : Number.POSITIVE_INFINITY
+    const waitMs = this.#queue.enter(this.#sleeper, {
+      deadline: trigger ? Math.min(trigger.expiresAt, closesAt) : closesAt,
+      isPoll: (trigger ? this.#triggerTries : this.#timeTries).count > 0,
+    })
+    const error = waitMs > 0 && isOpen && this.#queue.obstacle
+    if (error) registrar.misses.obstacles.set(time.at, { error })
+    return Math.min(waitMs, calendar.next(wallMs) - wallMs)
+  }
+
+  #isOpen(time: PlannedTime, wallMs: number): boolean {
+    const context = this.#context
+    return context.registrar.isPlanned(time.at) && !time.ending && wallMs <= windowEnd(context, time.at, time.aliveAt)
+  }
+
+  #timeAt(wallMs: number): PlannedTime {
+    const at = this.#context.calendar.latest(wallMs)
+    if (this.#current?.at === at) return this.#current
+    this.#current = this.#times.get(at) ?? planTime(this.#context, at)
+    this.#times.set(at, this.#current)
+    this.#timeTries.reset()
+    if (!this.#isOpen(this.#current, wallMs) || sleepsWhenIdle(this.#context.idlePollMs)) this.#upkeep.request()
+    return this.#current
+  }
+
+  async #tryTime(due: PlannedTime): Promise<void> {
+    let time = due
+    const context = this.#context
+    const { history, registrar, retries, stopped } = context
+    // The history often shows that another replica has the time, which saves taking the key.
+    const { count } = this.#timeTries
+    if (count === 0 ? this.#queue.expectsRival : !time.isHeldByRunner || count % TRIES_PER_READ === 0) {
+      time.learn(await history.read().catch(() => undefined), retries)
+      if (time.ending || stopped.aborted) return this.#afterTry(time)
+    }
+    const advance = (): PlannedTime => {
+      time = this.#timeAt(context.jobs.clock.wall())
+      return time
+    }
+    const run = await this.#tryStart({
+      plannedAt: new Date(time.at),
+      // A poll is usually refused, and Redis would read the records all the same.
+      readAhead: count === 0 ? recordsToRead(context.key) : undefined,
+      async begin(lease) {
+        const begun = await begin(context, time, lease, advance)
+        return begun && { run: begun, id: time.at, scheduled: { plannedAt: new Date(time.at), attempt: time.attempts } }
+      },
+      failed(error) {
+        const summary = shorten(summarize(error))
+        time.sawFailure(summary)
+        registrar.misses.obstacles.set(time.at, { error: summary })
+      },
+      held(holder) {
+        registrar.misses.obstacles.set(time.at, { holder: shorten(holder ?? 'another process') })
+        time.sawHolder(holder, context.jobs.clock)
+      },
+    })
+    this.#afterTry(time, run)
+  }
+
+  /** `run` is set if the work ran. */
+  #afterTry(time: PlannedTime, run?: SlotRun): void {
+    const context = this.#context
+    const tries = this.#timeTries
+    if (run?.usesSlotOnSuccess && !run.hasSucceeded) {
+      time.sawAlive(context.jobs.clock.wall())
+      delayRetry(context, time, true)
+    } else if (run) time.finish(run.hasSucceeded ? 'succeeded' : 'used')
+    tries.add()
+    if (time.retryAt > context.jobs.clock.now()) tries.tryAt = time.retryAt
+    // A job that is kept from starting still has its earlier misses recorded.
+    if (!context.stopped.aborted && (run || time.ending || tries.count === 2)) this.#upkeep.request(JUST_SEEN_MS)
+  }
+
+  async #tryTrigger(trigger: StoredTrigger): Promise<void> {
+    const triggers = this.#triggers
+    // If another replica took this trigger, check later, so that its crash raises an alert.
+    if (await triggers.isTaken(trigger)) return this.#alerts?.expectRun()
+    if (this.#context.stopped.aborted) return
+    const run = await this.#tryStart({
+      plannedAt: new Date(trigger.plannedAt),
+      triggered: true,
+      readAhead: this.#triggerTries.count === 0 ? [] : undefined,
+      async begin(lease) {
+        const begun = await triggers.begin(trigger, lease)
+        const scheduled = { plannedAt: new Date(trigger.plannedAt), attempt: 1, triggered: true } as const
+        return begun && { run: begun, id: triggerSlot(trigger), scheduled }
+      },
+      failed() {},
+      held() {},
+    })
+    if (run) this.#triggerTries.reset()
+    else this.#alerts?.expectRun()
+  }
+
+  /** Lets the runner try once, and reports how that ends. Resolves with the run, if it started. */
+  async #tryStart({ begin, readAhead, ...due }: StartCandidate) {
+    const { jobs, key, request, stopped } = this.#context
+    let started: StartedRun | undefined
+    let failure: { readonly error: unknown } | undefined
+    const beginWith: DueRun['begin'] = async (lease) => {
+      started = (await begin(coreOf(lease) as ActiveLease)) ?? undefined
+      this.#failures.end()
+      if (!started) return null
+      this.#alerts?.began(started.id)
+      this.#upkeep.yieldToStart(false)
+      return { run: started.run, ...started.scheduled }
+    }
+    const triedAt = jobs.clock.now()
+    try {
+      const working = () => this.#queue.markRunning(this.#sleeper)
+      await this.#runner({ request: { readAhead, ...request }, begin: beginWith, working, ...due })
+      this.#failures.end()
+    } catch (error) {
+      failure = { error }
+      if (started) void this.#report(error, started.scheduled)
+      else if (!stopped.aborted) {
+        due.failed(error)
+        this.#warnOfFailedStart(error, triedAt)
+      }
+    }
+    if (!started || !this.#alerts) return started?.run
+    const { id, run, scheduled } = started
+    const { outcome = 'failed', summary } = run.result ?? {}
+    const details = { key, ...scheduled, label: request.label, ...(summary && { summary }), ...failure }
+    this.#alerts.ended(id, outcome === 'succeeded' ? undefined : { ...details, outcome })
+    return run
+  }
+
+  async #report(error: unknown, run: ScheduledRun): Promise<void> {
+    const job = `The job ${JSON.stringify(this.#context.key)}`
+    this.#errorLog ??= new ErrorLog(this.#context.jobs)
+    if (!this.#onError) return this.#errorLog.write(`${job} failed`, error)
+    try {
+      await this.#onError.call(undefined, error, run)
+    } catch (listenerError) {
+      this.#errorLog.write(`${job} has an onError listener that threw`, listenerError)
+    }
+  }
+
+  #warnOfFailedStart(error: unknown, triedAt: number): void {
+    const { jobs, key, registrar } = this.#context
+    // The acquisition has given the one warning that a restart grace period needs.
+    if (graceWarningOf(error)) {
+      registrar.misses.noteRestartGrace()
+      return this.#failures.end()
+    }
+    this.#failures.onFailure(triedAt, () => error)
+    const message = `The job ${JSON.stringify(key)} cannot start yet, and keeps trying: ${errorMessage(error)}`
+    jobs.host.settings.warn('HOLDFAST_SCHEDULE_RETRY', message, key)
+  }
+}

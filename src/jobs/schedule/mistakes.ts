@@ -1,0 +1,33 @@
+/** Warns about a schedule that is valid, but probably not what its author meant. */
+import { onAbort } from '../../util/cancellation.js'
+import type { Schedule } from './schedule.js'
+
+/** `counts` has the number of schedules that the `Leases` instance has for each key. */
+export function warnOfMistakes(schedule: Schedule, counts: Map<string, number>): void {
+  const { jobs, calendar } = schedule
+  const { warn } = jobs.host.settings
+  const ambiguity = calendar.describeAmbiguity(jobs.clock.wall())
+  if (ambiguity) warn('HOLDFAST_CRON_AMBIGUOUS', ambiguity, calendar.cron)
+  const zone = calendar.ignoredHostZone(jobs.clock.wall())
+  if (zone)
+    warn(
+      'HOLDFAST_DEFAULT_TIME_ZONE',
+      `"${calendar.cron}" is read in UTC, but this host's zone is ${zone}. Set timeZone to '${zone}' or 'UTC'.`,
+    )
+  checkDuplicate(schedule, counts)
+}
+
+function checkDuplicate({ jobs, key, stopped }: Schedule, counts: Map<string, number>): void {
+  const others = counts.get(key) ?? 0
+  counts.set(key, others + 1)
+  onAbort(stopped, () => {
+    const left = (counts.get(key) ?? 1) - 1
+    if (left > 0) counts.set(key, left)
+    else counts.delete(key)
+  })
+  if (others === 0) return
+  const message =
+    `The key ${JSON.stringify(key)} has a schedule in this process already, so each planned time runs only one of ` +
+    'their functions. Give each job its own key, or stop the first schedule.'
+  jobs.host.settings.warn('HOLDFAST_SCHEDULE_DUPLICATE', message, key)
+}

@@ -1,0 +1,101 @@
+import { type AcquireRequest, checkCallOptions, MAX_MS, type TryAcquireOptions } from '../../core/options.js'
+import { LeaseError } from '../../errors.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
+import * as check from '../../util/validate.js'
+import { DEFAULT_IDLE_POLL_MS } from '../idle-poll.js'
+import type { SharedJobs } from '../shared.js'
+import { MAX_RETAIN_MS } from '../slot-record.js'
+import type { JobAlert } from './alerts/failure.js'
+import { Calendar } from './calendar.js'
+
+/** The options of `schedule()`. Those of an acquisition apply to each run. */
+export interface ScheduleOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
+  /** Five fields, six with seconds first, or a nickname such as `@daily`. */
+  readonly cron: string
+  /** An IANA name. Default: the zone after `CRON_TZ=` in `cron`, or `'UTC'`, whatever the zone of the host. */
+  readonly timeZone?: string
+  /**
+   * How long after its planned time a run may start, and how long after a failure a retry. Neither starts at or after
+   * the next planned time. Default 1 hour.
+   */
+  readonly catchUpMs?: number
+  /** How often a run that failed, lost its lease or died is started again, by any replica. Default 0. */
+  readonly retries?: number
+  /**
+   * Each replica waits a random time of up to this long after a planned time, so that jobs that are due together spread
+   * over the replicas. Uses at most half of the catch-up window. Default 0.
+   */
+  readonly jitterMs?: number
+  /**
+   * How often an idle schedule looks for triggers. With `Infinity`, it sends nothing while no planned time, run or
+   * retry is open. Default 4,800.
+   */
+  readonly idlePollMs?: number
+  /** Stores the message of the last error, which can contain secrets, for `lastFailure`. Default `false`. */
+  readonly recordErrors?: boolean
+  /** Stops the schedule, like `stop()`. */
+  readonly signal?: AbortSignal
+  /** Receives the error of each run that fails or loses its lease. By default each becomes a warning. */
+  readonly onError?: (error: unknown, run: ScheduledRun) => void
+  /**
+   * Called in one replica when a last attempt has failed, lost its lease or died, or a planned time was missed. It may
+   * take a minute. If it throws, it is called again. If the replicas cannot agree, several call it.
+   */
+  readonly onAlert?: (alert: JobAlert) => unknown
+}
+
+/** Identifies a run of a schedule. */
+export interface ScheduledRun {
+  readonly plannedAt: Date
+  /** Counts from 1, across all replicas. */
+  readonly attempt: number
+  /** Set if `triggerJob()` asked for the run. */
+  readonly triggered?: true
+}
+
+const OPTIONS = ['cron', 'timeZone', 'catchUpMs', 'retries', 'jitterMs', 'idlePollMs', 'onError', 'onAlert', 'signal']
+const LEASE_OPTIONS = ['ttlMs', 'label', 'minHoldMs', 'maxHoldMs', 'life']
+export const SCHEDULE_OPTIONS = [...OPTIONS, 'recordErrors', ...LEASE_OPTIONS]
+export const DEFAULT_CATCH_UP_MS = 3_600_000
+/** A punctual run also needs some time to take its lease. */
+export const MIN_CATCH_UP_MS = 1_000
+export const MAX_RETRIES = 1_000
+export const MIN_IDLE_POLL_MS = 1_000
+
+interface ResolvedOptions extends Required<Pick<ScheduleOptions, 'catchUpMs' | 'retries' | 'jitterMs' | 'idlePollMs'>> {
+  readonly calendar: Calendar
+  readonly recordErrors: boolean
+  readonly request: AcquireRequest
+  readonly onError: ScheduleOptions['onError']
+  readonly onAlert: ScheduleOptions['onAlert']
+}
+
+/** Checks the options, and fills in the defaults. */
+export function resolveOptions(jobs: SharedJobs, options: AllowUndefined<ScheduleOptions>): ResolvedOptions {
+  checkCallOptions('schedule', options, SCHEDULE_OPTIONS)
+  const { cron, timeZone, catchUpMs = DEFAULT_CATCH_UP_MS, retries = 0, onError, onAlert, ...others } = options
+  const { jitterMs = 0, idlePollMs = DEFAULT_IDLE_POLL_MS, recordErrors = false, ...rest } = others
+  const calendar = Calendar.of(cron, timeZone, jobs.clock.wall())
+  if (catchUpMs !== Number.POSITIVE_INFINITY)
+    check.duration('catchUpMs', catchUpMs, MAX_RETAIN_MS, MIN_CATCH_UP_MS, ', or Infinity')
+  check.integer('retries', retries, [0, MAX_RETRIES])
+  check.duration('jitterMs', jitterMs, MAX_MS)
+  if (options.idlePollMs !== undefined) checkIdlePoll(jobs, idlePollMs)
+  check.boolean('recordErrors', recordErrors)
+  if (recordErrors && !jobs.archiver) throw olderCopyError('recordErrors')
+  if (onError !== undefined) check.callable('onError', onError)
+  if (onAlert !== undefined) check.callable('onAlert', onAlert)
+  const request = jobs.host.options.resolve('try', rest)
+  return { calendar, catchUpMs, retries, jitterMs, idlePollMs, recordErrors, request, onError, onAlert }
+}
+
+function checkIdlePoll(jobs: SharedJobs, ms: number): void {
+  if (ms !== Number.POSITIVE_INFINITY) check.duration('idlePollMs', ms, MAX_MS, MIN_IDLE_POLL_MS, ', or Infinity')
+  if (!jobs.controls.inbox.hasIntervals) throw olderCopyError('idlePollMs')
+}
+
+function olderCopyError(option: string): LeaseError {
+  const cause = `leases comes from an older copy of holdfast, which lacks ${option}`
+  const message = `schedule: ${cause}. Find it with npm ls holdfast`
+  return new LeaseError('ERR_LEASE_UNSUPPORTED', message)
+}

@@ -1,0 +1,131 @@
+/** Decides, under the job's lease, whether a planned time starts, and records that it does. */
+
+import type { ActiveLease } from '../../core/active-lease.js'
+import { backoff } from '../../util/backoff.js'
+import { within } from '../../util/within.js'
+import { controlRecord, wasPaused } from '../control/format.js'
+import { historyRecord } from '../history/format.js'
+import { type SlotRun, slotText } from '../run/finish.js'
+import { type RunPlan, startRun } from '../run/start.js'
+import { DAY_MS, DEFAULT_RETAIN_MS, MAX_RETAIN_MS, type SlotRecord } from '../slot-record.js'
+import type { ScheduleContext } from './context.js'
+import { decideStart, START_MS } from './decisions.js'
+import type { PlannedTime } from './planned-time.js'
+import { type Schedule, windowEnd } from './schedule.js'
+
+/** How long a job that has not used retries lately waits for its history, after its slots have been read. */
+const HISTORY_PATIENCE_MS = 50
+/** A run that can be retried reports that it is alive four times in each catch-up window, within these limits. */
+const LIFE_REPORT = { perWindow: 4, minMs: 15_000, maxMs: 900_000 }
+const RETRY_BACKOFF = { baseMs: 2_000, capMs: 60_000 }
+/** The replica that failed draws its pause from this share at the top of the range, the others at the bottom. */
+const RETRY_SHARE = 0.2
+
+/** The `readAhead` of the lease that is passed to `begin`. */
+export const recordsToRead = (key: string): string[] => [controlRecord(key).name, historyRecord(key).name]
+
+/**
+ * Resolves with `null` if nothing may start now. Does not release the lease. If the next planned time arrives while the
+ * store answers, `advance` supplies it and it takes the place of `due`. Otherwise a slow store would never start a job
+ * with a short period.
+ */
+export async function begin(
+  context: ScheduleContext,
+  due: PlannedTime,
+  lease: ActiveLease,
+  advance: () => PlannedTime,
+): Promise<SlotRun | null> {
+  const waitForHistory = readHistory(context, due, lease)
+  let time = due
+  const run = await startRun<null>(context.jobs, lease, {
+    slot: due.at,
+    readsPause: true,
+    async decide(slots) {
+      await waitForHistory()
+      const plan = planIfDue(context, due, slots)
+      if (plan || !lease.isHeld || !mayAdvance(context, due)) return plan
+      time = advance()
+      lease.trace?.slot?.(slotText(time.at))
+      return context.registrar.isPlanned(time.at) ? planIfDue(context, time, slots) : null
+    },
+  })
+  if (run && context.retries === 0) time.sawAttempt(1)
+  return run
+}
+
+/** Tells the time what the records show, and applies the decision about it. The caller holds the job's key. */
+function planIfDue(context: ScheduleContext, time: PlannedTime, slots: SlotRecord): RunPlan | null {
+  const { jobs, key, history, registrar, retries, stopped } = context
+  const wallMs = jobs.clock.wall()
+  time.learn(history.record, retries)
+  if (registrar.clockCheck.isBehind) return null
+  slots.checkFloor(time.at, wallMs)
+  time.sawFreeKey(slots.hasRun(time.at, wallMs), jobs.clock)
+  if (time.state === 'attempted') delayRetry(context, time, false)
+  const control = jobs.controls.known(key)
+  const { state } = time
+  const decision = decideStart(time, {
+    now: jobs.clock.now(),
+    leftMs: windowEnd(context, time.at, time.aliveAt) - wallMs,
+    isInSlots: slots.has(time.at),
+    isPassed: registrar.isPassed(time.at),
+    wasStopped: control.stop?.plannedAt === time.at,
+    wasPaused: wasPaused(control, time.at, Number.POSITIVE_INFINITY),
+    isScheduleStopped: stopped.aborted,
+  })
+  if (decision.kind === 'finished') time.finish(decision.reason)
+  if (state === 'due' && decision.reason === 'paused') jobs.emit(key, time.at, { outcome: 'skipped' })
+  return decision.kind === 'start' ? planRun(context, time, slots) : null
+}
+
+/** The host of a failed attempt may be broken, so with `isOwn` the other replicas get to go first. */
+export function delayRetry(schedule: Schedule, time: PlannedTime, isOwn: boolean): void {
+  const { clock, random } = schedule.jobs.host.settings.environment
+  const share = random.next() * RETRY_SHARE
+  const earlyMs = backoff(time.attempts - 1, share, RETRY_BACKOFF)
+  const lateMs = backoff(time.attempts - 1, 1 - share, RETRY_BACKOFF)
+  const spareMs = windowEnd(schedule, time.at, time.aliveAt) - START_MS - clock.wall()
+  const pauseMs = isOwn ? Math.max(Math.min(lateMs, spareMs), earlyMs) : earlyMs - time.sinceEndMs(clock)
+  time.awaitRetry(clock.now() + pauseMs)
+}
+
+/** Starts to read the history, and returns a function that waits for it. Only counted attempts depend on it. */
+function readHistory(
+  { jobs, calendar, history, retries }: ScheduleContext,
+  time: PlannedTime,
+  { owner }: ActiveLease,
+): () => Promise<unknown> {
+  const isCounted = retries > 0 || !!history.record?.hasAttemptsSince(calendar.latest(time.at - 1))
+  const reading = history.read(owner)
+  const optional = reading.catch((error) => jobs.warn(error))
+  return () => (isCounted ? reading : history.record ? within(jobs.clock, HISTORY_PATIENCE_MS, optional) : optional)
+}
+
+function planRun(context: ScheduleContext, time: PlannedTime, slots: SlotRecord): RunPlan {
+  const { jobs, calendar, registrar, retries, catchUpMs } = context
+  const attempt = time.attempts + 1
+  const mayBeRetried = attempt <= retries
+  const twoPeriodsMs = calendar.next(calendar.next(time.at)) - time.at
+  const { perWindow, minMs, maxMs } = LIFE_REPORT
+  const reportLifeMs = Math.min(Math.max(Math.ceil(catchUpMs / perWindow), minMs), maxMs)
+  return {
+    slot: time.at,
+    attempt,
+    wallMs: jobs.clock.wall(),
+    retainMs: Math.min(Math.max(DEFAULT_RETAIN_MS, twoPeriodsMs + DAY_MS), MAX_RETAIN_MS),
+    usesSlotOnSuccess: mayBeRetried,
+    retryTerms: mayBeRetried ? (aliveAt) => [retries + 1, windowEnd(context, time.at, aliveAt)] : undefined,
+    countsAttempt: retries > 0,
+    repeatsWrites: true,
+    reportLifeMs: mayBeRetried ? reportLifeMs : undefined,
+    describe: (record) => registrar.register(record, slots, time.at - 1, time.at),
+    onSlotAdded: () => retries > 0 && time.sawAttempt(attempt),
+    ...context.recording,
+  }
+}
+
+/** A pause that was read before the next time arrived may have ended since, so that time needs a try of its own. */
+function mayAdvance({ jobs, key, calendar }: Schedule, due: PlannedTime): boolean {
+  const next = calendar.next(due.at)
+  return jobs.clock.wall() >= next && !wasPaused(jobs.controls.known(key), next, Number.POSITIVE_INFINITY)
+}

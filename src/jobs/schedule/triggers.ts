@@ -1,0 +1,88 @@
+/** Starts the runs that `triggerJob()` asks for. Each is a named slot, so it runs once and uses up no planned time. */
+import type { ActiveLease } from '../../core/active-lease.js'
+import { type StoredTrigger, triggerSlot } from '../control/format.js'
+import type { SlotRun } from '../run/finish.js'
+import { startRun } from '../run/start.js'
+import { DEFAULT_RETAIN_MS } from '../slot-record.js'
+import type { ScheduleContext } from './context.js'
+
+export class Triggers {
+  readonly #context: ScheduleContext
+  /** The triggers that have started here or elsewhere, or have expired. */
+  readonly #finished = new Set<string>()
+  /** Those that this process has seen before their expiry. */
+  readonly #awaited = new Set<string>()
+
+  constructor(context: ScheduleContext) {
+    this.#context = context
+  }
+
+  /** Returns the oldest trigger that may still start. */
+  next(): StoredTrigger | undefined {
+    const { jobs, key } = this.#context
+    const { triggers } = jobs.controls.known(key)
+    for (const ids of [this.#finished, this.#awaited])
+      for (const id of ids) if (!triggers.some((each) => each.id === id)) ids.delete(id)
+    const open = triggers.filter((trigger) => !this.#finished.has(trigger.id) && !this.#hasExpired(trigger))
+    for (const { id } of open) this.#awaited.add(id)
+    return open[0]
+  }
+
+  #hasExpired(trigger: StoredTrigger): boolean {
+    if (this.#context.jobs.clock.wall() <= trigger.expiresAt) return false
+    this.#finished.add(trigger.id)
+    if (this.#awaited.has(trigger.id)) void this.#warnUnlessStarted(trigger)
+    return true
+  }
+
+  /** Another replica may have run it while this one was busy. */
+  async #warnUnlessStarted(trigger: StoredTrigger): Promise<void> {
+    const { jobs, key, stopped } = this.#context
+    if (stopped.aborted || (await this.#hasStarted(trigger)) || jobs.isClosed) return
+    const message =
+      `A trigger of the job ${JSON.stringify(key)} expired while its key was held, the store failed ` +
+      'or the limit on running jobs was reached.'
+    jobs.host.settings.warn('HOLDFAST_TRIGGER_EXPIRED', message, key, true)
+  }
+
+  async #hasStarted(trigger: StoredTrigger): Promise<boolean> {
+    const { jobs, key } = this.#context
+    const slots = await jobs.peekSlots(key).catch(() => undefined)
+    return !!slots?.has(triggerSlot(trigger))
+  }
+
+  /** The slots often show that another replica has taken the trigger, which saves taking the key. */
+  async isTaken(trigger: StoredTrigger): Promise<boolean> {
+    if (await this.#hasStarted(trigger)) this.#finished.add(trigger.id)
+    return this.#finished.has(trigger.id)
+  }
+
+  /** Resolves with `null` if the trigger must not start. Does not release the lease. */
+  async begin(trigger: StoredTrigger, lease: ActiveLease): Promise<SlotRun | null> {
+    const { jobs, registrar, recording, stopped } = this.#context
+    const { id, by, plannedAt } = trigger
+    const slot = triggerSlot(trigger)
+    const run = await startRun<null>(jobs, lease, {
+      slot,
+      readsPause: false,
+      decide: (slots) => {
+        if (slots.has(slot)) this.#finished.add(id)
+        if (this.#finished.has(id) || stopped.aborted || this.#hasExpired(trigger)) return null
+        const closedUpTo = registrar.latestClosed()
+        return {
+          ...recording,
+          slot,
+          trigger: { id, by, plannedAt },
+          attempt: 1,
+          wallMs: jobs.clock.wall(),
+          retainMs: DEFAULT_RETAIN_MS,
+          repeatsWrites: true,
+          // The earlier misses are recorded first, so that a successful trigger ends their problem.
+          describe: (record) => registrar.register(record, slots, Math.min(closedUpTo, registrar.latestClosed())),
+        }
+      },
+    })
+    if (run) this.#finished.add(id)
+    return run
+  }
+}

@@ -1,0 +1,62 @@
+/**
+ * What `holdfast/cron` uses of a `Leases`, which can come from another version of the package. The schedulers of 0.3.0
+ * to 0.5.0 call these members on ours, and ours calls them on those of 0.4.0 and 0.5.0. They must therefore keep their
+ * names and meaning, as must `PatternHost` and `ActiveLease`, and a new member must be optional.
+ */
+
+import type { PatternHost } from '../core/host.js'
+import type { ResolvedAcquireOptions } from '../core/options.js'
+import type { Clock } from '../runtime/environment.js'
+import type { Archiver } from './archive/archiver.js'
+import type { Controls } from './control/controls.js'
+import type { Inbox } from './control/inbox.js'
+import type { AlertDelivery, JobEvent } from './history/events.js'
+import type { HistoryRecord } from './history/record.js'
+import type { JobStatus } from './history/status.js'
+import type { Change, HistoryWriter } from './history/writer.js'
+import type { SideRecords } from './side-records.js'
+import type { Slot, SlotRecord } from './slot-record.js'
+import type { Tasks } from './tasks.js'
+
+/** Names the property of `Leases` that has its `Jobs`. It is a global symbol, so that all copies agree. */
+export const JOBS: unique symbol = Symbol.for('holdfast.jobs')
+/** The scheduler refuses a `Leases` with a lower revision, or with none, as in 0.3.0. */
+export const JOBS_REVISION = 3
+
+/**
+ * These members of the returned objects are frozen too:
+ * - `HistoryRecord`: `key`, `runs`, `schedules`, `floor`, `cleared`, `retainMs`, `restore`, `runsOf`, `putRun`,
+ *   `keepPromise`, `addMisses`, `attemptsAt`, `hasAttemptsSince`, `countAttempt`, `registration`, `register`, `advance`.
+ * - `SlotRecord`: `has`, `hasRun`, `promiseOf`.
+ * - `HistoryWriter`: `open`, `update`.
+ */
+export interface SharedJobs {
+  readonly revision?: number
+  readonly host: PatternHost
+  readonly clock: Clock
+  readonly isClosed: boolean
+  readonly companions: Pick<SideRecords, 'peek' | 'acquire' | 'release'>
+  readonly controls: Pick<Controls, 'known' | 'load' | 'refresh'> &
+    Partial<Pick<Controls, 'follow'>> & { readonly inbox: Pick<Inbox, 'watch'> & { readonly hasIntervals?: boolean } }
+  assertSupported(method: string): void
+  peek(key: string, known?: HistoryRecord, sinceGrantTo?: string): Promise<HistoryRecord>
+  peekSlots(key: string): Promise<SlotRecord>
+  /** Versions up to 0.5.0 ignore `record`. */
+  ownStatus(key: string, signal: AbortSignal, record?: HistoryRecord): Promise<JobStatus | null>
+  writer(key: string, options: ResolvedAcquireOptions): HistoryWriter
+  save(key: string, writer: HistoryWriter, change: Change, expectsMore: boolean, mayBeBusy?: boolean): Promise<boolean>
+  markFailing(key: string): void
+  isFailing(key: string): boolean
+  warn(error: unknown): void
+  emit(key: string, slot: Slot, details: Omit<JobEvent, 'namespace' | 'key' | 'store' | 'slot'>): void
+  watch(key: string): () => void
+
+  // Since 0.5.0, like the optional members of `controls`.
+  readonly alertObservers?: Set<(delivery: AlertDelivery) => void>
+  readonly archiver?: Pick<Archiver, 'add'>
+  readonly beforeClose?: { add(listener: () => void): void }
+  track?(write: Promise<unknown>): void
+
+  // Since 0.6.0.
+  readonly tasks?: Pick<Tasks, 'signal'>
+}

@@ -1,0 +1,172 @@
+/** The record in which `once()` remembers slots. See `docs/internals/formats.md`. */
+import { createHash } from 'node:crypto'
+import { LeaseError } from '../errors.js'
+
+/** A name, or a time in milliseconds since the Unix epoch. */
+export type Slot = string | number
+
+export const DAY_MS = 86_400_000
+export const DEFAULT_RETAIN_MS = 7 * DAY_MS
+export const MAX_RETAIN_MS = 3_660 * DAY_MS
+
+const VERSION = 1
+/** How many slots of each kind are remembered. */
+export const CAPACITY = 64
+/** A floor further in the future than this is not explained by ordinary clock skew. */
+const MAX_SKEW_MS = 60_000
+const MAX_STARTS = 4
+
+/**
+ * A run of a slot under this fencing token, which will write a history entry unless it dies. It has `at` if it has not
+ * used the slot up.
+ */
+type Start = readonly [id: Slot, fence: string, at?: number]
+
+interface StoredRecord {
+  readonly v: typeof VERSION
+  readonly floor: number | null
+  readonly times: readonly number[]
+  readonly names: readonly (readonly [digest: string, order: number])[]
+  readonly retainMs?: number
+  readonly promised?: readonly Start[]
+}
+
+export class SlotRecord {
+  /** The longest retention of any slot. It is not a time, so that no clock can shorten it. */
+  retainMs = 0
+  readonly #key: string
+  /** The greatest time that was evicted. */
+  #floor = Number.NEGATIVE_INFINITY
+  readonly #times = new Set<number>()
+  /** The digest of each name, with a number that orders the names by age. */
+  readonly #names = new Map<string, number>()
+  readonly #starts = new Map<Slot, Start>()
+
+  /** Merges the stored values, of which a quorum has one for each member. */
+  constructor(key: string, values: readonly string[]) {
+    this.#key = key
+    for (const value of values) {
+      const { floor, times, names, retainMs = 0, promised = [] } = parse(key, value)
+      for (const each of promised) this.#starts.set(each[0], each)
+      this.retainMs = Math.max(this.retainMs, retainMs)
+      if (floor !== null) this.#floor = Math.max(this.#floor, floor)
+      for (const time of times) this.#times.add(time)
+      for (const [name, order] of names) this.#names.set(name, Math.max(order, this.#names.get(name) ?? order))
+    }
+  }
+
+  has(slot: Slot): boolean {
+    return typeof slot === 'string' ? this.#names.has(digest(slot)) : slot <= this.#floor || this.#times.has(slot)
+  }
+
+  /** Like `has`, but does not trust a floor that times in the future may have pushed past this one. */
+  hasRun(time: number, wallMs: number): boolean {
+    return this.#times.has(time) || (time <= this.#floor && Math.max(...this.#times) <= wallMs + MAX_SKEW_MS)
+  }
+
+  /** Returns the fencing token of the run that started the slot, if that run keeps a history. */
+  fenceOf(id: Slot): string | undefined {
+    return this.#starts.get(id)?.[1]
+  }
+
+  /** The name that released schedulers use. */
+  promiseOf(id: Slot): string | undefined {
+    return this.fenceOf(id)
+  }
+
+  /** Returns each time, and the digest of each name with the approximate time of its run. Earliest first. */
+  entries(): { readonly id: Slot; readonly at: number }[] {
+    const times = [...this.#times].map((time) => ({ id: time, at: time }))
+    return [...times, ...[...this.#names].map(([id, at]) => ({ id, at }))].sort((a, b) => a.at - b.at)
+  }
+
+  /** Like `entries`, with the slots that a run has started and left unused. */
+  begun(): { readonly id: Slot; readonly at: number }[] {
+    const used = this.entries()
+    const unused = [...this.#starts.values()].flatMap(([id, , at]) =>
+      at === undefined || used.some((each) => each.id === id) ? [] : { id, at },
+    )
+    return [...used, ...unused].sort((a, b) => a.at - b.at)
+  }
+
+  /** Throws if a slot that is due counts as done only because slots far in the future have run. */
+  checkFloor(slot: Slot, wallMs: number): void {
+    const horizon = wallMs + MAX_SKEW_MS
+    if (typeof slot === 'string' || slot > horizon || this.#floor <= horizon) return
+    throw new LeaseError(
+      'ERR_LEASE_BAD_RECORD',
+      `cannot tell whether this slot of ${JSON.stringify(this.#key)} has run: its record counts every time up to ` +
+        `${new Date(this.#floor).toJSON()} as done, but this host's clock reads ${new Date(wallMs).toJSON()}. ` +
+        'Correct this clock or the one ahead. In the latter case, also run holdfast history --clear --future-slots',
+    )
+  }
+
+  /** Frees the times that only a wrong clock can have used. Past times stay done. Returns whether there were any. */
+  forgetFuture(wallMs: number): boolean {
+    const future = [...this.#times].filter((time) => time > wallMs + MAX_SKEW_MS)
+    for (const time of future) {
+      this.#times.delete(time)
+      this.#starts.delete(time)
+    }
+    if (future.length > 0) this.#floor = Math.min(this.#floor, Math.floor(wallMs))
+    return future.length > 0
+  }
+
+  /** With `fence`, a reader takes the slot's run for dead if it has neither the key nor a history entry. */
+  add(slot: Slot, wallMs: number, retainMs = 0, fence?: bigint): void {
+    if (fence === undefined) this.#starts.clear()
+    else this.#starts.set(idOf(slot), [idOf(slot), String(fence)])
+    this.retainMs = Math.max(this.retainMs, retainMs)
+    if (typeof slot === 'number') this.#times.add(slot)
+    // A plain counter would restart when the record expires, and rank below a copy that one member has kept.
+    else this.#names.set(digest(slot), Math.max(Math.floor(wallMs), ...this.#names.values()) + 1)
+  }
+
+  /** Returns the approximate time of the run of the newest name that `encode` drops, if it drops any. */
+  droppedNameAt(): number | undefined {
+    return [...this.#names.values()].sort((a, b) => a - b).at(-CAPACITY - 1)
+  }
+
+  /** Like `add` with a fencing token, but the slot can still run. */
+  noteStart(slot: Slot, wallMs: number, retainMs: number, fence: bigint): void {
+    this.#starts.delete(idOf(slot))
+    this.#starts.set(idOf(slot), [idOf(slot), String(fence), typeof slot === 'number' ? slot : Math.floor(wallMs)])
+    this.retainMs = Math.max(this.retainMs, retainMs)
+  }
+
+  /** Evicts the earliest times, not the oldest entries, so that one slot far in the future cannot block the others. */
+  encode(): string {
+    const times = [...this.#times].filter((time) => time > this.#floor).sort((a, b) => a - b)
+    const floor = times.at(-CAPACITY - 1) ?? (Number.isFinite(this.#floor) ? this.#floor : null)
+    const names = [...this.#names].sort(([, a], [, b]) => a - b)
+    const stored: StoredRecord = { v: VERSION, floor, times: times.slice(-CAPACITY), names: names.slice(-CAPACITY) }
+    const promised = [...this.#starts.values()].slice(-MAX_STARTS)
+    const { retainMs } = this
+    return JSON.stringify({ ...stored, ...(retainMs > 0 && { retainMs }), ...(promised.length > 0 && { promised }) })
+  }
+}
+
+export const digest = (name: string): string => createHash('sha256').update(name).digest('base64url').slice(0, 22)
+
+const idOf = (slot: Slot): Slot => (typeof slot === 'string' ? digest(slot) : slot)
+
+/** Treating an unreadable record as empty could repeat a slot, so it is an error. */
+function parse(key: string, value: string): StoredRecord {
+  let cause = 'it is damaged; delete it from the store or use another key'
+  try {
+    const stored = JSON.parse(value) as StoredRecord
+    if (stored.v > VERSION) cause = 'a newer version of holdfast wrote it; upgrade this process'
+    else if (isValid(stored)) return stored
+  } catch {
+    // The value is not JSON or has the wrong shape.
+  }
+  throw new LeaseError('ERR_LEASE_BAD_RECORD', `cannot read the record of slots for ${JSON.stringify(key)}: ${cause}`)
+}
+
+const isValid = ({ v, floor, times, names, retainMs = 0, promised = [] }: StoredRecord): boolean =>
+  promised.every(([, fence, at = 0]) => typeof fence === 'string' && Number.isSafeInteger(at)) &&
+  v === VERSION &&
+  Number.isFinite(retainMs) &&
+  (floor === null || Number.isSafeInteger(floor)) &&
+  times.every(Number.isSafeInteger) &&
+  names.every(([name, order]) => typeof name === 'string' && Number.isSafeInteger(order))

@@ -1,0 +1,711 @@
+import { Acquisition } from './core/acquisition.js'
+import type { ActiveLease } from './core/active-lease.js'
+import { type AdoptOptions, adopt } from './core/adopt.js'
+import { type CloseOptions, drain, resolveCloseOptions } from './core/drain.js'
+import type { Observe } from './core/events.js'
+import {
+  type AcquireResult,
+  acquire,
+  type Cancellable,
+  checkWork,
+  type ListedLease,
+  leaseOrNull,
+  leaseOrThrow,
+  optionsAndWork,
+  type PatternHost,
+} from './core/host.js'
+import { withJson } from './core/json.js'
+import { Lease } from './core/lease.js'
+import { readListing } from './core/listing.js'
+import {
+  closedError,
+  listUnsupportedError,
+  overloadedError,
+  SHARED_STORE,
+  unreleasedKeysError,
+} from './core/messages.js'
+import {
+  ACQUIRE_OPTIONS,
+  type AcquireOptions,
+  type AcquireRequest,
+  type LeasesOptions,
+  OptionsResolver,
+  resolveSettings,
+  type Settings,
+  TRY_OPTIONS,
+  type TryAcquireOptions,
+} from './core/options.js'
+import { EXCLUSIVE_RUNNER, ReentrantRunner } from './core/reentrancy.js'
+import { Registry } from './core/registry.js'
+import { pollBounds } from './core/retry-scheduler.js'
+import type { Work } from './core/run.js'
+import { callStore } from './core/store-call.js'
+import { type LeaseTracer, SET_TRACER } from './core/tracing.js'
+import { type TryRunResult, tryRun } from './core/try-run.js'
+import { LeaseError } from './errors.js'
+import { type ClearHistoryOptions, clearHistory } from './jobs/clear.js'
+import {
+  type PauseOptions,
+  pauseJob,
+  resumeJob,
+  type TriggerOptions,
+  type TriggerResult,
+  triggerJob,
+} from './jobs/control/operations.js'
+import type { JobPause } from './jobs/control/status.js'
+import { type StopOptions, type StopResult, stopJob } from './jobs/control/stop.js'
+import type { JobEvent } from './jobs/history/events.js'
+import { isHistoryLease } from './jobs/history/format.js'
+import type { JobStatus } from './jobs/history/status.js'
+import { Jobs } from './jobs/jobs.js'
+import { detailLevel, type HistoryOptions, listJobs, readReplicas, readStatus } from './jobs/queries.js'
+import type { Replica } from './jobs/replicas/status.js'
+import { type OnceOptions, type OnceResult, once } from './jobs/run/once.js'
+import { JOBS } from './jobs/shared.js'
+import { ELECT_OPTIONS, Election, type ElectOptions } from './patterns/election/election.js'
+import { type Leader, type LeadersOptions, leaders } from './patterns/election/leaders.js'
+import { acquireAll, type GroupWork, type LeaseGroup, runAll } from './patterns/group.js'
+import { type ReadWriteLock, type ReadWriteOptions, readWrite } from './patterns/read-write/read-write.js'
+import { checkRevokedFence, revokeByForce } from './patterns/read-write/writer-revocation.js'
+import { Semaphore, type SemaphoreOptions } from './patterns/semaphore/semaphore.js'
+import { inRootContext } from './runtime/async-context.js'
+import type { Holding, Key, RevokeOutcome, Store } from './store.js'
+import type { AllowUndefined } from './util/allow-undefined.js'
+import type { CallContext } from './util/cancellation.js'
+import { LinkedList } from './util/linked-list.js'
+import * as check from './util/validate.js'
+
+export const REVOKE_OPTIONS = ['force', 'fence']
+const MAX_PENDING_ACQUISITIONS = 1_000_000
+
+const toLease = (result: AcquireResult): Lease => new Lease(leaseOrThrow(result))
+
+/** The number of open `Leases` instances for each store. The last one to close also closes the store. */
+const storeRefCounts = new WeakMap<Store, number>()
+
+/**
+ * Creates a lease manager for a store. One instance per store and process is enough.
+ *
+ * Closing the last instance that uses a store also closes the store, and any store that it wraps. A client that you
+ * passed to the store stays open.
+ *
+ * @example
+ * ```ts
+ * import { createLeases } from 'holdfast'
+ * import { sqliteStore } from 'holdfast/sqlite'
+ *
+ * const leases = createLeases(sqliteStore({ path: 'leases.db' }), { ttlMs: 30_000 })
+ * await leases.run('report', (lease) => console.log(`fencing token: ${lease.fence}`))
+ * await leases.close()
+ * ```
+ */
+export function createLeases(store: Store, options: AllowUndefined<LeasesOptions> = {}): Leases {
+  return new Leases(store, options)
+}
+
+/**
+ * Acquires, renews and inspects the leases of one namespace. Created by {@link createLeases}. The class also serves as
+ * a token for dependency injection.
+ * @example
+ * ```ts
+ * import { createLeases, Leases } from 'holdfast'
+ * import { memoryStore } from 'holdfast/memory'
+ *
+ * export const provider = { provide: Leases, useFactory: () => createLeases(memoryStore()) }
+ * ```
+ */
+export class Leases implements AsyncDisposable {
+  readonly #store: Store
+  readonly #settings: Settings
+  readonly #optionsResolver: OptionsResolver
+  readonly #observers = new Set<Observe>()
+  readonly #registry: Registry<ActiveLease>
+  readonly #host: PatternHost
+  readonly #jobs: Jobs
+  readonly #unsubscribeWarnings: (() => void) | undefined
+  /** Elections, and calls of `once()` that are acquiring their key. */
+  readonly #jobStarters = new LinkedList<Cancellable>()
+  readonly #composites = new LinkedList<ListedLease>()
+  /** Set when `close()` is called. With `acceptCalls`, `#closedError` is set later. */
+  #closingError: LeaseError | null = null
+  #closedError: LeaseError | null = null
+  #closed: Promise<void> | null = null
+
+  /** Use {@link createLeases}. */
+  constructor(store: Store, options: AllowUndefined<LeasesOptions>) {
+    this.#store = store
+    this.#settings = resolveSettings(store, options, this.#observers)
+    this.#optionsResolver = new OptionsResolver(store, this.#settings, options)
+    this.#registry = new Registry(store, this.#settings.environment.clock)
+    this.#host = {
+      settings: this.#settings,
+      traits: store.traits,
+      storeName: store.name,
+      maxCalls: this.#registry.dispatcher.acquisitions.limit,
+      hasLimitedQueue: store.tuning?.hasLimitedQueue ?? false,
+      poll: pollBounds(store),
+      options: this.#optionsResolver,
+      runner: options.reentrant ? new ReentrantRunner() : EXCLUSIVE_RUNNER,
+      assertOpen: () => this.#assertOpen(),
+      assertNotClosing: () => {
+        if (this.#closingError) throw this.#closedError ?? this.#closingError
+      },
+      start: this.#start.bind(this),
+      traceWait: (name) => this.#registry.tracer?.startWait({ namespace: this.#settings.namespace, name }, store.name),
+      traceHold: (name, grant) =>
+        this.#registry.tracer?.startHold({ namespace: this.#settings.namespace, name }, store.name, grant),
+      inspect: (key) => this.inspect(key),
+      plainKeyOf: (key) => this.#store.plainKeyOf?.(this.#resolveKey(key)),
+      listAsHeld: (lease) => this.#composites.push(lease),
+      track: (work) => this.#registry.track(work),
+      cancelOnClose: (task) => this.#registry.acquisitions.push(task),
+      cancelOnClosing: (task) => this.#jobStarters.push(task),
+    }
+    this.#jobs = new Jobs(this.#host, store)
+    if (options.observe) this.observe(options.observe)
+    this.#unsubscribeWarnings = store.onWarning?.(({ code, message }) => this.#settings.warn(code, message, message))
+    storeRefCounts.set(store, (storeRefCounts.get(store) ?? 0) + 1)
+  }
+
+  /**
+   * Acquires the key without waiting. Resolves with `null` if it is held or other waiters are queued for it.
+   * @throws {StoreUnavailableError} if the store call failed. The key may be either free or held.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * await using lease = await leases.tryAcquire('report')
+   * console.log(lease ? 'acquired' : 'already running')
+   * ```
+   */
+  async tryAcquire(key: string, options?: AllowUndefined<TryAcquireOptions>): Promise<Lease | null> {
+    const lease = leaseOrNull(await acquire(this.#host, key, this.#optionsResolver.resolve('try', options), false))
+    return lease && new Lease(lease)
+  }
+
+  /**
+   * Acquires the key, waiting up to `waitMs` (default `Infinity`). The wait continues through an outage if the store
+   * has responded to an earlier acquisition or `inspect()`, or `waitForStore` is set. Otherwise it fails immediately,
+   * or after a few seconds of timeouts.
+   * @throws {AcquireTimeoutError} if the key is still held when the wait ends.
+   * @throws {StoreUnavailableError} if the store is unavailable or not ready.
+   * @throws `signal.reason` if the acquisition is cancelled.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * await using lease = await leases.acquire('report', { waitMs: 5_000 })
+   * lease.assertHeld()
+   * ```
+   */
+  acquire(key: string, options?: AllowUndefined<AcquireOptions>): Promise<Lease> {
+    // An async function would add about 300 bytes to every pending call.
+    try {
+      check.singleKey(key)
+      return acquire(this.#host, key, this.#optionsResolver.resolve('wait', options), false).then(toLease)
+    } catch (error) {
+      return Promise.reject(error)
+    }
+  }
+
+  /**
+   * Acquires the key, calls `work`, releases the lease and resolves with the result of `work`. If `work` throws, its
+   * error is rethrown, with any release failure attached as `releaseError`. If `work` releases the lease itself, the
+   * rest of it runs unprotected.
+   * @throws {LeaseLostError} if the lease was lost, even though `work` returned. The return value is in `result`.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * await leases.run('sync', { waitMs: 5_000 }, ({ signal }) => fetch('https://example.com/sync', { signal }))
+   * ```
+   */
+  run<T>(key: string, work: Work<T>): Promise<T>
+  run<T>(key: string, options: AllowUndefined<AcquireOptions> | undefined, work: Work<T>): Promise<T>
+  async run<T>(key: string, optionsOrWork?: AllowUndefined<AcquireOptions> | Work<T>, maybeWork?: Work<T>): Promise<T> {
+    const [options, work] =
+      typeof optionsOrWork === 'function' ? [undefined, optionsOrWork] : [optionsOrWork, maybeWork]
+    check.singleKey(key)
+    checkWork(options, work)
+    if (typeof optionsOrWork === 'function' && maybeWork !== undefined) {
+      this.#settings.warn(
+        'HOLDFAST_RUN_ARGUMENT_ORDER',
+        'run() ignores arguments after the work function. Pass the options first: run(key, options, work).',
+      )
+    }
+    const { runner } = this.#host
+    const request = this.#optionsResolver.resolve('wait', options, 'run')
+    const lease = runner.join(key, request) ?? leaseOrThrow(await acquire(this.#host, key, request, true))
+    return await runner.run(lease, work as Work<T>)
+  }
+
+  /**
+   * Like `run()`, but does not wait, and skips the work if the key is held. A store error is always thrown.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * const result = await leases.tryRun('report', () => 'sent')
+   * console.log(result.ran ? result.value : 'already running')
+   * ```
+   */
+  tryRun<T>(key: string, work: Work<T>): Promise<TryRunResult<T>>
+  tryRun<T>(
+    key: string,
+    options: AllowUndefined<TryAcquireOptions> | undefined,
+    work: Work<T>,
+  ): Promise<TryRunResult<T>>
+  async tryRun<T>(
+    key: string,
+    first?: AllowUndefined<TryAcquireOptions> | Work<T>,
+    second?: Work<T>,
+  ): Promise<TryRunResult<T>> {
+    const [options, work] = optionsAndWork<AllowUndefined<TryAcquireOptions>, Work<T>>(
+      'tryRun',
+      TRY_OPTIONS,
+      first,
+      second,
+    )
+    return await tryRun(this.#host, key, options, work)
+  }
+
+  /**
+   * Like `tryRun()`, but runs the work at most once for each slot, even if the callers arrive at different times.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * await leases.once('report', { everyMs: 3_600_000 }, () => console.log('once in this hour'))
+   * ```
+   */
+  once<T>(key: string, options: AllowUndefined<OnceOptions>, work: Work<T>): Promise<OnceResult<T>> {
+    return once(this.#jobs, key, options, work)
+  }
+
+  /**
+   * Returns the recent runs of a job, or `null` if it has none. Takes no lease and writes nothing.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * await leases.once('report', { everyMs: 3_600_000 }, () => {})
+   * console.log((await leases.history('report'))?.state) // ok
+   * ```
+   */
+  async history(key: string, options: HistoryOptions = {}): Promise<JobStatus | null> {
+    return readStatus(this.#jobs, key, detailLevel('history', options))
+  }
+
+  /** Yields the `history()` of each job in this namespace whose key starts with `prefix`, sorted by key. */
+  jobs(prefix = '', options: HistoryOptions = {}): AsyncGenerator<JobStatus, void, undefined> {
+    return listJobs(this.#jobs, prefix, detailLevel('jobs', options))
+  }
+
+  /** Returns the processes that have schedules in this namespace, or lately had. Takes no lease and writes nothing. */
+  replicas(): Promise<Replica[]> {
+    return readReplicas(this.#jobs)
+  }
+
+  /** Removes a job's runs and schedule, but not its slots or attempt counts. Resolves with whether it had any. */
+  clearHistory(key: string, options: AllowUndefined<ClearHistoryOptions> = {}): Promise<boolean> {
+    return clearHistory(this.#jobs, key, options)
+  }
+
+  /**
+   * Keeps every replica from starting the job, until `resumeJob()` or the end of `forMs`. A run in progress goes on.
+   * @throws {LeaseError} `ERR_LEASE_NO_JOB` if no job has this key.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * await leases.once('report', { slot: 'first' }, () => {})
+   * await leases.pauseJob('report', { forMs: 3_600_000, reason: 'database upgrade' })
+   * console.log(await leases.once('report', { slot: 'second' }, () => {})) // { ran: false, reason: 'paused' }
+   * ```
+   */
+  pauseJob(key: string, options: AllowUndefined<PauseOptions> = {}): Promise<JobPause> {
+    return pauseJob(this.#jobs, key, options)
+  }
+
+  /** Ends a pause, so that the job continues at its next planned time. Resolves with whether it was paused. */
+  resumeJob(key: string): Promise<boolean> {
+    return resumeJob(this.#jobs, key)
+  }
+
+  /**
+   * Makes one replica of a schedule run the job now, even if it is paused. A run that fails is a result, not an error.
+   * @throws {LeaseError} `ERR_LEASE_NO_JOB` if no schedule has this key.
+   */
+  triggerJob(key: string, options: AllowUndefined<TriggerOptions> = {}): Promise<TriggerResult> {
+    return triggerJob(this.#jobs, key, options)
+  }
+
+  /**
+   * Asks the process that runs a job to abort `lease.signal`, and cancels the run's retries. The key stays held until
+   * the work has ended.
+   * @throws {LeaseError} `ERR_LEASE_NO_JOB` if no job has this key.
+   */
+  stopJob(key: string, options: StopOptions = {}): Promise<StopResult> {
+    return stopJob(this.#jobs, key, options)
+  }
+
+  /** Calls `listener` whenever a job ends, is skipped or is missed. Returns a function that unsubscribes. */
+  observeJobs(listener: (event: JobEvent) => void): () => void {
+    check.callable('listener', listener)
+    const observer = (event: JobEvent) => listener(event)
+    this.#jobs.observers.add(observer)
+    return () => void this.#jobs.observers.delete(observer)
+  }
+
+  /** Internal. Use `holdfast/cron`. */
+  get [JOBS](): Jobs {
+    return this.#jobs
+  }
+
+  /**
+   * Campaigns for the key until stopped, and calls `lead` for each term as leader. The term ends when `lead` returns,
+   * which it must do when `lease.signal` aborts.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * const election = leases.elect('scheduler', ({ signal }) => {
+   *   console.log('leading')
+   *   return new Promise((resolve) => signal.addEventListener('abort', resolve))
+   * })
+   * await election.stop()
+   * ```
+   */
+  elect(key: string, lead: Work<unknown>): Election
+  elect(key: string, options: AllowUndefined<ElectOptions> | undefined, lead: Work<unknown>): Election
+  elect(key: string, first?: AllowUndefined<ElectOptions> | Work<unknown>, second?: Work<unknown>): Election {
+    const [options, lead] = optionsAndWork<AllowUndefined<ElectOptions>, Work<unknown>>(
+      'elect',
+      ELECT_OPTIONS,
+      first,
+      second,
+    )
+    return new Election(this.#host, key, options, lead)
+  }
+
+  /**
+   * Yields the key's holder or `null`, and then each change, until `signal` aborts or this instance closes. It may skip
+   * short terms. For display and routing only.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * for await (const leader of leases.leaders('scheduler', { signal: AbortSignal.timeout(100) })) console.log(leader)
+   * ```
+   */
+  leaders(key: string, options: AllowUndefined<LeadersOptions> = {}): AsyncGenerator<Leader | null, void, undefined> {
+    return leaders(this.#host, key, options, () => this.inspect(key))
+  }
+
+  /**
+   * Like `run()`, for up to 100,000 keys. It waits for them in sorted order, so that two calls cannot deadlock, and
+   * within one `waitMs`. If that fails, the keys that were acquired are released.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * await leases.runAll(['account:2', 'account:1'], (group) => console.log(group.get('account:1').fence))
+   * ```
+   */
+  runAll<T>(keys: readonly string[], work: GroupWork<T>): Promise<T>
+  runAll<T>(
+    keys: readonly string[],
+    options: AllowUndefined<AcquireOptions> | undefined,
+    work: GroupWork<T>,
+  ): Promise<T>
+  async runAll<T>(
+    keys: readonly string[],
+    first?: AllowUndefined<AcquireOptions> | GroupWork<T>,
+    second?: GroupWork<T>,
+  ): Promise<T> {
+    const [options, work] = optionsAndWork<AllowUndefined<AcquireOptions>, GroupWork<T>>(
+      'runAll',
+      ACQUIRE_OPTIONS,
+      first,
+      second,
+    )
+    return await runAll(this.#host, keys, options, work)
+  }
+
+  /** Acquires several keys as {@link runAll} does. The caller must release the group. */
+  acquireAll(keys: readonly string[], options?: AllowUndefined<AcquireOptions>): Promise<LeaseGroup> {
+    return acquireAll(this.#host, keys, options)
+  }
+
+  /**
+   * Returns a semaphore that admits up to `limit` holders across all processes.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * await leases.semaphore('exports', { limit: 5 }).run((permit) => console.log(permit.key))
+   * ```
+   */
+  semaphore(key: string, options: SemaphoreOptions): Semaphore {
+    this.#refusePlainKey(key, 'a semaphore')
+    return new Semaphore(this.#host, key, options)
+  }
+
+  /**
+   * Returns a lock that admits many readers or one writer. A plain lease on the key excludes writers and new readers,
+   * but does not wait for current readers. With `fencedReads`, a reader can make a guard reject earlier writers.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * const catalog = leases.readWrite('catalog', { fencedReads: true })
+   * await catalog.read.run(() => console.log('beside other readers'))
+   * await catalog.write.run({ waitMs: 60_000 }, ({ fence }) => console.log(`alone, with token ${fence}`))
+   * ```
+   */
+  readWrite(key: string, options: AllowUndefined<ReadWriteOptions> | undefined): ReadWriteLock
+  /** Returns a read-write lock whose readers have no fencing token. */
+  readWrite(key: string): ReadWriteLock
+  readWrite(key: string, options?: AllowUndefined<ReadWriteOptions>): ReadWriteLock {
+    this.#refusePlainKey(key, 'a read-write lock')
+    return readWrite(this.#host, key, options)
+  }
+
+  #refusePlainKey(key: string, pattern: string): void {
+    const plainKey = this.#host.plainKeyOf(key)
+    if (plainKey === undefined) return
+    throw new LeaseError(
+      'ERR_LEASE_UNSUPPORTED',
+      `${JSON.stringify(key)} cannot be ${pattern}, because its plain key ${JSON.stringify(plainKey)} admits only ` +
+        'one holder. Use a store that does not map this key',
+    )
+  }
+
+  /**
+   * Takes over a lease from the token that `lease.detach()` returned. The lease keeps its fencing token and starts a
+   * new TTL, which `ttlMs` can shorten or lengthen. A token can be adopted only once.
+   * @throws {LeaseLostError} if the lease has expired, was revoked or was already adopted.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { sqliteStore } from 'holdfast/sqlite'
+   *
+   * await using leases = createLeases(sqliteStore({ path: 'leases.db' }))
+   * const token = await (await leases.acquire('export')).detach()
+   * await using lease = await leases.adopt(token)
+   * ```
+   */
+  async adopt(token: string, options: AllowUndefined<AdoptOptions> = {}): Promise<Lease> {
+    this.#assertOpen()
+    const adoption = adopt(this.#registry, this.#optionsResolver, token, options)
+    this.#registry.track(adoption)
+    return new Lease(await adoption)
+  }
+
+  /** Returns the current lease on the key, or `null`. For display only: the result may already be out of date. */
+  async inspect(key: string): Promise<Holding | null> {
+    const ref = this.#resolveKey(key)
+    const holding = await this.#call(`inspect ${JSON.stringify(key)}`, (call) => this.#store.inspect(ref, call))
+    this.#registry.storeWasReached = true
+    return withJson(holding)
+  }
+
+  /** Lists the leases in this namespace whose keys start with `prefix`. */
+  async *list(prefix = ''): AsyncGenerator<Holding, void, undefined> {
+    if (typeof prefix !== 'string')
+      throw new TypeError(`prefix must be a string, but got ${check.describeValue(prefix)}`)
+    this.#assertOpen()
+    const holdings = readListing(this.#registry.dispatcher, {
+      action: 'list leases',
+      nextTimeoutMs: () => {
+        this.#assertOpen()
+        return this.#settings.callTimeoutMs
+      },
+      open: (call) => {
+        if (!this.#store.list) throw listUnsupportedError(this.#store)
+        return this.#store.list(this.#settings.namespace, prefix, call)
+      },
+    })
+    for await (const holding of holdings) if (!isHistoryLease(holding)) yield withJson(holding)
+  }
+
+  /**
+   * Revokes the current lease on the key. The holder is notified and its renewals are rejected, but the key stays
+   * locked until the holder releases it or its TTL and lock delay expire.
+   *
+   * `force` frees the key immediately, and the slots of a `readWrite()` writer with it. This can break mutual
+   * exclusion, because the holder may still be working. With `fence`, it frees only the lease for which `inspect()`
+   * reports that token. The result is then `absent` for any other lease, and `asked` if the store cannot compare them.
+   */
+  async revoke(
+    key: string,
+    options: AllowUndefined<{ readonly force?: boolean; readonly fence?: bigint }> = {},
+  ): Promise<RevokeOutcome> {
+    check.knownOptions('revoke', options, REVOKE_OPTIONS)
+    const { force = false, fence } = options
+    check.boolean('force', force)
+    if (fence !== undefined) checkRevokedFence(fence, force)
+    const ref = this.#resolveKey(key)
+    const revoke = this.#store.revoke?.bind(this.#store)
+    if (!revoke) throw new LeaseError('ERR_LEASE_UNSUPPORTED', `${this.#store.name} cannot revoke leases`)
+    const action = `revoke ${JSON.stringify(key)}`
+    const revokeKey = () => this.#call(action, (call) => revoke(ref, { force }, call))
+    if (!force) return revokeKey()
+    const revokeGrant = this.#store.revokeGrant?.bind(this.#store)
+    const freeGrant =
+      revokeGrant &&
+      (({ key: name, fence }: Pick<Holding, 'key' | 'fence'>) =>
+        this.#call(name === key ? action : `${action} in its writer's slots`, (call) =>
+          revokeGrant({ ...ref, name }, fence, call),
+        ))
+    if (fence === undefined) return revokeByForce(this.#host, key, { freeKey: revokeKey, freeGrant })
+    if (!freeGrant) throw new LeaseError('ERR_LEASE_UNSUPPORTED', `${this.#store.name} cannot revoke by fencing token`)
+    return revokeByForce(this.#host, key, { freeKey: () => freeGrant({ key, fence }), freeGrant, fence })
+  }
+
+  /** Calls `listener` with every later event. Returns a function that unsubscribes. */
+  observe(listener: Observe): () => void {
+    check.callable('listener', listener)
+    // A wrapper keeps two subscriptions of the same function independent.
+    const observer: Observe = (event) => listener(event)
+    this.#observers.add(observer)
+    return () => void this.#observers.delete(observer)
+  }
+
+  /** Internal. Use `holdfast/opentelemetry`. */
+  [SET_TRACER](tracer: LeaseTracer | undefined): void {
+    this.#registry.tracer = tracer
+  }
+
+  /** Returns the keys on which this instance holds an unexpired lease. */
+  heldKeys(): string[] {
+    const plain = this.#registry.leases.toArray().filter((lease) => !lease.isPart)
+    return [...plain, ...this.#composites].flatMap((lease) => (lease.isHeld ? [lease.key] : []))
+  }
+
+  /**
+   * Cancels pending acquisitions and aborts the signal of every held lease with reason `closed`. Waits for each lease
+   * to be released or to reach its deadline, releases the remaining ones, and closes the store. Idempotent.
+   *
+   * With `drainMs`, held leases are first renewed until they are released or that time has passed. Elections stop
+   * immediately in either case, and new acquisitions are refused unless `acceptCalls` is set.
+   * @throws {StoreUnavailableError} if some leases could not be released. They may stay locked until their TTL expires.
+   */
+  close(options: AllowUndefined<CloseOptions> | undefined): Promise<void>
+  /** Closes without a drain period. Idempotent. */
+  close(): Promise<void>
+  close(options?: AllowUndefined<CloseOptions>): Promise<void> {
+    if (this.#closed) return this.#closed
+    let resolved: Required<CloseOptions>
+    try {
+      resolved = resolveCloseOptions(options, this.#settings.warn)
+    } catch (error) {
+      return Promise.reject(error)
+    }
+    // Warning and abort listeners may call `close()` again, so `#closed` is set only once, and before cancelling.
+    if (this.#closed) return this.#closed
+    const { drainMs, acceptCalls } = resolved
+    this.#closed = Promise.resolve().then(() => this.#doClose(resolved))
+    this.#closingError = closedError(acceptCalls ? 'accepting' : drainMs > 0 ? 'draining' : 'closed')
+    if (!acceptCalls) this.#closedError = this.#closingError
+    for (const task of this.#jobStarters.toArray()) task.cancel(this.#closingError)
+    if (!acceptCalls) this.#cancelAcquisitions()
+    return this.#closed
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close()
+  }
+
+  #cancelAcquisitions(): void {
+    for (const acquisition of this.#registry.acquisitions.toArray()) acquisition.cancel(this.#closedError)
+  }
+
+  async #doClose({ drainMs, acceptCalls }: Required<CloseOptions>): Promise<void> {
+    const unreleased: string[] = []
+    const { clock } = this.#settings.environment
+    const { leases, adoptions } = this.#registry
+    const drainsUntil = clock.now() + drainMs
+    const drainHeld = (held: readonly ActiveLease[]) =>
+      drain(clock, [...held, ...adoptions.toArray().map(({ ended }) => ended)], Math.max(drainsUntil - clock.now(), 0))
+    if (acceptCalls) {
+      await drainHeld(leases.toArray().filter(({ isReserved }) => !isReserved))
+      this.#closedError = closedError('drained')
+      this.#cancelAcquisitions()
+    }
+    // Leases that were granted meanwhile get the rest of the period.
+    if (drainMs > 0) await drainHeld(leases.toArray())
+    for (const adoption of adoptions) adoption.cancel(this.#closedError)
+    await Promise.all(
+      leases.toArray().map(async (lease) => {
+        lease.end('closed')
+        await drain(clock, [lease], lease.deadline - clock.now())
+        await lease.releaseOnce()
+        if (lease.unconfirmed) unreleased.push(lease.key)
+      }),
+    )
+    if (drainMs > 0) this.#closedError = closedError('closed')
+    await Promise.all([this.#registry.close(), this.#jobs.close()])
+    this.#host.runner.close()
+    const refCount = (storeRefCounts.get(this.#store) ?? 1) - 1
+    storeRefCounts.set(this.#store, refCount)
+    try {
+      if (refCount === 0) await inRootContext(() => this.#store.close())
+    } finally {
+      // A store can finish a check while it closes.
+      this.#unsubscribeWarnings?.()
+    }
+    if (unreleased.length > 0) throw unreleasedKeysError(unreleased)
+  }
+
+  /** Throws synchronously if the arguments are invalid. The promise never rejects. */
+  #start(name: string, request: AcquireRequest, keepAlive: boolean, onResult: (result: AcquireResult) => void) {
+    const key = this.#resolveKey(name)
+    request.signal?.throwIfAborted()
+    if (this.#registry.acquisitions.size >= MAX_PENDING_ACQUISITIONS)
+      throw overloadedError(name, MAX_PENDING_ACQUISITIONS)
+    if (this.#settings.environment.clock.belongsToOtherRequest?.(this.#store))
+      this.#settings.warn('HOLDFAST_SHARED_STORE', SHARED_STORE)
+    const acquisition = new Acquisition(this.#registry, key, request, keepAlive, onResult)
+    acquisition.start()
+    return acquisition
+  }
+
+  #resolveKey(name: string): Key {
+    check.key(name)
+    this.#assertOpen()
+    return { namespace: this.#settings.namespace, name }
+  }
+
+  #assertOpen(): void {
+    if (this.#closedError) throw this.#closedError
+  }
+
+  #call<T>(action: string, send: (call: CallContext) => Promise<T>): Promise<T> {
+    return callStore(this.#registry.dispatcher, { action, timeoutMs: this.#settings.callTimeoutMs, send })
+  }
+}

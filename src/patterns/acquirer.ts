@@ -1,0 +1,70 @@
+import type { Refusal } from '../core/acquisition.js'
+import { leaseOrNull, leaseOrThrow, optionsAndWork } from '../core/host.js'
+import { Lease } from '../core/lease.js'
+import {
+  ACQUIRE_OPTIONS,
+  type AcquireMode,
+  type AcquireOptions,
+  TRY_OPTIONS,
+  type TryAcquireOptions,
+} from '../core/options.js'
+import { type RunnableLease, runWithLease, type Work } from '../core/run.js'
+import type { TryRunResult } from '../core/try-run.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
+
+type Acquire = (
+  mode: AcquireMode,
+  options: AllowUndefined<AcquireOptions> | undefined,
+  keepAlive: boolean,
+) => Promise<RunnableLease | Refusal>
+
+/** The ways to acquire a semaphore's permit, a read lease or a write lease. */
+export class Acquirer {
+  readonly #acquire: Acquire
+
+  /** Use `Leases.semaphore` or `Leases.readWrite`. */
+  constructor(acquire: Acquire) {
+    this.#acquire = acquire
+  }
+
+  /** Like `Leases.acquire`. */
+  async acquire(options?: AllowUndefined<AcquireOptions>): Promise<Lease> {
+    return new Lease(leaseOrThrow(await this.#acquire('wait', options, false)))
+  }
+
+  /** Like `Leases.tryAcquire`. Resolves with `null` if the caller would have to wait. */
+  async tryAcquire(options?: AllowUndefined<TryAcquireOptions>): Promise<Lease | null> {
+    const lease = leaseOrNull(await this.#acquire('try', options, false))
+    return lease && new Lease(lease)
+  }
+
+  /** Like `Leases.run`. A nested call acquires another lease, even with `reentrant`. */
+  run<T>(work: Work<T>): Promise<T>
+  run<T>(options: AllowUndefined<AcquireOptions> | undefined, work: Work<T>): Promise<T>
+  async run<T>(first: AllowUndefined<AcquireOptions> | Work<T> | undefined, second?: Work<T>): Promise<T> {
+    const [options, work] = optionsAndWork<AllowUndefined<AcquireOptions>, Work<T>>(
+      'run',
+      ACQUIRE_OPTIONS,
+      first,
+      second,
+    )
+    return await runWithLease(leaseOrThrow(await this.#acquire('wait', options, true)), work)
+  }
+
+  /** Like `Leases.tryRun`. */
+  tryRun<T>(work: Work<T>): Promise<TryRunResult<T>>
+  tryRun<T>(options: AllowUndefined<TryAcquireOptions> | undefined, work: Work<T>): Promise<TryRunResult<T>>
+  async tryRun<T>(
+    first: AllowUndefined<TryAcquireOptions> | Work<T> | undefined,
+    second?: Work<T>,
+  ): Promise<TryRunResult<T>> {
+    const [options, work] = optionsAndWork<AllowUndefined<TryAcquireOptions>, Work<T>>(
+      'tryRun',
+      TRY_OPTIONS,
+      first,
+      second,
+    )
+    const lease = leaseOrNull(await this.#acquire('try', options, true))
+    return lease ? { ran: true, value: await runWithLease(lease, work) } : { ran: false, reason: 'held' }
+  }
+}

@@ -1,0 +1,148 @@
+import type { Refusal } from '../core/acquisition.js'
+import { ActiveLease } from '../core/active-lease.js'
+import { type AcquireResult, onCancel, type PatternHost } from '../core/host.js'
+import { releasedError } from '../core/messages.js'
+import type { AcquireRequest } from '../core/options.js'
+import { releaseAfterWork } from '../core/run.js'
+import * as check from '../util/validate.js'
+import { renewWhileWaiting } from './interim-renewal.js'
+import { extendEarlyParts } from './minimum-hold.js'
+
+const MAX_KEYS = 100_000
+/** Groups up to this size are acquired one key at a time, because a batch would save little. */
+const MAX_SEQUENTIAL_KEYS = 4
+/** After a conflict, batches grow by this factor, so that the discarded grants stay proportional to the progress. */
+const BATCH_GROWTH = 8
+/** Allows for a rival whose round trip is longer than this caller's. */
+export const RIVAL_RELEASE_MS = 250
+
+/** Sorts by UTF-16 code unit. Every process must use the same order, so it can never change or depend on a locale. */
+export function canonicalOrder(keys: readonly string[]): string[] {
+  if (!Array.isArray(keys)) throw new TypeError(`keys must be an array, but got ${check.describeValue(keys)}`)
+  if (keys.length === 0) throw new RangeError('keys must contain at least one key, but got an empty array')
+  const unique = new Set<string>()
+  for (const key of keys) {
+    check.key(key)
+    if (unique.add(key).size <= MAX_KEYS) continue
+    throw new RangeError(
+      `keys must contain at most ${MAX_KEYS} different keys, but got an array of ${keys.length}. ` +
+        'Split the work, or use one key that covers many items',
+    )
+  }
+  return [...unique].sort()
+}
+
+/**
+ * Acquires sorted keys, all or none.
+ *
+ * It tries keys in batches without waiting, and waits for a key only while it holds no later one, so callers cannot
+ * deadlock. The first key is acquired alone, which decides between callers with the same keys.
+ */
+export class GroupAcquisition {
+  readonly #host: PatternHost
+  readonly #keys: readonly string[]
+  readonly #request: AcquireRequest
+  readonly #keepAlive: boolean
+  readonly #endsAt: number
+  /** The leases on the first keys, without gaps. */
+  readonly #leases: ActiveLease[] = []
+  readonly #cancelled = new AbortController()
+  readonly #onEnded = (lease: ActiveLease): void => this.#cancelled.abort(lease.lost ?? releasedError(lease))
+  /** How much longer it may wait regardless of `waitMs`. Set by the first batch that took keys out of order. */
+  #graceMs: number | undefined
+
+  constructor(host: PatternHost, keys: readonly string[], request: AcquireRequest, keepAlive: boolean) {
+    this.#host = host
+    this.#keys = keys
+    this.#request = request
+    this.#keepAlive = keepAlive
+    this.#endsAt = this.#now() + request.waitMs
+  }
+
+  /** `shared` are the group's leases that enclosing work already holds. Losing one ends the wait. */
+  async run(shared: readonly ActiveLease[]): Promise<ActiveLease[]> {
+    const leases = this.#leases
+    for (const lease of shared) lease.addEndListener(this.#onEnded)
+    const unsubscribe = onCancel(this.#host, this.#request.signal, (reason) => this.#cancelled.abort(reason))
+    const stopRenewing = renewWhileWaiting(leases, this.#request.options)
+    try {
+      await this.#acquireKeys().finally(stopRenewing)
+      for (const lease of [...shared, ...leases]) lease.checkExpiry()
+      this.#cancelled.signal.throwIfAborted()
+      for (const lease of leases) lease.beginUse()
+      return leases
+    } catch (error) {
+      await Promise.all(leases.map(releaseAfterWork))
+      throw error
+    } finally {
+      unsubscribe()
+      for (const lease of [...shared, ...leases]) lease.removeEndListener(this.#onEnded)
+    }
+  }
+
+  async #acquireKeys(): Promise<void> {
+    const { length } = this.#keys
+    // A larger batch would only queue in the dispatcher, ahead of other callers.
+    const maxSize = length <= MAX_SEQUENTIAL_KEYS ? 1 : this.#host.maxCalls
+    let size = maxSize
+    while (this.#leases.length < length) {
+      if (maxSize === 1 || this.#leases.length === 0) await this.#waitForNext(0)
+      else if (await this.#acquireBatch(size)) size = Math.min(size * BATCH_GROWTH, maxSize)
+      else size = Math.min(BATCH_GROWTH, maxSize)
+    }
+    await extendEarlyParts(this.#leases, this.#cancelled.signal)
+  }
+
+  /** Acquires the keys up to and including the first that is refused. Returns whether there was no such key. */
+  async #acquireBatch(size: number): Promise<boolean> {
+    const startedAt = this.#now()
+    const keys = this.#keys.slice(this.#leases.length, this.#leases.length + size)
+    const outOfOrder: ActiveLease[] = []
+    let refusal: Refusal | undefined
+    for (const result of await Promise.all(keys.map((key) => this.#acquire(key, 0)))) {
+      if (!(result instanceof ActiveLease)) refusal ??= result
+      else if (refusal) outOfOrder.push(result)
+      else this.#add(result)
+    }
+    if (!refusal) return true
+    await Promise.all(outOfOrder.map(releaseAfterWork))
+    const now = this.#now()
+    if (!refusal.isBusy && now >= this.#endsAt) throw refusal.toError()
+    // The holder may be a rival that has just failed on one of those keys. Giving up now would make both lose.
+    if (outOfOrder.length > 0) this.#graceMs ??= RIVAL_RELEASE_MS + now - startedAt
+    await this.#waitForNext(this.#graceMs ?? 0)
+    if (this.#graceMs !== undefined) this.#graceMs -= Math.max(this.#now() - Math.max(now, this.#endsAt), 0)
+    return false
+  }
+
+  async #waitForNext(minWaitMs: number): Promise<void> {
+    const waitMs = Math.ceil(Math.max(this.#endsAt - this.#now(), minWaitMs, 0))
+    const result = await this.#acquire(this.#keys[this.#leases.length] as string, waitMs)
+    if (!(result instanceof ActiveLease)) throw result.toError()
+    this.#add(result)
+  }
+
+  /** Never rejects, so that a batch always learns of all its grants. */
+  #acquire(key: string, waitMs: number): Promise<AcquireResult> {
+    return new Promise((resolve) => {
+      const request = { ...this.#request, waitMs, signal: this.#cancelled.signal }
+      try {
+        this.#host.start(key, request, this.#keepAlive, (result) => {
+          if (result instanceof ActiveLease) result.reserve()
+          resolve(result)
+        })
+      } catch (error) {
+        resolve({ isBusy: false, toError: () => error })
+      }
+    })
+  }
+
+  #add(lease: ActiveLease): void {
+    this.#leases.push(lease)
+    lease.addEndListener(this.#onEnded)
+  }
+
+  #now(): number {
+    return this.#host.settings.environment.clock.now()
+  }
+}

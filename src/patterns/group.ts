@@ -1,0 +1,179 @@
+import type { ActiveLease } from '../core/active-lease.js'
+import type { PatternHost } from '../core/host.js'
+import type { Lease, ReleaseResult } from '../core/lease.js'
+import { lostWithResult, releasedError } from '../core/messages.js'
+import { ACQUIRE_OPTIONS, type AcquireOptions, checkCallOptions } from '../core/options.js'
+import { EXCLUSIVE_RUNNER, type LeaseUse, type WorkRunner } from '../core/reentrancy.js'
+import { attachReleaseError, callWork } from '../core/run.js'
+import type { AllowUndefined } from '../util/allow-undefined.js'
+import { onAbort } from '../util/cancellation.js'
+import * as check from '../util/validate.js'
+import { canonicalOrder, GroupAcquisition } from './group-acquisition.js'
+
+/** Leases on several keys, acquired by `runAll()` or `acquireAll()`. */
+export interface LeaseGroup extends AsyncDisposable {
+  /** Aborts when any of the leases is lost. The others stay locked until the group is released. */
+  readonly signal: AbortSignal
+  /** Whether every lease is still valid. */
+  readonly held: boolean
+  /** Throws `LeaseLostError` unless `held`. */
+  assertHeld(): void
+  /** Returns the lease on one key, with its own fencing token. Throws a `RangeError` for a key outside the group. */
+  get(key: string): Lease
+  /** Releases every lease. The result is `lost` if any was lost, and otherwise `unknown` if any is unconfirmed. */
+  release(): Promise<ReleaseResult>
+}
+
+export type GroupWork<T> = (group: LeaseGroup) => T | PromiseLike<T>
+
+export async function acquireAll(
+  host: PatternHost,
+  keys: readonly string[],
+  options: AllowUndefined<AcquireOptions> = {},
+): Promise<LeaseGroup> {
+  checkCallOptions('acquireAll', options, ACQUIRE_OPTIONS)
+  const uses = await acquireUses(host, EXCLUSIVE_RUNNER, keys, options, false)
+  return createGroup(host, uses, () => Promise.all(uses.map(({ lease }) => lease.release())).then(worstOf))
+}
+
+export async function runAll<T>(
+  host: PatternHost,
+  keys: readonly string[],
+  options: AllowUndefined<AcquireOptions> | undefined,
+  work: GroupWork<T>,
+): Promise<T> {
+  const uses = await acquireUses(host, host.runner, keys, options, true)
+  const leases = uses.map(({ lease }) => lease)
+  let left: Promise<ReleaseResult[]> | undefined
+  const leave = () => {
+    left ??= leaveAll(uses)
+    return left
+  }
+  const group = createGroup(host, uses, () => leave().then(worstOf))
+  const finish = async () => {
+    const outcome = await group.release()
+    return { outcome, lease: leases[(await leave()).indexOf(outcome)] as ActiveLease }
+  }
+  let result: T
+  try {
+    result = await host.runner.enter(leases, () => callWork(leases.at(-1), work, group))
+  } catch (error) {
+    const { outcome, lease } = await finish()
+    attachReleaseError(error, outcome, lease)
+    throw error
+  }
+  const { outcome, lease } = await finish()
+  if (outcome === 'lost') throw lostWithResult(lease.lost ?? lease.missingError(), result)
+  return result
+}
+
+/** Joins the leases of enclosing work, and acquires the other keys. */
+async function acquireUses(
+  host: PatternHost,
+  runner: WorkRunner,
+  keys: readonly string[],
+  options: AllowUndefined<AcquireOptions> | undefined,
+  keepAlive: boolean,
+): Promise<LeaseUse[]> {
+  const ordered = canonicalOrder(keys)
+  refuseSharedPlainKey(host, ordered)
+  const request = host.options.resolve('wait', options)
+  request.signal?.throwIfAborted()
+  const joined: LeaseUse[] = []
+  const missing: string[] = []
+  try {
+    for (const key of ordered) {
+      const lease = runner.join(key, request)
+      if (lease) joined.push(runner.use(lease))
+      else missing.push(key)
+    }
+    const shared = joined.map(({ lease }) => lease)
+    const acquired = await new GroupAcquisition(host, missing, request, keepAlive).run(shared)
+    return [...joined, ...acquired.map((lease) => runner.use(lease))]
+  } catch (error) {
+    await leaveAll(joined)
+    throw error
+  }
+}
+
+/** Such a group would wait for itself. */
+function refuseSharedPlainKey(host: PatternHost, keys: readonly string[]): void {
+  const seen = new Map<string, string>()
+  for (const key of keys) {
+    const plainKey = host.plainKeyOf(key)
+    if (plainKey === undefined) continue
+    if (seen.has(plainKey))
+      throw new RangeError(
+        `cannot hold ${JSON.stringify(seen.get(plainKey))} and ${JSON.stringify(key)} together, because both have ` +
+          `the plain key ${JSON.stringify(plainKey)}`,
+      )
+    seen.set(plainKey, key)
+  }
+}
+
+/** Checks take constant time until the earliest deadline, so that the work can make one for each key. */
+function createGroup(
+  host: PatternHost,
+  uses: readonly LeaseUse[],
+  releaseAll: () => Promise<ReleaseResult>,
+): LeaseGroup {
+  const { clock } = host.settings.environment
+  const byKey = new Map(uses.map(({ lease, handle }) => [lease.key, handle]))
+  const lost = new AbortController()
+  let ended: ActiveLease | undefined
+  let validUntil = Number.NEGATIVE_INFINITY
+  const onEnded = (lease: ActiveLease) => {
+    if (!ended?.lost) ended = lease
+    if (lease.lost) lost.abort(lease.lost)
+  }
+  const checkExpiry = () => {
+    const now = clock.now()
+    // With a heartbeat thread, this also delivers the losses of the other leases.
+    uses[0]?.lease.checkExpiry(now)
+    if (now < validUntil) return
+    let earliest = Number.POSITIVE_INFINITY
+    for (const { lease } of uses) {
+      lease.checkExpiry(now)
+      if (lease.validUntil > now) earliest = Math.min(earliest, lease.validUntil)
+    }
+    validUntil = earliest
+  }
+  const subscriptions = uses.flatMap(({ lease, stopSignal }) => {
+    lease.addEndListener(onEnded)
+    if (stopSignal?.aborted) lost.abort(stopSignal.reason)
+    return stopSignal ? [onAbort(stopSignal, () => lost.abort(stopSignal.reason))] : []
+  })
+  const release = () => {
+    const released = releaseAll()
+    ended ??= uses[0]?.lease
+    for (const { lease } of uses) lease.removeEndListener(onEnded)
+    for (const unsubscribe of subscriptions) unsubscribe()
+    return released
+  }
+  return {
+    get signal() {
+      checkExpiry()
+      return lost.signal
+    },
+    get held() {
+      checkExpiry()
+      return !ended
+    },
+    assertHeld() {
+      checkExpiry()
+      if (ended) throw ended.lost ?? releasedError(ended)
+    },
+    get(key) {
+      const lease = byKey.get(key)
+      if (!lease) throw new RangeError(`key must be one of the group's keys, but got ${check.describeValue(key)}`)
+      return lease
+    },
+    release,
+    [Symbol.asyncDispose]: async () => void (await release()),
+  }
+}
+
+const leaveAll = (uses: readonly LeaseUse[]): Promise<ReleaseResult[]> => Promise.all(uses.map((use) => use.leave()))
+
+export const worstOf = (outcomes: readonly ReleaseResult[]): ReleaseResult =>
+  outcomes.includes('lost') ? 'lost' : outcomes.includes('unknown') ? 'unknown' : 'released'

@@ -1,0 +1,42 @@
+import type { PatternHost } from '../../core/host.js'
+import type { AcquireMode, AcquireOptions } from '../../core/options.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
+import * as check from '../../util/validate.js'
+import { Acquirer } from '../acquirer.js'
+import { CompositeCall, type CompositeResult } from '../composite-call.js'
+import { acquireRead } from './readers.js'
+import { acquireWrite } from './writer.js'
+
+/** The options of `Leases.readWrite`. */
+export interface ReadWriteOptions {
+  /**
+   * Gives each read lease a `readFence`, with which a guard's `advance()` shuts out earlier writers. Readers then take
+   * turns to acquire their slots. Default `false`.
+   */
+  readonly fencedReads?: boolean
+}
+
+export const READ_WRITE_OPTIONS = ['fencedReads']
+
+/** Admits many readers or one writer. Created by `Leases.readWrite`. */
+export interface ReadWriteLock {
+  /** Leases that overlap each other, but no writer. Their `fence` is `0n`. */
+  readonly read: Acquirer
+  /** Leases that overlap nobody. New readers wait while a writer waits for the current ones. */
+  readonly write: Acquirer
+}
+
+export function readWrite(host: PatternHost, key: string, given: AllowUndefined<ReadWriteOptions> = {}): ReadWriteLock {
+  check.key(key)
+  // As the callback of `map()`, this receives an index.
+  if (typeof given !== 'number') check.knownOptions('readWrite', given, READ_WRITE_OPTIONS)
+  const { fencedReads = false } = given
+  check.boolean('fencedReads', fencedReads)
+  if (fencedReads && host.traits.fencing === 'none')
+    throw new RangeError(`fenced reads need fencing tokens, but ${host.storeName} is configured without them`)
+  const side = (acquire: (call: CompositeCall) => Promise<CompositeResult>) =>
+    new Acquirer((mode: AcquireMode, options: AllowUndefined<AcquireOptions> | undefined, keepAlive: boolean) =>
+      acquire(new CompositeCall(host, key, host.options.resolve(mode, options), keepAlive)),
+    )
+  return { read: side((call) => acquireRead(call, fencedReads)), write: side(acquireWrite) }
+}

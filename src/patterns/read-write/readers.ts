@@ -1,0 +1,239 @@
+import type { Refusal } from '../../core/acquisition.js'
+import { ActiveLease } from '../../core/active-lease.js'
+import type { PatternHost } from '../../core/host.js'
+import { unconfirmedReleaseError } from '../../core/messages.js'
+import { releaseAfterWork } from '../../core/run.js'
+import { StoreUnavailableError, StoreUnsafeError } from '../../errors.js'
+import { sleep } from '../../runtime/environment.js'
+import type { Holding } from '../../store.js'
+import { backoff } from '../../util/backoff.js'
+import { onAbort } from '../../util/cancellation.js'
+import { LinkedList } from '../../util/linked-list.js'
+import { isPermanent } from '../../util/permanent-error.js'
+import { acquirePart, type CompositeCall, type CompositeResult, failure } from '../composite-call.js'
+import type { Parts } from '../composite-lease.js'
+import { PASSING_READER, SLOTS } from '../shared-keys.js'
+import { findWriter, outwaitReaders } from './passing-readers.js'
+import { ReaderSlot } from './reader-slot.js'
+
+/** The backoff while every slot is held. */
+const POLL = { baseMs: 20, capMs: 1_000 }
+
+type Outcome = Parts | (Refusal & { readonly isFinal?: true; readonly lostTurn?: true })
+
+type Share = Parts & { readonly slot: ReaderSlot }
+
+interface Reader {
+  readonly call: CompositeCall
+  /** Whether it needs a `readFence`. */
+  readonly isFenced: boolean
+  hadKey: boolean
+}
+
+/** A reader that waits while another one of this process waits at the store. */
+interface Follower {
+  readonly reader: Reader
+  /** Ends its wait. Without an outcome, it goes to the store itself. */
+  wake(outcome?: Promise<Outcome>): void
+}
+
+const readersByHost = new WeakMap<PatternHost, Map<string, Readers>>()
+
+/** Acquires a slot, or a share of one, unless a writer holds the key. */
+export function acquireRead(call: CompositeCall, isFenced: boolean): Promise<CompositeResult> {
+  const { host, key } = call
+  const byKey = readersByHost.get(host) ?? new Map<string, Readers>()
+  const readers = byKey.get(key) ?? new Readers(() => byKey.get(key) === readers && byKey.delete(key))
+  readersByHost.set(host, byKey.set(key, readers))
+  return readers.acquire({ call, isFenced, hadKey: false })
+}
+
+/** The readers of one key in one `Leases`. */
+class Readers {
+  readonly #onUnused: () => void
+  readonly #slots = new Set<ReaderSlot>()
+  readonly #taken = new Set<number>()
+  readonly #followers = new LinkedList<Follower>()
+  /** The reader that waits at the store. */
+  #leader: CompositeCall | undefined
+  /** Whether the leader is waiting for a slot. */
+  #isFull = false
+  #inspection: Promise<boolean> | undefined
+  #writerSearch: Promise<Holding | null> | undefined
+  #calls = 0
+
+  constructor(onUnused: () => void) {
+    this.#onUnused = onUnused
+  }
+
+  acquire(reader: Reader): Promise<CompositeResult> {
+    const { call } = reader
+    const acquire = async () => {
+      this.#calls++
+      const stopLooking = reader.isFenced ? outwaitReaders(call, () => this.#findWriter(call)) : undefined
+      try {
+        return await this.#acquire(reader)
+      } finally {
+        stopLooking?.()
+        if (this.#leader === call) this.#passLead()
+        this.#calls--
+        this.#discardIfUnused()
+      }
+    }
+    return call.run(acquire, (holder) => ` for reading: ${describeObstacle(holder, reader.hadKey)}`)
+  }
+
+  async #acquire(reader: Reader): Promise<Outcome> {
+    const { call } = reader
+    const { clock, random } = call.host.settings.environment
+    // A newcomer would take each slot that this process frees, before the readers of other processes see it.
+    const mustQueue = this.#isFull && !call.isOverdue
+    const canSkipKey = () => !reader.isFenced || this.#slotFor(call, true) !== undefined
+    if (!mustQueue && canSkipKey() && (await call.race(this.#isOpen(call))) && canSkipKey()) {
+      const outcome = await this.#takeSlot(reader, false)
+      if (!('isBusy' in outcome)) return outcome
+    }
+    for (let polls = 0; ; ) {
+      let outcome = await call.mayWait(this.#follow(reader))
+      if (!outcome) {
+        call.nextStep()
+        const request = { ...call.turnRequest, label: PASSING_READER }
+        const turn = await call.mayWait(acquirePart(call.host, call.key, request))
+        reader.hadKey = false
+        if (!(turn instanceof ActiveLease)) return this.#onRefused(call, turn)
+        outcome = await this.#admitAll(reader, turn)
+      }
+      if (!('isBusy' in outcome) || outcome.isFinal) return outcome
+      call.signal.throwIfAborted()
+      if (outcome.lostTurn && call.remainingMs > 0) continue
+      reader.hadKey = true
+      call.reportRefusal(outcome)
+      if (call.isOverdue || (!outcome.isBusy && !isTransient(outcome))) return outcome
+      if (this.#leader !== call) continue
+      this.#isFull = true
+      const delayMs = Math.min(backoff(polls++, random.next(), POLL), call.remainingMs)
+      await sleep(clock, delayMs, { signal: call.signal, keepAlive: true })
+    }
+  }
+
+  /** Affects only fairness: a wrong answer can delay somebody, but cannot admit a reader beside a writer. */
+  #isOpen({ host, key }: CompositeCall): Promise<boolean> {
+    this.#inspection ??= host
+      .inspect(key)
+      .then((holding) => !holding || holding.label === PASSING_READER)
+      // The acquisition of the key then decides whether to wait for the store, and creates the error.
+      .catch(() => false)
+      .finally(() => {
+        this.#inspection = undefined
+      })
+    return this.#inspection
+  }
+
+  #findWriter({ host, key }: CompositeCall): Promise<Holding | null> {
+    this.#writerSearch ??= findWriter(host, key).finally(() => {
+      this.#writerSearch = undefined
+    })
+    return this.#writerSearch
+  }
+
+  /** Resolves with nothing if the reader should try the key: as the leader, or once more because its time is up. */
+  #follow(reader: Reader): Promise<Outcome | undefined> | undefined {
+    const { call } = reader
+    call.signal.throwIfAborted()
+    const { remainingMs, host, signal } = call
+    if (remainingMs === 0) return undefined
+    this.#leader ??= call
+    if (this.#leader === call) return undefined
+    return new Promise((resolve) => {
+      const wake = (outcome?: Promise<Outcome>) => {
+        position.remove()
+        timer?.cancel()
+        unsubscribe()
+        resolve(outcome)
+      }
+      const position = this.#followers.push({ reader, wake })
+      const timer = Number.isFinite(remainingMs) ? host.settings.environment.clock.timer(remainingMs, wake) : undefined
+      const unsubscribe = onAbort(signal, wake)
+    })
+  }
+
+  /** A wait that fails early has met an error that each follower would otherwise have to discover in turn. */
+  #onRefused(call: CompositeCall, refusal: Refusal): Refusal {
+    if (!refusal.isBusy && !call.signal.aborted && call.remainingMs > 0)
+      for (const { wake } of this.#followers.toArray()) wake(Promise.resolve({ ...refusal, isFinal: true }))
+    return refusal
+  }
+
+  #passLead(): void {
+    const next = this.#followers.first
+    this.#leader = next?.reader.call
+    this.#isFull = false
+    next?.wake()
+  }
+
+  /** Tries a slot for each waiting reader. Never waits for one while it holds the key, which would starve writers. */
+  async #admitAll(leader: Reader, turn: ActiveLease): Promise<Outcome> {
+    const followers = this.#followers.toArray()
+    const readers = [leader, ...followers.map((each) => each.reader)]
+    const shares = readers.map((each) => this.#takeSlot(each, true))
+    const released = Promise.all(shares).then(() => releaseAfterWork(turn))
+    const outcomes = readers.map(async ({ call, isFenced }, index): Promise<Outcome> => {
+      const [share, result] = await Promise.all([shares[index] as Promise<Share | Refusal>, released])
+      if ('isBusy' in share || !isFenced) return share
+      if (turn.wasHeldUntilRelease) {
+        share.slot.readFence = turn.fence
+        return { ...share, readFence: turn.fence }
+      }
+      // A writer with a higher token may have run before the slot was granted.
+      call.host.track(share.release())
+      const error =
+        result === 'lost'
+          ? (turn.lost ?? turn.missingError())
+          : unconfirmedReleaseError(call.key, turn.unconfirmed?.error)
+      return { ...failure(error), lostTurn: true }
+    })
+    for (const [index, { wake }] of followers.entries()) wake(outcomes[index + 1])
+    return outcomes[0] as Promise<Outcome>
+  }
+
+  /** Never rejects. Without the key, a fenced reader needs a slot that already has a token. */
+  async #takeSlot({ call, isFenced }: Reader, hasKey: boolean): Promise<Share | Refusal> {
+    call.nextStep()
+    const slot = this.#slotFor(call, isFenced && !hasKey) ?? this.#createSlot(call, hasKey)
+    const share = slot.join()
+    const result = await call.race(slot.found).catch(failure)
+    if (result instanceof ActiveLease)
+      return { ...share, slot, leases: [result], readFence: isFenced ? slot.readFence : 0n }
+    call.host.track(share.release())
+    return result
+  }
+
+  #slotFor({ request }: CompositeCall, needsToken: boolean): ReaderSlot | undefined {
+    return [...this.#slots].find((slot) => slot.admits(request) && (!needsToken || slot.readFence !== 0n))
+  }
+
+  #createSlot(call: CompositeCall, hasKey: boolean): ReaderSlot {
+    const slot: ReaderSlot = new ReaderSlot(call, this.#taken, hasKey, () => {
+      this.#slots.delete(slot)
+      this.#discardIfUnused()
+    })
+    this.#slots.add(slot)
+    return slot
+  }
+
+  #discardIfUnused(): void {
+    if (this.#calls === 0 && this.#slots.size === 0) this.#onUnused()
+  }
+}
+
+function isTransient(refusal: Refusal): boolean {
+  const error = refusal.toError()
+  if (error instanceof StoreUnsafeError) return !isPermanent(error)
+  return error instanceof StoreUnavailableError && !isPermanent(error.cause)
+}
+
+function describeObstacle(holder: string | undefined, hadKey: boolean): string {
+  if (hadKey) return `all ${SLOTS} slots for readers are held`
+  if (holder === PASSING_READER) return 'other callers are waiting for it'
+  return holder === undefined ? 'a writer holds it or is waiting' : `the writer ${holder} holds it or is waiting`
+}

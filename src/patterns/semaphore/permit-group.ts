@@ -1,0 +1,108 @@
+import type { Refusal } from '../../core/acquisition.js'
+import { ActiveLease } from '../../core/active-lease.js'
+import { Lease } from '../../core/lease.js'
+import type { AcquireRequest } from '../../core/options.js'
+import * as check from '../../util/validate.js'
+import { Collection, collect } from '../collection.js'
+import type { CompositeCall, CompositeResult } from '../composite-call.js'
+import { type CompositeLease, ownParts } from '../composite-lease.js'
+import type { LeaseGroup } from '../group.js'
+import { RIVAL_RELEASE_MS } from '../group-acquisition.js'
+import { collectorKey } from '../shared-keys.js'
+import { withPrecedence } from './collector-precedence.js'
+import { isYielding, queueOf } from './permit-queue.js'
+
+/** Several permits of one semaphore, acquired by `runMany()` or `acquireMany()`. Losing one ends all. */
+export interface PermitGroup extends LeaseGroup {
+  /** The permits, each with its own key and fencing token. */
+  readonly permits: readonly Lease[]
+}
+
+/**
+ * Acquires several permits, all or none.
+ *
+ * Only the holder of the collector key waits while it holds permits, so callers cannot deadlock. It keeps each permit
+ * that it gets, so callers that need fewer cannot starve it.
+ */
+export function acquirePermits(call: CompositeCall, count: number, limit: number): Promise<CompositeResult> {
+  const { host, key } = call
+  const turnKey = collectorKey(key)
+  let hasTurn = false
+
+  const gather = async (collection: Collection, waitMs: number) => {
+    collection.signal.throwIfAborted()
+    const request: AcquireRequest = { ...call.partRequest, signal: collection.signal, waitMs }
+    let refusal: Refusal | undefined
+    const take = async () => {
+      const refused = collection.add(await queueOf(host, key, limit).acquire(request, false))
+      if (!refused || refusal) return
+      refusal = refused
+      collection.abort(refused)
+    }
+    call.nextStep()
+    await Promise.all(Array.from({ length: count }, take))
+    return refusal
+  }
+
+  const gatherInTurn = async (collection: Collection, graceEndsAt: number) => {
+    const waitMs = () => Math.max(call.remainingMs, Math.ceil(graceEndsAt - call.now()))
+    call.nextStep()
+    // As a semaphore, the key goes to other processes too on a store without a wait queue.
+    const turn = await queueOf(host, turnKey, 1).acquire({ ...call.turnRequest, waitMs: waitMs() }, false)
+    hasTurn = turn instanceof ActiveLease
+    if (!(turn instanceof ActiveLease)) return turn
+    collection.add(turn)
+    const refusal = await withPrecedence(call, () => gather(collection, waitMs()))
+    if (!refusal) await collection.release(turn)
+    return refusal
+  }
+
+  const acquire = async () => {
+    let graceEndsAt = Number.NEGATIVE_INFINITY
+    // While permits are plentiful, callers need not take turns. An attempt would not respect a yielded permit.
+    const isCollecting = await call.race(host.inspect(turnKey).then(Boolean, () => true))
+    if (!isCollecting && !isYielding(host, key, limit)) {
+      const startedAt = call.now()
+      const collection = new Collection(call)
+      // Any wait above 0 lets the search of a large semaphore hurry.
+      const refusal = await collection.run(() => gather(collection, Math.min(call.remainingMs, 1)))
+      if (!refusal) return collection.leases as [ActiveLease, ...ActiveLease[]]
+      hasTurn = true
+      // The missing permits may have gone to a rival that has failed too. Giving up now would make both lose.
+      if (refusal.isBusy && collection.leases.length > 0)
+        graceEndsAt = call.now() + RIVAL_RELEASE_MS + (call.now() - startedAt)
+      else if (call.remainingMs === 0) return refusal
+    }
+    return collect(call, (collection) => gatherInTurn(collection, graceEndsAt))
+  }
+
+  const describe = () =>
+    hasTurn ? `: fewer than ${count} of its ${limit} permits are free` : ': another caller is waiting for its permits'
+  return call.run(async () => {
+    const leases = await acquire()
+    return 'isBusy' in leases ? leases : ownParts(leases, call.observers, 0n)
+  }, describe)
+}
+
+export function createPermitGroup(core: CompositeLease): PermitGroup {
+  const whole = new Lease(core)
+  const permits = core.parts.map((part) => new Lease(part))
+  const byKey = new Map(permits.map((permit) => [permit.key, permit]))
+  return {
+    permits,
+    get signal() {
+      return whole.signal
+    },
+    get held() {
+      return whole.held
+    },
+    assertHeld: () => whole.assertHeld(),
+    get(key) {
+      const permit = byKey.get(key)
+      if (!permit) throw new RangeError(`key must be that of one of the permits, but got ${check.describeValue(key)}`)
+      return permit
+    },
+    release: () => whole.release(),
+    [Symbol.asyncDispose]: () => whole[Symbol.asyncDispose](),
+  }
+}

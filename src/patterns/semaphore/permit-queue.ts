@@ -1,0 +1,170 @@
+import { AsyncResource } from 'node:async_hooks'
+import type { Refusal } from '../../core/acquisition.js'
+import type { ActiveLease } from '../../core/active-lease.js'
+import { PartObservers } from '../../core/events.js'
+import { type AcquireResult, onCancel, type PatternHost } from '../../core/host.js'
+import type { AcquireRequest } from '../../core/options.js'
+import { AcquireTimeoutError } from '../../errors.js'
+import { sleep } from '../../runtime/environment.js'
+import { LazyAbortController } from '../../util/cancellation.js'
+import { LinkedList } from '../../util/linked-list.js'
+import { formatMs } from '../../util/message-style.js'
+import { CollectorPrecedence, PRECEDENCE_POLL_MS } from './collector-precedence.js'
+import { PermitSearch, type PermitWaiter } from './permit-search.js'
+import { Permits } from './permits.js'
+
+interface Waiter extends PermitWaiter {
+  readonly startedAt: number
+}
+
+/** The queues in use. Equal semaphores share one, so a program may create a semaphore for every call. */
+const queuesByHost = new WeakMap<PatternHost, Map<string, PermitQueue>>()
+
+const queueId = (key: string, limit: number): string => `${limit} ${key}`
+
+export function queueOf(host: PatternHost, key: string, limit: number): PermitQueue {
+  const queues = queuesByHost.get(host) ?? new Map<string, PermitQueue>()
+  const id = queueId(key, limit)
+  const queue = queues.get(id) ?? new PermitQueue(host, key, limit, () => queues.delete(id))
+  queuesByHost.set(host, queues.set(id, queue))
+  return queue
+}
+
+/** Returns whether this process is leaving one of the permits to other processes. */
+export const isYielding = (host: PatternHost, key: string, limit: number): boolean =>
+  queuesByHost.get(host)?.get(queueId(key, limit))?.isYielding ?? false
+
+/** The callers of one semaphore in one `Leases`, in order of arrival, and the limits on their waits. */
+class PermitQueue {
+  readonly #host: PatternHost
+  readonly #permits: Permits
+  readonly #precedence: CollectorPrecedence | undefined
+  /** The number of waiters that stand for a caller of several permits. They never defer to another. */
+  #collecting = 0
+  readonly #onUnused: () => void
+  readonly #waiters = new LinkedList<Waiter>()
+  /** The waiters whose time is up, numbered in order. They fail when a scan that began later finds no permit. */
+  readonly #expired = new Map<Waiter, number>()
+  #expirations = 0
+  #search: PermitSearch | undefined
+  #isServing = false
+  #lingering: LazyAbortController | undefined
+
+  constructor(host: PatternHost, key: string, limit: number, onUnused: () => void) {
+    this.#host = host
+    this.#permits = new Permits(host, key, limit)
+    if (this.#permits.mustYield || host.hasLimitedQueue) this.#precedence = new CollectorPrecedence(host, key)
+    this.#onUnused = onUnused
+  }
+
+  /** Whether a permit is being left to other processes. */
+  get isYielding(): boolean {
+    return this.#permits.isYielding
+  }
+
+  acquire(request: AcquireRequest, keepAlive: boolean): Promise<AcquireResult> {
+    const { clock } = this.#host.settings.environment
+    const { waitMs, signal } = request
+    this.#lingering?.abort()
+    const isPart = request.options.observers instanceof PartObservers
+    if (isPart) this.#collecting++
+    let trace = isPart ? undefined : this.#host.traceWait(this.#permits.key)
+    return new Promise((resolve) => {
+      const settle = (result: AcquireResult) => {
+        trace?.end(waiter.attempts, 'isBusy' in result ? result : undefined)
+        trace = undefined
+        if (position.remove() && isPart) this.#collecting--
+        timer?.cancel()
+        unsubscribe()
+        this.#expired.delete(waiter)
+        this.#search?.onWaiterLeft()
+        resolve(result)
+      }
+      const expire = () => {
+        this.#expired.set(waiter, ++this.#expirations)
+        if (this.#search && waitMs > 0) this.#search.isOverdue = true
+        this.#search?.wake()
+      }
+      const context = new AsyncResource('HoldfastPermit')
+      const waiter: Waiter = { request, keepAlive, startedAt: clock.now(), context, attempts: 0, settle }
+      const position = this.#waiters.push(waiter)
+      const unsubscribe = onCancel(this.#host, signal, (reason) => settle({ isBusy: false, toError: () => reason }))
+      const timer = waitMs > 0 && Number.isFinite(waitMs) ? clock.timer(waitMs, expire) : undefined
+      if (waitMs === 0) expire()
+      if (!this.#isServing) void this.#serve()
+    })
+  }
+
+  async #serve(): Promise<void> {
+    this.#isServing = true
+    // A caller that has just awaited a release can get here before that release is recorded.
+    await Promise.resolve()
+    while (this.#waiters.size > 0) await this.#findPermits()
+    this.#search = undefined
+    this.#isServing = false
+    await this.#discardIfUnused()
+  }
+
+  async #findPermits(): Promise<void> {
+    const onGranted = (index: number, lease: ActiveLease) => void this.#hold(index, lease)
+    const search = new PermitSearch(this.#host, this.#permits, this.#waiters, onGranted)
+    this.#search = search
+    while (!search.isStopped) {
+      if (this.#mustDeferToCollector()) {
+        await search.suspend(PRECEDENCE_POLL_MS)
+        continue
+      }
+      const expirations = this.#expirations
+      search.isOverdue = [...this.#expired.keys()].some(({ request }) => request.waitMs > 0)
+      const result = await search.scan(this.#expired.size > 0)
+      if (search.isStopped) return
+      if (result !== 'partial') this.#refuseExpired(expirations, result)
+      if (search.isStopped) return
+      await search.wait()
+    }
+  }
+
+  /** Whether a caller of several permits in another process goes first. */
+  #mustDeferToCollector(): boolean {
+    if (!this.#precedence || this.#collecting > 0 || this.#expired.size > 0) return false
+    // A loop that reuses its own permit never waits, and must defer too.
+    this.#precedence.refresh()
+    return this.#precedence.isAheadOf((this.#waiters.first as Waiter).startedAt)
+  }
+
+  /** Fails the waiters whose time was up before the scan began, which are those numbered up to `last`. */
+  #refuseExpired(last: number, result: 'full' | Refusal): void {
+    for (const [waiter, number] of this.#expired)
+      if (number <= last) waiter.settle(result === 'full' ? this.#fullRefusal(waiter) : result)
+  }
+
+  async #hold(index: number, lease: ActiveLease): Promise<void> {
+    await this.#permits.hold(index, lease)
+    this.#search?.wake()
+    await this.#discardIfUnused()
+  }
+
+  async #discardIfUnused(): Promise<void> {
+    if (this.#isServing || this.#permits.heldCount > 0) return
+    // A loop that releases and reacquires must find its history, or it would never yield or defer to a collector.
+    if (this.#precedence) {
+      const signal = new LazyAbortController()
+      this.#lingering?.abort()
+      this.#lingering = signal
+      await sleep(this.#host.settings.environment.clock, this.#permits.yieldMs, { signal })
+      if (signal.aborted) return
+    }
+    this.#onUnused()
+  }
+
+  #fullRefusal({ startedAt, attempts }: Waiter): Refusal {
+    const { key, limit } = this.#permits
+    const waitedMs = Math.round(this.#host.settings.environment.clock.now() - startedAt)
+    const toError = () =>
+      new AcquireTimeoutError(
+        `could not acquire ${JSON.stringify(key)}: every permit is held (limit ${limit}, waited ${formatMs(waitedMs)})`,
+        { key, holder: undefined, waitedMs, attempts },
+      )
+    return { isBusy: true, toError }
+  }
+}

@@ -1,0 +1,102 @@
+import type { ActiveLease } from '../../core/active-lease.js'
+import type { PatternHost } from '../../core/host.js'
+
+/**
+ * Without a wait queue in the store, a process that reuses its own permits would always beat waiters that poll. It
+ * therefore leaves one such permit free at this interval, for longer than their poll interval.
+ */
+const YIELD_EVERY_POLLS = 4
+/** Up to this limit, permits are tried in numeric order. */
+const SEQUENTIAL_LIMIT = 8
+
+/** What this process knows about the permits of one semaphore, and the order in which to try them. */
+export class Permits {
+  readonly key: string
+  readonly limit: number
+  readonly mustYield: boolean
+  readonly yieldMs: number
+  readonly #host: PatternHost
+  readonly #held = new Set<number>()
+  /** The permits that this process has released and not tried since. They are the most likely to be free. */
+  readonly #released = new Set<number>()
+  /** Differs between processes, so that one does not have to step through all the permits that another has taken. */
+  readonly #stride: number
+  #cursor = 0
+  readonly #reusing = new Set<number>()
+  #yielded: number | undefined
+  #yieldedAt: number
+
+  constructor(host: PatternHost, key: string, limit: number) {
+    this.key = key
+    this.limit = limit
+    this.mustYield = host.traits.order !== 'fifo' && host.traits.scope !== 'process'
+    this.yieldMs = host.poll.capMs + 50
+    this.#host = host
+    this.#yieldedAt = this.#now()
+    this.#stride = limit <= SEQUENTIAL_LIMIT ? 1 : Math.floor(host.settings.environment.random.next() * limit)
+    while (gcd(this.#stride, limit) !== 1) this.#stride++
+  }
+
+  get heldCount(): number {
+    return this.#held.size
+  }
+
+  /** Yields each permit that this process does not hold, continuing where the previous pass stopped. */
+  *candidates(): Generator<number, void> {
+    const seen = new Set<number>()
+    for (let steps = 0, next = this.#cursor; this.#held.size < this.limit; ) {
+      // A permit can be released at any point of a pass.
+      for (const index of this.released()) {
+        seen.add(index)
+        yield index
+      }
+      if (steps++ === this.limit) return
+      const index = next
+      next = this.#cursor = (index + this.#stride) % this.limit
+      if (!this.#held.has(index) && !seen.has(index)) yield index
+    }
+  }
+
+  /** Yields each permit that this process has released and not tried since. */
+  *released(): Generator<number, void> {
+    for (const index of this.#released) {
+      this.#released.delete(index)
+      this.#reusing.add(index)
+      yield index
+    }
+  }
+
+  get isYielding(): boolean {
+    return this.#yielded !== undefined && this.isYielded(this.#yielded)
+  }
+
+  /** Returns whether the permit is being left to other processes. */
+  isYielded(index: number): boolean {
+    return index === this.#yielded && this.#now() < this.#yieldedAt + this.yieldMs
+  }
+
+  /** Records the permit as held, and resolves after its release. */
+  async hold(index: number, lease: ActiveLease): Promise<void> {
+    const wasReused = this.#reusing.delete(index)
+    this.#held.add(index)
+    this.#released.delete(index)
+    await lease.releaseStarted
+    await lease.releaseOnce()
+    this.#held.delete(index)
+    this.#released.add(index)
+    if (
+      !this.mustYield ||
+      !wasReused ||
+      this.#now() < this.#yieldedAt + this.yieldMs + YIELD_EVERY_POLLS * this.#host.poll.capMs
+    )
+      return
+    this.#yielded = index
+    this.#yieldedAt = this.#now()
+  }
+
+  #now(): number {
+    return this.#host.settings.environment.clock.now()
+  }
+}
+
+const gcd = (a: number, b: number): number => (b === 0 ? a : gcd(b, a % b))

@@ -1,0 +1,91 @@
+import type { Refusal } from '../../core/acquisition.js'
+import { leaseOrThrow, optionsAndWork, type PatternHost } from '../../core/host.js'
+import { ACQUIRE_OPTIONS, type AcquireOptions } from '../../core/options.js'
+import { runWithLease } from '../../core/run.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
+import * as check from '../../util/validate.js'
+import { Acquirer } from '../acquirer.js'
+import { CompositeCall } from '../composite-call.js'
+import type { CompositeLease } from '../composite-lease.js'
+import { acquirePermits, createPermitGroup, type PermitGroup } from './permit-group.js'
+import { queueOf } from './permit-queue.js'
+
+export interface SemaphoreOptions {
+  /** The number of permits, from 1 to 10,000. If processes disagree, the largest limit applies. */
+  readonly limit: number
+}
+
+type ManyWork<T> = (group: PermitGroup) => T | PromiseLike<T>
+
+export const SEMAPHORE_OPTIONS = ['limit']
+export const MAX_LIMIT = 10_000
+
+/** Admits up to `limit` holders. Each permit is a lease on a key of its own. Created by `Leases.semaphore`. */
+export class Semaphore extends Acquirer {
+  readonly #host: PatternHost
+  readonly #key: string
+  readonly #limit: number
+
+  /** Use `Leases.semaphore`. */
+  constructor(host: PatternHost, key: string, options: SemaphoreOptions) {
+    check.key(key)
+    check.knownOptions('semaphore', options, SEMAPHORE_OPTIONS)
+    check.integer('limit', options.limit, [1, MAX_LIMIT])
+    super((mode, given, keepAlive) => {
+      const request = host.options.resolve(mode, given)
+      host.assertOpen()
+      request.signal?.throwIfAborted()
+      return queueOf(host, key, this.#limit).acquire(request, keepAlive)
+    })
+    this.#host = host
+    this.#key = key
+    this.#limit = options.limit
+  }
+
+  /** Acquires `count` permits, all or none, within one `waitMs`. The caller must release the group. */
+  async acquireMany(count: number, options?: AllowUndefined<AcquireOptions>): Promise<PermitGroup> {
+    return createPermitGroup(leaseOrThrow(await this.#acquireMany('acquireMany', count, options, false)))
+  }
+
+  /**
+   * Like `run()`, for `count` permits. Callers cannot deadlock on permits that each has partly acquired.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * await leases.semaphore('gpus', { limit: 5 }).runMany(3, ({ permits }) => console.log(permits.length))
+   * ```
+   */
+  runMany<T>(count: number, work: ManyWork<T>): Promise<T>
+  runMany<T>(count: number, options: AllowUndefined<AcquireOptions> | undefined, work: ManyWork<T>): Promise<T>
+  async runMany<T>(
+    count: number,
+    first?: AllowUndefined<AcquireOptions> | ManyWork<T>,
+    second?: ManyWork<T>,
+  ): Promise<T> {
+    if (typeof count === 'function' || (typeof count === 'object' && count !== null))
+      throw new TypeError('runMany: the count is missing; pass the number of permits first, as in runMany(2, work)')
+    const [options, work] = optionsAndWork<AllowUndefined<AcquireOptions>, ManyWork<T>>(
+      'runMany',
+      ACQUIRE_OPTIONS,
+      first,
+      second,
+    )
+    const lease = leaseOrThrow(await this.#acquireMany('runMany', count, options, true))
+    return await runWithLease(lease, () => work(createPermitGroup(lease)))
+  }
+
+  #acquireMany(
+    method: string,
+    count: number,
+    options: AllowUndefined<AcquireOptions> | undefined,
+    keepAlive: boolean,
+  ): Promise<CompositeLease | Refusal> {
+    const [host, key, limit] = [this.#host, this.#key, this.#limit]
+    check.integer('count', count, [1, limit], undefined, ", the semaphore's limit")
+    const call = new CompositeCall(host, key, host.options.resolve('wait', options, method), keepAlive)
+    return acquirePermits(call, count, limit)
+  }
+}
