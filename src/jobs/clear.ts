@@ -24,7 +24,11 @@ export interface ClearHistoryOptions {
 export const CLEAR_HISTORY_OPTIONS = ['futureSlots']
 
 /** Also replaces a damaged record. */
-export async function clearHistory(jobs: Jobs, key: string, options: AllowUndefined<ClearHistoryOptions>) {
+export async function clearHistory(
+  jobs: Jobs,
+  key: string,
+  options: AllowUndefined<ClearHistoryOptions>,
+): Promise<boolean> {
   jobs.checkCall('clearHistory()', key)
   checkCallOptions('clearHistory', options, CLEAR_HISTORY_OPTIONS)
   const { futureSlots = false } = options

@@ -53,7 +53,12 @@ export async function readReplicas(jobs: Jobs): Promise<Replica[]> {
 }
 
 /** Makes no further request once `signal` has aborted. */
-export async function readStatus(jobs: Jobs, key: string, level: DetailLevel = 'none', signal?: AbortSignal) {
+export async function readStatus(
+  jobs: Jobs,
+  key: string,
+  level: DetailLevel = 'none',
+  signal?: AbortSignal,
+): Promise<JobStatus | null> {
   jobs.checkCall('history()', key)
   const records = Promise.all([jobs.peek(key), jobs.peekSlots(key)])
   return jobs.sideRecords.forCaller(statusWith(jobs, key, records, level, replicaListFor(jobs, level), signal))
@@ -131,8 +136,12 @@ function isListed(value: string): boolean {
   return !stored || stored.runs.length + stored.schedules.length > 0
 }
 
-/** Yields keys and values. A store may ignore most of the filter, so each value is checked again. */
-async function* listValues({ host, clock, sideRecords }: Jobs, prefix: string, until = Number.POSITIVE_INFINITY) {
+/** A store may ignore most of the filter, so each value is checked again. */
+async function* listValues(
+  { host, clock, sideRecords }: Jobs,
+  prefix: string,
+  until = Number.POSITIVE_INFINITY,
+): AsyncGenerator<[key: string, value: string]> {
   const { namespace } = host.settings
   const { dispatcher } = sideRecords.registry
   // This detects an outage within the usual timeout.
@@ -152,6 +161,6 @@ async function* listValues({ host, clock, sideRecords }: Jobs, prefix: string, u
   for await (const value of values) {
     const owner = ownerOf(value)
     if ((owner.namespace ?? namespace) === namespace && owner.key?.startsWith(prefix) !== false)
-      yield [owner.key ?? UNKNOWN_KEY, value] as const
+      yield [owner.key ?? UNKNOWN_KEY, value]
   }
 }

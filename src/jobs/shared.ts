@@ -26,7 +26,8 @@ export const JOBS_REVISION = 3
 /**
  * These members of the returned objects are frozen too:
  * - `HistoryRecord`: `key`, `runs`, `schedules`, `floor`, `cleared`, `retainMs`, `restore`, `runsOf`, `putRun`,
- *   `keepPromise`, `addMisses`, `attemptsAt`, `hasAttemptsSince`, `countAttempt`, `registration`, `register`, `advance`.
+ *   `keepPromise`, `addMisses`, `attemptsAt`, `hasAttemptsSince`, `countAttempt`, `registration`, `register` and
+ *   `advance`.
  * - `SlotRecord`: `has`, `hasRun`, `promiseOf`.
  * - `HistoryWriter`: `open`, `update`.
  */

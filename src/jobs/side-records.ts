@@ -43,7 +43,11 @@ export class SideRecords {
   }
 
   /** Makes one request. After `close()` it is refused, also if it was waiting in the dispatcher's queue. */
-  call<T>(action: string, send: (call: CallContext) => Promise<T> | undefined, timeoutMs = this.patienceMs) {
+  call<T>(
+    action: string,
+    send: (call: CallContext) => Promise<T> | undefined,
+    timeoutMs = this.patienceMs,
+  ): Promise<T | undefined> {
     const isRefused = () => this.#isClosed && this.#callers === 0
     if (isRefused()) return Promise.reject(closedError('closed'))
     const sendIfOpen = async (call: CallContext) => (isRefused() ? Promise.reject(closedError('closed')) : send(call))

@@ -11,7 +11,7 @@ const MAX_ENDS = 10
 
 export interface SaveRules {
   readonly signal: Cancellation
-  /** Returns the pause before a try, or `undefined` to give up. `refusals` counts those that an outage cannot explain. */
+  /** Returns the pause before a try, or `undefined` to give up. `refusals` leaves out the failures of outages. */
   pauseMs(tries: number, refusals: number): number | undefined
   onSaved?(): void
 }

@@ -313,7 +313,7 @@ export class ScheduledJob implements AsyncDisposable {
   }
 
   /** Lets the runner try once, and reports how that ends. Resolves with the run, if it started. */
-  async #tryStart({ begin, readAhead, ...due }: StartCandidate) {
+  async #tryStart({ begin, readAhead, ...due }: StartCandidate): Promise<SlotRun | undefined> {
     const { jobs, key, request, stopped } = this.#context
     let started: StartedRun | undefined
     let failure: { readonly error: unknown } | undefined

@@ -12,7 +12,7 @@ const MAX_STARTING = 32
 const LAST_CHANCE_MS = 10_000
 /** Lets the timers of all the jobs that are due together fire, so that their deadlines can be compared. */
 const GATHER_MS = 10
-/** Reading a history first pays if other replicas take this share of the times. Each try has this weight in the share. */
+/** Reading a history first pays if other replicas take this share of the times. `weight` is that of the latest try. */
 const RIVALRY = { share: 0.4, weight: 1 / 8 }
 
 /** A schedule. The queue wakes it when it may start. */
@@ -39,7 +39,7 @@ export class StartQueue {
   readonly #environment: Environment
   readonly #waiting = new Map<Starter, Place>()
   readonly #byDeadline = new TimerHeap<Place>()
-  /** The polls of refused schedules, in order of arrival. They go last, or jobs that run elsewhere could take every place. */
+  /** Polls after a refusal, in order of arrival. They go last, or jobs that run elsewhere could take every place. */
   readonly #last = new Set<Place>()
   readonly #starting = new Set<Starter>()
   readonly #running = new Set<Starter>()
