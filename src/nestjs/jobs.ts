@@ -1,6 +1,6 @@
 /** Runs the methods with `@DistributedCron`, and logs where they behave differently than with `@Cron`. */
 
-import { listsEveryDay, splitZone } from '../jobs/schedule/expression.js'
+import { isInterval, listsEveryDay, splitZone } from '../jobs/schedule/expression.js'
 import { type ScheduledJob, schedule } from '../jobs/schedule/index.js'
 import { JOBS } from '../jobs/shared.js'
 import type { Leases } from '../leases.js'
@@ -37,13 +37,14 @@ export class MethodJobs {
     const { cron, title } = job
     const { name, disabled: _disabled, waitForCompletion: _waits, ...given } = job.options
     const log = loggerOf(name)
-    const timeZone = given.timeZone ?? splitZone(cron).zone ?? hostZone()
+    const timeZone = given.timeZone ?? splitZone(cron).zone ?? (isInterval(cron.trim()) ? 'UTC' : hostZone())
     const options = { ...given, cron, timeZone, onError: given.onError ?? ((error: unknown) => log.error(error)) }
     this.#schedules.push(schedule(leases, name, options, (lease, run) => this.#run(leases, job, { ...run, lease })))
     if (listsEveryDay(splitZone(cron).cron))
       throw new RangeError(`"${cron}" would run daily, but @Cron ignores a field that lists every day; write * for it`)
-    const note = changesClocks(timeZone) ? ". When the clocks change, it follows Debian's cron and not @Cron" : ''
-    log.log(`Scheduled ${title} for "${cron}" in ${timeZone}, one run at a time across all replicas${note}`)
+    const zone = isInterval(splitZone(cron).cron) ? 'UTC' : timeZone
+    const note = changesClocks(zone) ? ". When the clocks change, it follows Debian's cron and not @Cron" : ''
+    log.log(`Scheduled ${title} for "${cron}" in ${zone}, one run at a time across all replicas${note}`)
   }
 
   async #run(leases: Leases, job: JobMethod, run: CronRun): Promise<void> {

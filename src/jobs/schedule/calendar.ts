@@ -4,12 +4,13 @@ import { BoundedMap } from '../../util/bounded-map.js'
 import { optionName } from '../../util/message-style.js'
 import * as check from '../../util/validate.js'
 import { dateFormatOf } from '../run/slot-plan.js'
-import { CRONER_OPTIONS, otherMeaning, splitZone, toCronerPattern } from './expression.js'
+import { CRONER_OPTIONS, intervalMs, isInterval, otherMeaning, splitZone, toCronerPattern } from './expression.js'
 
 /** Leaves room for several schedules in a history. */
 const MAX_EXPRESSION_BYTES = 200
 const MAX_PERIODS = 8
 const MAX_SHARED = 256
+const HOUR_MS = 3_600_000
 const HALF_YEAR_MS = 182 * 86_400_000
 
 const shared = new BoundedMap<string, Calendar>(MAX_SHARED)
@@ -18,10 +19,12 @@ const shared = new BoundedMap<string, Calendar>(MAX_SHARED)
 export class Calendar {
   readonly cron: string
   readonly timeZone: string
-  readonly #croner: Cron
+  /** The length of an interval, or the parsed expression. */
+  readonly #rule: number | Cron
+  /** The zone that was asked for, which an interval ignores. */
+  readonly #givenZone: string | undefined
   /** Recent planned times, each with its successor, because a computation in a time zone is slow. */
   #periods: readonly { readonly from: number; readonly to: number }[] = []
-  readonly #hasDefaultZone: boolean
   #ambiguity: { readonly latest: number; readonly text: string } | undefined
   #hostZone: { readonly variable: string | undefined; readonly name: string | undefined } | undefined
 
@@ -43,28 +46,30 @@ export class Calendar {
     const { cron: expression, zone } = splitZone(cron)
     if (timeZone !== undefined) dateFormatOf(timeZone)
     this.cron = expression
-    this.timeZone = zone ?? (timeZone as string | undefined) ?? 'UTC'
-    this.#hasDefaultZone = (zone ?? timeZone) === undefined
+    this.#givenZone = zone ?? (timeZone as string | undefined)
+    // Replicas that name different zones for one interval still have the same schedule.
+    this.timeZone = isInterval(expression) ? 'UTC' : (this.#givenZone ?? 'UTC')
     if (zone !== undefined) checkNamedZone(zone, timeZone)
-    this.#croner = new Cron(toCronerPattern(expression), { ...CRONER_OPTIONS, timezone: this.timeZone })
-    dropYearTable(this.#croner)
-    if (!this.#croner.nextRun(new Date(wallMs)))
+    this.#rule = isInterval(expression) ? intervalMs(expression) : newCroner(expression, this.timeZone)
+    if (this.next(wallMs) === Number.MAX_SAFE_INTEGER)
       throw new NoSuchDateError(`the cron expression "${this.cron}" never matches: its month has no such day of month`)
   }
 
   /** Returns the first planned time after `time`. */
   next(time: number): number {
+    if (typeof this.#rule === 'number') return this.latest(time) + this.#rule
     for (const { from, to } of this.#periods) if (time >= from && time < to) return to
-    const next = this.#croner.nextRun(new Date(time))?.getTime() ?? Number.MAX_SAFE_INTEGER
+    const next = this.#rule.nextRun(new Date(time))?.getTime() ?? Number.MAX_SAFE_INTEGER
     if (this.#periods.some(({ to }) => to === time)) this.#remember(time, next)
     return next
   }
 
   /** Returns the last planned time at or before `time`. */
   latest(time: number): number {
+    if (typeof this.#rule === 'number') return Math.floor(time / this.#rule) * this.#rule
     for (const { from, to } of this.#periods) if (time >= from && time < to) return from
     // Croner excludes the second of the reference.
-    const [previous] = this.#croner.previousRuns(1, new Date(Math.floor(time / 1000) * 1000 + 1000))
+    const [previous] = this.#rule.previousRuns(1, new Date(Math.floor(time / 1000) * 1000 + 1000))
     const latest = previous?.getTime() ?? Number.MIN_SAFE_INTEGER
     this.#remember(latest, this.next(time))
     return latest
@@ -72,12 +77,13 @@ export class Calendar {
 
   /** Returns a warning with the next three times, if another scheduler would compute other ones. */
   describeAmbiguity(wallMs: number): string | undefined {
+    if (typeof this.#rule === 'number') return this.#describeIgnoredZone(this.#rule, wallMs)
     const meaning = otherMeaning(this.cron)
     if (meaning === undefined) return undefined
     const latest = this.latest(wallMs)
     if (this.#ambiguity?.latest === latest) return this.#ambiguity.text
     const format = new Intl.DateTimeFormat('en-GB', { timeZone: this.timeZone, dateStyle: 'full', timeStyle: 'medium' })
-    const times = this.#croner.nextRuns(3, new Date(wallMs)).map((time) => format.format(time))
+    const times = this.#rule.nextRuns(3, new Date(wallMs)).map((time) => format.format(time))
     const text =
       `The cron expression "${this.cron}" means something else in another scheduler. ` +
       `Its next times in ${this.timeZone} are ${times.join('; ')}. ${meaning}.`
@@ -85,9 +91,18 @@ export class Calendar {
     return text
   }
 
+  /** Whoever names a zone for several hours or days expects them to begin at its midnight. */
+  #describeIgnoredZone(everyMs: number, wallMs: number): string | undefined {
+    if ((this.#givenZone ?? 'UTC') === 'UTC' || everyMs <= HOUR_MS || everyMs % HOUR_MS !== 0) return undefined
+    return (
+      `The interval "${this.cron}" counts from 1970 in UTC, and ignores the zone ${this.#givenZone}. Its next time is ` +
+      `${new Date(this.next(wallMs)).toJSON()}. For local times, write a cron expression. Otherwise use the zone UTC.`
+    )
+  }
+
   /** Returns the host's zone if no zone was given, and the expression would have other times in the host's. */
   ignoredHostZone(wallMs: number): string | undefined {
-    if (!this.#hasDefaultZone) return undefined
+    if (this.#givenZone !== undefined) return undefined
     const variable = process.env.TZ
     if (this.#hostZone && this.#hostZone.variable === variable) return this.#hostZone.name
     // The zone is undefined or unknown if TZ is not an IANA name.
@@ -111,10 +126,12 @@ export class Calendar {
   }
 }
 
-/** Croner keeps 80 kB of flags for the years of each pattern, but does not read them if every year matches. */
-function dropYearTable(croner: Cron): void {
+function newCroner(expression: string, timezone: string): Cron {
+  const croner = new Cron(toCronerPattern(expression), { ...CRONER_OPTIONS, timezone })
+  // Croner keeps 80 kB of flags for the years of each pattern, but does not read them if every year matches.
   const pattern = (croner as unknown as { _states?: { pattern?: CronPattern } })._states?.pattern
   if (pattern?.starYear) pattern.year = []
+  return croner
 }
 
 function checkNamedZone(zone: string, option: unknown): void {

@@ -1,13 +1,16 @@
 /** Reads a cron expression, and rewrites it in the form for which Croner computes the intended times. */
 import { Cron, CronPattern } from 'croner'
 import { errorMessage } from '../../util/error-message.js'
+import { DAY_MS, MAX_RETAIN_MS } from '../slot-record.js'
 
 export const CRONER_OPTIONS = { mode: '5-or-6-parts', fixedTimeRule: 'no-wildcard' } as const
 
 const FIELD_NAMES: Record<string, string> = { day: 'day of month', dayOfWeek: 'day of week' }
 /** The last value of each field from the seconds to the month. Schedulers disagree on where a week ends. */
 const LAST_VALUES = [59, 59, 23, 31, 12]
-const UNIT_SECONDS: Record<string, number> = { s: 1, m: 60, h: 3600, d: 86_400 }
+const UNIT_MS: Record<string, number> = { s: 1_000, m: 60_000, h: 3_600_000, d: DAY_MS }
+/** The slots of a job must be kept for two periods. */
+const MAX_INTERVAL_DAYS = MAX_RETAIN_MS / DAY_MS / 2
 const FULL_NAMES = new RegExp(
   'january|february|march|april|june|july|august|september|october|november|december|' +
     '(?:sun|mon|tues|wednes|thurs|fri|satur)day',
@@ -16,7 +19,9 @@ const FULL_NAMES = new RegExp(
 /** A step from one value, such as `0/15`. */
 const OPEN_STEP = /(?<=^|,)(\d+|[a-z]{3})(?=\/)/gi
 
-const FORMS = 'write five fields, as in "30 2 * * *", six with seconds first, or a nickname such as @daily'
+const FORMS =
+  'write five fields, as in "30 2 * * *", six with seconds first, a nickname such as @daily, ' +
+  'or an interval such as "@every 45m"'
 
 /** Separates a leading `CRON_TZ=` or `TZ=` from the expression, whose white space is normalized. */
 export function splitZone(text: string): { cron: string; zone: string | undefined } {
@@ -56,14 +61,8 @@ export function toCronerPattern(cron: string): string {
 /** Says what to write instead of a form that only another scheduler accepts. */
 function adviceOnForeignForm(cron: string): string | undefined {
   if (cron === '@reboot') return 'it names no time. To keep one process running among several hosts, use elect'
-  if (/^(?:@every\b|rate ?\()/.test(cron)) {
-    const same = withPeriod(intervalSeconds(cron))
-    const advice = same
-      ? `Write "${same}"`
-      : 'Write times, as in "*/5 * * * *". For a period that does not divide a minute, an hour or a day, ' +
-        'call once() with everyMs, or holdfast run --once-per, from your own timer'
-    return `a schedule names times on the clock, not an interval. ${advice}`
-  }
+  const [, count, unit] = /^rate ?\((\d+) ([mhd])[a-z]+\)$/.exec(cron) ?? []
+  if (/^rate ?\(/.test(cron)) return `write an interval as "@every ${count ?? 5}${unit ?? 'm'}"`
   if (cron.startsWith('cron(')) return `write it without "cron(" and ")". ${EVENT_BRIDGE}`
   if (/^(?:\S+ ){6}(?:\*|\d{4})[\d,/-]*$/.test(cron))
     return (
@@ -73,22 +72,20 @@ function adviceOnForeignForm(cron: string): string | undefined {
   return undefined
 }
 
-/** Reads `@every 1h30m` or `rate(5 minutes)`. Returns 0 for anything else. */
-function intervalSeconds(cron: string): number {
-  if (!/^(?:@every (?:\d+[smhd])+|rate ?\(\d+ (?:minute|hour|day)s?\))$/.test(cron)) return 0
-  const parts = [...cron.matchAll(/(\d+) ?([smhd])/g)]
-  return parts.reduce((sum, [, count, unit = '']) => sum + Number(count) * (UNIT_SECONDS[unit] ?? 0), 0)
-}
+export const isInterval = (cron: string): boolean => /^@every/i.test(cron)
 
-/** A step starts again with each minute, hour or day, so only a period that divides one of them has an expression. */
-function withPeriod(seconds: number): string | undefined {
-  const step = (unit: number, range: number) =>
-    seconds % unit === 0 && seconds < range && range % seconds === 0 && (seconds === unit ? '*' : `*/${seconds / unit}`)
-  const [second, minute, hour] = [step(1, 60), step(60, 3600), step(3600, 86_400)]
-  if (second) return `${second} * * * * *`
-  if (minute) return `${minute} * * * *`
-  if (hour) return `0 ${hour} * * *`
-  return seconds === 86_400 ? '0 0 * * *' : undefined
+/**
+ * Returns the length of an interval such as `@every 1h30m`.
+ * @throws {RangeError} if it is invalid.
+ */
+export function intervalMs(cron: string): number {
+  const parts = /^ (?:\d+[smhd])+$/.test(cron.slice('@every'.length)) ? [...cron.matchAll(/(\d+)([smhd])/g)] : []
+  const ms = parts.reduce((sum, [, count, unit = '']) => sum + Number(count) * (UNIT_MS[unit] ?? 0), 0)
+  if (ms > 0 && ms <= MAX_INTERVAL_DAYS * DAY_MS) return ms
+  throw new RangeError(
+    `the interval ${JSON.stringify(cron)} is invalid: write whole numbers with the units s, m, h and d, ` +
+      `as in "@every 45m" or "@every 1h30m", for 1 second to ${MAX_INTERVAL_DAYS} days`,
+  )
 }
 
 /**

@@ -10,7 +10,7 @@ import { Calendar } from './calendar.js'
 
 /** The options of `schedule()`. Those of an acquisition apply to each run. */
 export interface ScheduleOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
-  /** Five fields, six with seconds first, or a nickname such as `@daily`. */
+  /** Five fields, six with seconds first, a nickname such as `@daily`, or an interval such as `@every 45m`. */
   readonly cron: string
   /** An IANA name. Default: the zone after `CRON_TZ=` in `cron`, or `'UTC'`, whatever the zone of the host. */
   readonly timeZone?: string

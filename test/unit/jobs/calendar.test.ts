@@ -1,6 +1,7 @@
 /** The meaning of cron expressions: clock changes, other schedulers' syntax, and the warnings about it. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { planSlot } from '../../../src/jobs/run/slot-plan.js'
 import { Calendar } from '../../../src/jobs/schedule/calendar.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { SeededRandom } from '../../../src/simulation/random.js'
@@ -106,29 +107,47 @@ test('explains what it refuses', () => {
     assert.throws(() => new Calendar(cron, zone, 0), { name: 'RangeError', message })
 })
 
-test("offers a cron expression for another scheduler's interval, if one has the same period", () => {
-  for (const [given, advice, periodMs] of [
-    ['@every 5m', '*/5 * * * *', 300_000],
-    ['@every 20s', '*/20 * * * * *', 20_000],
-    ['@every 120m', '0 */2 * * *', 7_200_000],
-    ['@every 0h1m60s', '*/2 * * * *', 120_000],
-    ['@every 24h', '0 0 * * *', 86_400_000],
-    ['rate(5 minutes)', '*/5 * * * *', 300_000],
-    ['rate(1 hour)', '0 * * * *', 3_600_000],
-    ['Rate(1 day)', '0 0 * * *', 86_400_000],
-  ] as const) {
-    assert.throws(
-      () => new Calendar(given, undefined, 0),
-      (error) => error instanceof RangeError && error.message.endsWith(`Write "${advice}"`),
-      given,
-    )
-    const start = Date.parse(NEW_YEAR)
-    const calendar = new Calendar(advice, undefined, start)
-    for (let time = start; time < start + 70 * periodMs; time += periodMs)
-      assert.equal(calendar.next(time), time + periodMs, given)
-  }
-  for (const given of ['@every 7m', '@every 1h30m', 'rate(2 days)', '@every 5ms', '@every 1.5h', '@every 0s', '@every'])
-    assert.throws(() => new Calendar(given, undefined, 0), { name: 'RangeError', message: /--once-per/ }, given)
+test('an interval has the multiples of its length, like the slots of once(), in every zone', () => {
+  for (const [cron, everyMs] of [
+    ['@every 45m', 2_700_000],
+    [' @EVERY  1h30m ', 5_400_000],
+    ['@every 1s', 1_000],
+    ['@every 0h1m60s', 120_000],
+    ['CRON_TZ=Asia/Kolkata @every 14d', 1_209_600_000],
+  ] as const)
+    for (const zone of [undefined, 'Asia/Kolkata']) {
+      const wallMs = Date.parse(NEW_YEAR) + 123
+      const calendar = new Calendar(cron, zone, wallMs)
+      const { slot } = planSlot({ everyMs }, wallMs)
+      assert.deepEqual(
+        [
+          calendar.timeZone,
+          calendar.latest(wallMs),
+          calendar.latest(slot),
+          calendar.next(slot - 1),
+          calendar.next(slot),
+        ],
+        ['UTC', slot, slot, slot, slot + everyMs],
+      )
+    }
+})
+
+test('an invalid interval, or that of another scheduler, gets advice', () => {
+  for (const rest of ['', '5m', ' 5', ' 5ms', ' 1.5h', ' 0s', ' -1m', ' 1M', ' 2w', ' 1h 30m', ' 1831d', ' 5m * *'])
+    assert.throws(() => new Calendar(`@every${rest}`, undefined, 0), { name: 'RangeError', message: /"@every 45m"/ })
+  for (const [given, advice] of [
+    ['rate(7 minutes)', '@every 7m'],
+    ['Rate(1 day)', '@every 1d'],
+  ])
+    assert.throws(() => new Calendar(given, undefined, 0), { name: 'RangeError', message: new RegExp(`"${advice}"$`) })
+  assert.throws(() => new Calendar('@every 5m', 'Mars/Olympus', 0), /IANA/)
+})
+
+test('an interval of several hours warns that it ignores a zone', () => {
+  const warning = (cron: string, zone?: string) => new Calendar(cron, zone, 0).describeAmbiguity(0)
+  assert.match(warning('@every 1d', 'Europe/Berlin'), /ignores the zone Europe\/Berlin.*1970-01-02T00:00/)
+  for (const args of [['@every 1d'], ['@every 1d', 'UTC'], ['@every 45m', 'Europe/Berlin']])
+    assert.equal(warning(...args), undefined)
 })
 
 test('warns, with the next three times, if another scheduler reads the expression differently', async () => {
