@@ -41,6 +41,8 @@ export interface StartFacts {
   readonly wasStopped: boolean
   /** The job has been paused at some moment since the time. */
   readonly wasPaused: boolean
+  /** The time came during a run, and the schedule has `skipWhileRunning`. */
+  readonly isSkipped: boolean
   readonly isScheduleStopped: boolean
 }
 
@@ -55,6 +57,7 @@ export function decideStart(time: PlannedTime, facts: StartFacts): Decision {
   if (facts.isPassed) return { kind: 'finished', reason: 'passed' }
   if (facts.wasStopped) return { kind: 'finished', reason: 'stopped' }
   if (facts.wasPaused) return { kind: 'finished', reason: 'paused' }
+  if (facts.isSkipped && time.state === 'due') return { kind: 'finished', reason: 'skipped' }
   if (facts.isScheduleStopped) return { kind: 'wait', reason: 'schedule-stopped' }
   if (facts.leftMs < 0) return { kind: 'wait', reason: 'window-closed' }
   if (time.state === 'due') return { kind: 'start', reason: 'due' }

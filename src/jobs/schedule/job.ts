@@ -314,15 +314,19 @@ export class ScheduledJob implements AsyncDisposable {
 
   /** Lets the runner try once, and reports how that ends. Resolves with the run, if it started. */
   async #tryStart({ begin, readAhead, ...due }: StartCandidate): Promise<SlotRun | undefined> {
-    const { jobs, key, request, stopped } = this.#context
+    const { jobs, key, registrar, request, skipWhileRunning, stopped } = this.#context
     let started: StartedRun | undefined
     let failure: { readonly error: unknown } | undefined
     const beginWith: DueRun['begin'] = async (lease) => {
-      started = (await begin(coreOf(lease) as ActiveLease)) ?? undefined
+      const active = coreOf(lease) as ActiveLease
+      started = (await begin(active)) ?? undefined
       this.#failures.end()
       if (!started) return null
       this.#alerts?.began(started.id)
+      registrar.misses.ownRuns.began(active)
       this.#upkeep.yieldToStart(false)
+      // The upkeep must now wake at the next planned time.
+      if (skipWhileRunning) this.#upkeep.request(JUST_SEEN_MS)
       return { run: started.run, ...started.scheduled }
     }
     const triedAt = jobs.clock.now()

@@ -1,9 +1,11 @@
 /** Records the planned times that did not start, with what kept them from it, and reports them. */
 
 import { BoundedMap } from '../../util/bounded-map.js'
+import { optionName } from '../../util/message-style.js'
 import { addUnrecordedStart, type HistoryRecord, type Obstacle } from '../history/record.js'
 import type { SlotRecord } from '../slot-record.js'
 import type { Calendar } from './calendar.js'
+import { OwnRuns } from './own-runs.js'
 import type { Predecessor } from './predecessors.js'
 import { isExcused, MISS_DELAY_MS, type Schedule, windowEnd } from './schedule.js'
 
@@ -14,6 +16,7 @@ const MAX_OBSTACLES = 8
 export class Misses {
   /** What last kept this process from starting each recent planned time. */
   readonly obstacles = new BoundedMap<number, Obstacle>(MAX_OBSTACLES)
+  readonly ownRuns: OwnRuns
   readonly #schedule: Schedule
   readonly #createdAt: number
   /** The latest missed time that this process has reported. */
@@ -23,6 +26,7 @@ export class Misses {
   #hasWritten = false
 
   constructor(schedule: Schedule) {
+    this.ownRuns = new OwnRuns(schedule)
     this.#schedule = schedule
     this.#createdAt = Math.floor(schedule.jobs.clock.wall())
   }
@@ -30,6 +34,11 @@ export class Misses {
   /** The times that a new schedule misses while it waits for a new server are recorded, but need no second warning. */
   noteRestartGrace(): void {
     if (!this.#hasWritten) this.#inGraceAt = this.#schedule.jobs.clock.wall()
+  }
+
+  /** Returns whether `skipWhileRunning` applies to the time. `record` must have been read after its last try. */
+  isSkipped(time: number, record: HistoryRecord | undefined): boolean {
+    return this.ownRuns.skips(time, record, this.obstacles.get(time)?.holder)
   }
 
   /** Examines the times later than `after`, up to `upTo`, and returns the last of them. */
@@ -41,14 +50,14 @@ export class Misses {
     this.#hasWritten = true
     const flush = () => {
       record.addMisses(missed, before, wallMs, this.obstacles.get(missed.at(-1) ?? Number.NaN))
-      this.#report(missed)
+      this.#report(missed, record)
       missed = []
     }
     for (let count = 1, time = calendar.next(after); time <= upTo; time = calendar.next(time)) {
       if (count++ === MAX_COUNTED) time = calendar.latest(upTo)
       through = time
       const hasStarted = slots.hasRun(time, wallMs) || record.attemptsAt(time) > 0 || record.runsOf(time).length > 0
-      if (!hasStarted && !isExcused(this.#schedule, time)) missed.push(time)
+      if (!hasStarted && !isExcused(this.#schedule, time) && !this.isSkipped(time, record)) missed.push(time)
       else {
         flush()
         addUnrecordedStart(record, time, slots, wallMs)
@@ -71,8 +80,8 @@ export class Misses {
   }
 
   /** The writer repeats a change after a failure, so some of these times may have been reported already. */
-  #report(missed: readonly number[]): void {
-    const { jobs, key } = this.#schedule
+  #report(missed: readonly number[], record: HistoryRecord): void {
+    const { jobs, key, skipWhileRunning } = this.#schedule
     const unreported = missed.slice(missed.indexOf(this.#reported) + 1)
     const latest = unreported.at(-1)
     if (latest === undefined) return
@@ -83,10 +92,15 @@ export class Misses {
     const [from, to] = [unreported[0] ?? latest, latest].map((time) => new Date(time).toISOString())
     const count = `${unreported.length >= MAX_COUNTED ? 'at least ' : ''}${unreported.length}`
     const runs = from === to ? `its run at ${to}` : `${count} runs, from ${from} to ${to}`
-    const cause = this.obstacles.get(latest)?.error
+    const { error: cause, holder } = this.obstacles.get(latest) ?? {}
+    const advice =
+      !skipWhileRunning && this.ownRuns.wasRunning(latest, record, holder)
+        ? `An earlier run had not ended. If that is expected, set ${optionName('skipWhileRunning')}. `
+        : ''
     const message =
       `The job ${JSON.stringify(key)} missed ${runs}: the store has no record of a start ` +
-      `within the catch-up window${cause ? ` (${cause})` : ''}. For later misses, see its history or use onAlert.`
+      `within the catch-up window${cause ? ` (${cause})` : ''}. ${advice}` +
+      'For later misses, see its history or use onAlert.'
     jobs.host.settings.warn('HOLDFAST_SCHEDULE_MISSED', message, key)
   }
 }

@@ -1,6 +1,7 @@
 import { type AcquireRequest, checkCallOptions, MAX_MS, type TryAcquireOptions } from '../../core/options.js'
 import { LeaseError } from '../../errors.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
+import { optionName } from '../../util/message-style.js'
 import * as check from '../../util/validate.js'
 import { DEFAULT_IDLE_POLL_MS } from '../idle-poll.js'
 import type { SharedJobs } from '../shared.js'
@@ -31,6 +32,11 @@ export interface ScheduleOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
    * retry is open. Default 4,800.
    */
   readonly idlePollMs?: number
+  /**
+   * Skips the planned times that come during a run of the job, so that they are neither missed nor caught up. Requires
+   * `maxHoldMs`, which then reports a run that hangs. Default `false`.
+   */
+  readonly skipWhileRunning?: boolean
   /** Stores the message of the last error, which can contain secrets, for `lastFailure`. Default `false`. */
   readonly recordErrors?: boolean
   /** Stops the schedule, like `stop()`. */
@@ -55,7 +61,7 @@ export interface ScheduledRun {
 
 const OPTIONS = ['cron', 'timeZone', 'catchUpMs', 'retries', 'jitterMs', 'idlePollMs', 'onError', 'onAlert', 'signal']
 const LEASE_OPTIONS = ['ttlMs', 'label', 'minHoldMs', 'maxHoldMs', 'life']
-export const SCHEDULE_OPTIONS = [...OPTIONS, 'recordErrors', ...LEASE_OPTIONS]
+export const SCHEDULE_OPTIONS = [...OPTIONS, 'recordErrors', 'skipWhileRunning', ...LEASE_OPTIONS]
 export const DEFAULT_CATCH_UP_MS = 3_600_000
 /** A punctual run also needs some time to take its lease. */
 export const MIN_CATCH_UP_MS = 1_000
@@ -65,6 +71,7 @@ export const MIN_IDLE_POLL_MS = 1_000
 interface ResolvedOptions extends Required<Pick<ScheduleOptions, 'catchUpMs' | 'retries' | 'jitterMs' | 'idlePollMs'>> {
   readonly calendar: Calendar
   readonly recordErrors: boolean
+  readonly skipWhileRunning: boolean
   readonly request: AcquireRequest
   readonly onError: ScheduleOptions['onError']
   readonly onAlert: ScheduleOptions['onAlert']
@@ -74,7 +81,13 @@ interface ResolvedOptions extends Required<Pick<ScheduleOptions, 'catchUpMs' | '
 export function resolveOptions(jobs: SharedJobs, options: AllowUndefined<ScheduleOptions>): ResolvedOptions {
   checkCallOptions('schedule', options, SCHEDULE_OPTIONS)
   const { cron, timeZone, catchUpMs = DEFAULT_CATCH_UP_MS, retries = 0, onError, onAlert, ...others } = options
-  const { jitterMs = 0, idlePollMs = DEFAULT_IDLE_POLL_MS, recordErrors = false, ...rest } = others
+  const {
+    jitterMs = 0,
+    idlePollMs = DEFAULT_IDLE_POLL_MS,
+    recordErrors = false,
+    skipWhileRunning = false,
+    ...rest
+  } = others
   const calendar = Calendar.of(cron, timeZone, jobs.clock.wall())
   if (catchUpMs !== Number.POSITIVE_INFINITY)
     check.duration('catchUpMs', catchUpMs, MAX_RETAIN_MS, MIN_CATCH_UP_MS, ', or Infinity')
@@ -86,7 +99,14 @@ export function resolveOptions(jobs: SharedJobs, options: AllowUndefined<Schedul
   if (onError !== undefined) check.callable('onError', onError)
   if (onAlert !== undefined) check.callable('onAlert', onAlert)
   const request = jobs.host.options.resolve('try', rest)
-  return { calendar, catchUpMs, retries, jitterMs, idlePollMs, recordErrors, request, onError, onAlert }
+  check.boolean('skipWhileRunning', skipWhileRunning)
+  if (skipWhileRunning && request.options.maxHoldMs === undefined)
+    throw new TypeError(
+      `${optionName('skipWhileRunning')} requires ${optionName('maxHoldMs')}, ` +
+        'because a run that hangs would otherwise skip every later time without an alert',
+    )
+  const timing = { calendar, catchUpMs, retries, jitterMs, idlePollMs, skipWhileRunning }
+  return { recordErrors, request, onError, onAlert, ...timing }
 }
 
 function checkIdlePoll(jobs: SharedJobs, ms: number): void {

@@ -9,7 +9,7 @@ import { type Schedule, windowEnd } from './schedule.js'
 const RECOVERY_MS = 15_000
 
 /** Why nothing more will start. `docs/internals/jobs.md` describes each state. */
-export type Ending = 'succeeded' | 'used' | 'rerun' | 'stopped' | 'paused' | 'passed' | 'unreachable'
+export type Ending = 'succeeded' | 'used' | 'rerun' | 'stopped' | 'paused' | 'skipped' | 'passed' | 'unreachable'
 
 class Time {
   readonly at: number

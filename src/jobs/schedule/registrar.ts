@@ -98,14 +98,15 @@ export class Registrar {
     return through !== undefined && through <= jobs.clock.wall() + MAX_SKEW_MS ? through : undefined
   }
 
-  /** Returns the first moment after `after` at which a time that is not accounted for can be recorded as missed. */
+  /** Returns the first moment after `after` at which a time that is not accounted for is missed or skipped. */
   nextMissAt(after: number): number {
     const [{ calendar }, { record }] = [this.#schedule, this.#view]
     const times = [calendar.next(this.#cursor), calendar.latest(after), calendar.next(after)]
     const ends = times.filter((time) => time > this.#cursor).map((time) => windowEnd(this.#schedule, time))
     const predecessors = record ? predecessorsOf(record, calendar, this.#since, after) : []
     ends.push(...predecessors.map(({ registration }) => registration.due))
-    return Math.min(...ends.map((end) => end + MISS_DELAY_MS + 1).filter((at) => at > after))
+    const skipsAt = this.misses.ownRuns.isSkipping ? calendar.next(after) : Number.POSITIVE_INFINITY
+    return Math.min(skipsAt, ...ends.map((end) => end + MISS_DELAY_MS + 1).filter((at) => at > after))
   }
 
   /** Returns the time up to which no planned time can start any more. A resume can move it back. */
@@ -113,7 +114,7 @@ export class Registrar {
     const { jobs, calendar } = this.#schedule
     const wallMs = jobs.clock.wall()
     const current = calendar.latest(wallMs)
-    if (isExcused(this.#schedule, current)) return current
+    if (isExcused(this.#schedule, current) || this.misses.ownRuns.skips(current, this.#view.record)) return current
     const time = wallMs - MISS_DELAY_MS
     const latest = calendar.latest(time)
     return time > windowEnd(this.#schedule, latest) ? latest : latest - 1

@@ -16,6 +16,7 @@ export interface Schedule {
   readonly catchUpMs: number
   readonly jitterMs: number
   readonly idlePollMs: number
+  readonly skipWhileRunning: boolean
   readonly recordErrors: boolean
   readonly request: AcquireRequest
   readonly stopped: AbortSignal

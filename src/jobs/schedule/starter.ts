@@ -71,6 +71,7 @@ function planIfDue(context: ScheduleContext, time: PlannedTime, slots: SlotRecor
     isPassed: registrar.isPassed(time.at),
     wasStopped: control.stop?.plannedAt === time.at,
     wasPaused: wasPaused(control, time.at, Number.POSITIVE_INFINITY),
+    isSkipped: registrar.misses.isSkipped(time.at, history.record),
     isScheduleStopped: stopped.aborted,
   })
   if (decision.kind === 'finished') time.finish(decision.reason)
@@ -89,16 +90,19 @@ export function delayRetry(schedule: Schedule, time: PlannedTime, isOwn: boolean
   time.awaitRetry(clock.now() + pauseMs)
 }
 
-/** Starts to read the history, and returns a function that waits for it. Only counted attempts depend on it. */
+/** Starts to read the history, and returns a function that waits for it. Only counted attempts and skips depend on it. */
 function readHistory(
-  { jobs, calendar, history, retries }: ScheduleContext,
+  { jobs, calendar, history, retries, skipWhileRunning }: ScheduleContext,
   time: PlannedTime,
   { owner }: ActiveLease,
 ): () => Promise<unknown> {
   const isCounted = retries > 0 || !!history.record?.hasAttemptsSince(calendar.latest(time.at - 1))
   const reading = history.read(owner)
   const optional = reading.catch((error) => jobs.warn(error))
-  return () => (isCounted ? reading : history.record ? within(jobs.clock, HISTORY_PATIENCE_MS, optional) : optional)
+  return () => {
+    if (isCounted) return reading
+    return history.record && !skipWhileRunning ? within(jobs.clock, HISTORY_PATIENCE_MS, optional) : optional
+  }
 }
 
 function planRun(context: ScheduleContext, time: PlannedTime, slots: SlotRecord): RunPlan {

@@ -115,6 +115,7 @@ export const EXCLUDED: Record<string, string> = {
   environment: 'Every client gets its own virtual environment.',
   onWarning: 'Every client sets it, to count the warnings.',
   jitterMs: 'It needs a window of minutes. The simulation of job health draws it.',
+  skipWhileRunning: 'It needs runs that outlast their period. The simulation of job health draws it.',
   idlePollMs: 'It needs minutes between runs. The simulation of job health draws it.',
   maxRunningJobs: 'It needs several jobs in one client. The random test in unit/jobs/limits has them.',
   fence: 'It needs a token from the same run. The random test in unit/core/switching has them.',

@@ -116,7 +116,7 @@ export class AlertMonitor {
     for (const time of this.#times.values()) {
       if (!time.error || time.state !== 'due' || !this.#isClosed(time.at)) continue
       time.finish('unreachable')
-      if (!isExcused(this.#context, time.at) && !registrar.isPassed(time.at)) this.#outage.add(time.at, time.error)
+      if (!this.#isExcused(time.at) && !registrar.isPassed(time.at)) this.#outage.add(time.at, time.error)
     }
     const alert = this.#outage.takeAlert(key)
     // What the history later shows about these times is reported as usual.
@@ -217,9 +217,9 @@ export class AlertMonitor {
   async #report(check?: Check): Promise<void> {
     const { jobs, stopped } = this.#context
     for (const [id, { alert }] of this.#suspects) {
-      const wasPaused = alert.outcome === 'missed' && !alert.triggered && isExcused(this.#context, +alert.plannedAt)
+      const isNoMiss = alert.outcome === 'missed' && !alert.triggered && this.#isExcused(+alert.plannedAt)
       const isRerun = !this.#isLast(alert) && this.#times.get(+alert.plannedAt)?.state === 'rerun'
-      if (wasPaused || isRerun || this.#reporter.has(id)) this.#suspects.delete(id)
+      if (isNoMiss || isRerun || this.#reporter.has(id)) this.#suspects.delete(id)
     }
     const due = [...this.#suspects].flatMap(([id, suspect]) => {
       const alert = this.#dueAlert(suspect, stopped.aborted ? undefined : check)
@@ -252,6 +252,13 @@ export class AlertMonitor {
   #isGivenUp(plannedAt: number): boolean {
     const time = this.#times.get(plannedAt)
     return this.#isClosed(plannedAt) || (time?.ending !== undefined && time.attempts <= this.#context.retries)
+  }
+
+  /** A status shows a time as missed until the registration has moved past its pause or skip. */
+  #isExcused(plannedAt: number): boolean {
+    const { history, registrar } = this.#context
+    const isRecorded = history.record?.runs.some(({ slot, outcome }) => slot === plannedAt && outcome === 'missed')
+    return isExcused(this.#context, plannedAt) || (!isRecorded && registrar.misses.isSkipped(plannedAt, history.record))
   }
 
   #isClosed(plannedAt: number): boolean {

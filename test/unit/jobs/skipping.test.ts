@@ -1,0 +1,125 @@
+/** `skipWhileRunning` and intervals, in virtual time at a round trip of 60 ms. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { StoreError } from '../../../src/index.js'
+import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+
+const FIRST = Date.parse('2030-01-01T00:05Z')
+const minutesOf = (fleet) => fleet.starts.map(({ plannedAt }) => (plannedAt - FIRST) / MINUTE)
+
+/** The first run is `firstRun`, and the others end at once. */
+function setUp(options, firstRun, skews = [0, -SECOND]) {
+  const fleet = createFleet('2030-01-01T00:04Z')
+  const alerts = []
+  const onAlert = ({ outcome, plannedAt }) => alerts.push(`${outcome} ${(plannedAt - FIRST) / MINUTE}`)
+  const all = { cron: '@every 5m', skipWhileRunning: true, maxHoldMs: 50 * MINUTE, onAlert, onError() {}, ...options }
+  const work = (_lease, _run, self) => fleet.starts.length === 1 && firstRun(self, fleet)
+  const start = (skewMs = 0) => fleet.replica({ skewMs, hasSteadyWall: false, ttlMs: 30 * SECOND }).schedule(all, work)
+  for (const skewMs of skews) start(skewMs)
+  return { fleet, alerts, start }
+}
+const slow = (self) => self.sleep(17 * MINUTE)
+
+test('times during a run are neither missed nor caught up, and the job is never unhealthy', async () => {
+  for (const skews of [[0], [0, -SECOND]])
+    for (const options of [{}, { catchUpMs: SECOND }, { retries: 2 }, { idlePollMs: Infinity }]) {
+      const { fleet, alerts } = setUp(options, slow, skews)
+      for (let at = FIRST + SECOND + 1; at < FIRST + 26 * MINUTE; at += MINUTE) {
+        await fleet.until(at)
+        assert.equal((await fleet.history()).problem, undefined, `${JSON.stringify(options)} at ${at - FIRST}`)
+      }
+      assert.deepEqual([minutesOf(fleet), alerts, fleet.warnings], [[0, 20, 25], [], []])
+      assert.deepEqual(await fleet.outcomes(), ['succeeded', 'succeeded', 'succeeded'])
+    }
+})
+
+test('without the option, the warning about such a miss names it', async () => {
+  const { fleet, alerts } = setUp({ skipWhileRunning: undefined }, slow)
+  await fleet.until(FIRST + 21 * MINUTE)
+  assert.deepEqual(
+    [minutesOf(fleet), alerts],
+    [
+      [0, 15, 20],
+      ['missed 5', 'missed 10'],
+    ],
+  )
+  assert.ok(fleet.messages.length > 0 && fleet.messages.every((text) => text.includes('set skipWhileRunning')))
+})
+
+test('a replica that joins during the run, with a clock that is ahead, reports no miss', async () => {
+  const { fleet, alerts, start } = setUp({ catchUpMs: 2 * SECOND }, slow, [0])
+  await fleet.until(FIRST + MINUTE)
+  start(20 * SECOND)
+  await fleet.until(FIRST + 21 * MINUTE)
+  assert.deepEqual([minutesOf(fleet), alerts, await fleet.outcomes()], [[0, 20], [], ['succeeded', 'succeeded']])
+})
+
+test('a run that hangs is reported at maxHoldMs, and the later times run', async () => {
+  const { fleet, alerts } = setUp({ maxHoldMs: 12 * MINUTE }, () => new Promise(() => {}))
+  await fleet.until(FIRST + 21 * MINUTE)
+  assert.deepEqual([minutesOf(fleet), alerts], [[0, 15, 20], ['lost 0']])
+})
+
+test('the skips end with the lease of a run that dies', async () => {
+  const { fleet, alerts, start } = setUp({}, (self) => self.sleep(7 * MINUTE).then(self.kill), [0])
+  await fleet.until(FIRST + 16 * MINUTE)
+  assert.equal((await fleet.history()).problem, 'overdue')
+  start()
+  await fleet.until(FIRST + 19 * MINUTE)
+  assert.deepEqual(
+    [minutesOf(fleet), alerts.sort()],
+    [
+      [0, 15],
+      ['missed 10', 'unknown 0'],
+    ],
+  )
+})
+
+test('a triggered run causes skips, but another holder of the key causes misses', async () => {
+  const { fleet, alerts } = setUp({}, (self) => self.sleep(7 * MINUTE))
+  const { leases } = fleet.replica()
+  await fleet.until(FIRST - 30 * SECOND)
+  await fleet.env.runUntil(leases.triggerJob('job', { plannedAt: new Date(FIRST - HOUR) }))
+  await fleet.until(FIRST + 11 * MINUTE)
+  const lease = await fleet.env.runUntil(leases.acquire('job'))
+  await fleet.until(FIRST + 21 * MINUTE)
+  await fleet.env.runUntil(lease.release())
+  await fleet.until(FIRST + 22 * MINUTE)
+  assert.deepEqual([minutesOf(fleet), alerts], [[-60, 10, 20], ['missed 15']])
+  assert.doesNotMatch(fleet.messages.join(), /skipWhileRunning/)
+})
+
+test('times are skipped while the history cannot be written', async () => {
+  const { fleet, alerts } = setUp({}, slow)
+  await fleet.until(FIRST + MINUTE)
+  fleet.intercept = ({ method, name }) => {
+    if (method === 'writeRecord' && name.endsWith('history')) throw new StoreError('permission denied', 'none')
+  }
+  await fleet.until(FIRST + 16 * MINUTE)
+  fleet.intercept = () => {}
+  await fleet.until(FIRST + 21 * MINUTE)
+  assert.deepEqual([minutesOf(fleet), alerts, await fleet.outcomes()], [[0, 20], [], ['succeeded', 'succeeded']])
+})
+
+test('the option needs maxHoldMs', () => {
+  const fleet = createFleet('2030-01-01T00:04Z')
+  const options = { cron: '@hourly', skipWhileRunning: true }
+  assert.throws(() => fleet.replica().schedule(options), { name: 'TypeError', message: /requires maxHoldMs/ })
+  assert.throws(() => fleet.replica().schedule({ ...options, skipWhileRunning: 1 }), /skipWhileRunning must be/)
+  assert.ok(fleet.replica().schedule({ ...options, maxHoldMs: HOUR }).nextRun)
+})
+
+test('an interval stays even across replicas, zones and restarts', async () => {
+  const fleet = createFleet('2030-01-01T00:04Z')
+  for (const timeZone of ['UTC', 'Asia/Kolkata', undefined]) {
+    const replica = fleet.replica()
+    replica.schedule({ cron: '@every 45m', timeZone })
+    await fleet.env.advance(100 * MINUTE)
+    void replica.kill()
+  }
+  assert.deepEqual(
+    fleet.starts.map(({ plannedAt }) => new Date(plannedAt).toJSON().slice(11, 16)),
+    ['00:45', '01:30', '02:15', '03:00', '03:45', '04:30'],
+  )
+  assert.deepEqual([(await fleet.history()).schedule, fleet.warnings], [{ cron: '@every 45m', timeZone: 'UTC' }, []])
+})
