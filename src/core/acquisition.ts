@@ -12,6 +12,7 @@ import { FailureStreak } from './failure-streak.js'
 import type { LocalKey, LocalWaiter, Successor } from './local-key.js'
 import {
   backlogError,
+  describeOwnJob,
   describeRestartGrace,
   describeSelfDeadlock,
   describeUncertainRefusal,
@@ -117,6 +118,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
   }
 
   fail(failure: Failure): void {
+    if (failure.kind === 'held') this.#checkForOwnJob()
     this.#refuse({ isBusy: failure.kind === 'held', toError: () => this.#errorFor(failure) })
   }
 
@@ -359,6 +361,15 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
       return this.#failures?.end()
     this.#failures ??= new FailureStreak(this.options)
     this.#failures.onFailure(this.#attemptedAt, () => this.#errorFor(failure))
+  }
+
+  /** Warns if a job's work may be taking the job's own key. A job that finds its own earlier run there is ordinary. */
+  #checkForOwnJob(): void {
+    const { holder, name } = this.localKey
+    const { slot, isOnce } = this.#request
+    if (!holder?.job || !holder.isHeld || (slot !== undefined && !(isOnce && holder.job === 'schedule'))) return
+    // `once()` can have a key for each entity.
+    this.options.warn('HOLDFAST_SELF_DEADLOCK', describeOwnJob(name), holder.job === 'once' ? 'once' : `job ${name}`)
   }
 
   /** Warns after waiting for one TTL on the same lease of this `Leases` instance. */

@@ -63,6 +63,8 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   readonly sentAt: number
   /** Set while the call that holds this lease still waits for others, so that no work runs under it. */
   isReserved = false
+  /** Set once the work of a job has begun under the lease. */
+  job: 'once' | 'schedule' | undefined
   readonly #options: ResolvedAcquireOptions
   readonly #owner: Owner
   readonly #grantedTtlMs: number
@@ -270,6 +272,11 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     return error
   }
 
+  noticeStop(): LeaseLostError | undefined {
+    return this.#abortController?.aborted ? this.signal.reason : undefined
+  }
+
+  /** Whether the work can know of a stop, because it has the signal or `noticeStop` has told it. */
   get isSignalUsed(): boolean {
     return this.#abortController?.hasRealSignal ?? false
   }

@@ -17,6 +17,8 @@ export interface LeaseCore {
   /** Reads the clock and ends the lease if its deadline or maximum hold time has passed. */
   checkExpiry(): void
   readonly lost: LeaseLostError | null
+  /** Returns the reason if `stopJob()` has asked the work to end. The work then counts as having seen that. */
+  noticeStop?(): LeaseLostError | undefined
   readonly warn: Warn
   renew(): Promise<void>
   setLife(life: Life): Promise<void>
@@ -97,9 +99,12 @@ export class Lease implements AsyncDisposable {
     return this.#core.signal
   }
 
-  /** Whether the lease is still valid. Each access reads the clock, counting time in system suspend. */
+  /**
+   * Whether the lease is still valid, and `stopJob()` has not asked its work to end. Each access reads the clock,
+   * counting time in system suspend.
+   */
   get held(): boolean {
-    return this.remainingMs > 0
+    return this.remainingMs > 0 && !this.#core.noticeStop?.()
   }
 
   /** The time until the lease's deadline, or 0 if it was lost or released. */
@@ -111,7 +116,7 @@ export class Lease implements AsyncDisposable {
   /** Throws {@link LeaseLostError} unless `held`. */
   assertHeld(): void {
     if (this.held) return
-    throw this.#core.lost ?? releasedError(this)
+    throw this.#core.lost ?? this.#core.noticeStop?.() ?? releasedError(this)
   }
 
   /**

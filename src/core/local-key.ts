@@ -22,7 +22,7 @@ export class LocalKey {
   /** The number of acquisitions and leases that refer to this object. */
   references = 0
   /** The most recently granted lease, until it is released. */
-  holder: { readonly isHeld: boolean } | undefined
+  holder: { readonly isHeld: boolean; readonly job?: 'once' | 'schedule' | undefined } | undefined
   /** The latest failure of any waiter. It explains the timeout of a waiter that never reached the store. */
   lastFailure: Failure | undefined
   /** Counts the releases that found no idle successor. A refusal that was in flight during one is out of date. */

@@ -107,6 +107,10 @@ export const describeSelfDeadlock = (key: string, waitedMs: number): string =>
   'same Leases instance holds. If the call is nested in the work that holds the key, pass the lease down or set ' +
   'reentrant: true in createLeases().'
 
+export const describeOwnJob = (key: string): string =>
+  `A call found ${JSON.stringify(key)} held by the job with that key, which is running in the same Leases instance. ` +
+  "If the call is in the job's own work, it can never succeed: remove it, because the job already holds the key."
+
 export const describeUncertainRefusal = (key: string, attempts: number): string =>
   `${JSON.stringify(key)} was reported as held after ${attempts} attempts that found no definite holder, so its work ` +
   `may not have run anywhere. Check the store's servers for stalls, or set ${optionName('waitMs')}.`

@@ -175,6 +175,8 @@ export interface AcquireRequest {
   readonly untraced?: boolean
   /** The slot of a job, for its span. */
   readonly slot?: string
+  /** Set by `once()`. */
+  readonly isOnce?: boolean
   /** See `Claim.readAhead`. */
   readonly readAhead?: readonly string[] | undefined
   /** Returns the async context of the caller that would receive a grant now, if that can change during the wait. */

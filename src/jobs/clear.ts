@@ -3,14 +3,18 @@
 import { acquireUnlessClosing, leaseOrThrow } from '../core/host.js'
 import { checkCallOptions } from '../core/options.js'
 import { releaseAfterWork } from '../core/run.js'
+import type { KeyRecord } from '../store.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
+import { errorMessage } from '../util/error-message.js'
 import * as check from '../util/validate.js'
-import { historyRecord, isFromNewerVersion, tryParse } from './history/format.js'
+import { activePause, type Control, controlRecord, encodeControl, endOf, parseControl } from './control/format.js'
+import { historyRecord, isFromNewerVersion, type StoredRun, tryParse } from './history/format.js'
 import { HistoryRecord } from './history/record.js'
 import { statusOf } from './history/status.js'
 import { type Change, HistoryWriter } from './history/writer.js'
 import type { Jobs } from './jobs.js'
-import { DEFAULT_RETAIN_MS, SlotRecord } from './slot-record.js'
+import { alertRecord, type SideRecord } from './side-record.js'
+import { DEFAULT_RETAIN_MS, MAX_RETAIN_MS, SlotRecord } from './slot-record.js'
 
 /** Replicas that cannot start a job hold its key only briefly. */
 const FREE_WAIT_MS = 30_000
@@ -23,7 +27,7 @@ export interface ClearHistoryOptions {
 
 export const CLEAR_HISTORY_OPTIONS = ['futureSlots']
 
-/** Also replaces a damaged record. */
+/** Also replaces a damaged record. The job's records then last as long as its slots, once nothing is outstanding. */
 export async function clearHistory(
   jobs: Jobs,
   key: string,
@@ -39,14 +43,55 @@ export async function clearHistory(
   const wallMs = jobs.clock.wall()
   const isEmpty = values.every(isIntact) && !statusOf(new HistoryRecord(key, values), slots, () => false, wallMs)
   await jobs.archiver.erase(key)
-  if (isEmpty && !hasFreed) return false
+  const wasListed = !isEmpty || hasFreed
+  // A job that was paused when it was cleared, or that 0.5.0 or earlier cleared, is still kept for years.
+  if (!wasListed && new HistoryRecord(key, values).retainMs < MAX_RETAIN_MS) return false
+  const keepMs = slots.retainMs || DEFAULT_RETAIN_MS
+  const retainUntil = (until: number) => Math.min(Math.ceil(Math.max(until - wallMs, 0)) + keepMs, MAX_RETAIN_MS)
+  const retryUntil = Math.max(0, ...values.flatMap((value) => tryParse(value)?.runs ?? []).map(retryDeadline))
+  let retainMs = retainUntil(retryUntil)
+  // The requests are read under their lease, so that a pause that arrives meanwhile keeps its retention.
+  const isRead = await shorten(jobs, controlRecord(key), (stored) => {
+    const control = parseControl(key, stored)
+    retainMs = retainUntil(Math.max(retryUntil, outstandingUntil(control, wallMs)))
+    return { value: encodeControl(control), retainMs }
+  })
+  if (!isRead) retainMs = MAX_RETAIN_MS
   const writer = new HistoryWriter(jobs.sideRecords, key, jobs.host.options.resolve('try').options, isIntact)
   const change: Change = (record) => {
+    record.retainFor(retainMs)
     record.clear(slots, wallMs)
     if (futureSlots) record.forgetFuture(wallMs)
   }
   jobs.cache(await writer.update(change))
-  return true
+  // Of a quorum's values, the longest knows of the most alerts. One that it lacks could only be reported again.
+  const longest = (stored: readonly string[]) => stored.toSorted((a, b) => b.length - a.length)[0] ?? '{}'
+  await shorten(jobs, alertRecord(key), (stored) => ({ value: longest(stored), retainMs }))
+  return wasListed
+}
+
+const retryDeadline = ({ retry }: StoredRun): number => Number(retry?.[1]) || 0
+
+/** Returns when the last pause or trigger ends, which is never for a pause without a limit. */
+function outstandingUntil(control: Control, wallMs: number): number {
+  const pause = activePause(control, wallMs)
+  return Math.max(pause ? endOf(pause) : 0, ...control.triggers.map(({ expiresAt }) => expiresAt))
+}
+
+/** Writes a record again if it exists. After a failure, it warns and resolves with `false`. */
+async function shorten(
+  jobs: Jobs,
+  record: SideRecord,
+  change: (values: readonly string[]) => KeyRecord,
+): Promise<boolean> {
+  try {
+    if ((await jobs.sideRecords.peek(record)).length > 0) await jobs.sideRecords.rewrite(record, change)
+    return true
+  } catch (error) {
+    const message = `The store will keep ${record.title} for years after the clearing: ${errorMessage(error)}`
+    jobs.host.settings.warn('HOLDFAST_HISTORY', message, 'retention')
+    return false
+  }
 }
 
 async function freeFutureSlots({ host, clock }: Jobs, key: string): Promise<boolean> {

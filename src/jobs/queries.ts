@@ -6,7 +6,7 @@ import type { LeaseError } from '../errors.js'
 import { errorMessage } from '../util/error-message.js'
 import { ITEMS_PER_TURN, Steps } from '../util/steps.js'
 import * as check from '../util/validate.js'
-import { NO_ARCHIVE } from './archive/format.js'
+import { type Archive, NO_ARCHIVE } from './archive/format.js'
 import { currentStatus } from './history/current-status.js'
 import { HISTORY_SUFFIX, historyFilter, ownerOf, tryParse } from './history/format.js'
 import { HistoryRecord } from './history/record.js'
@@ -46,6 +46,9 @@ const asError = (cause: unknown): Error => new Error(errorMessage(cause))
 const replicaListFor = (jobs: Jobs, level: DetailLevel): Promise<ReplicaList | Error> | undefined =>
   level === 'none' ? undefined : readReplicaList(jobs.sideRecords, jobs.clock.wall()).catch(asError)
 
+const archiveFor = (jobs: Jobs, key: string, level: DetailLevel): Promise<Archive | Error> | undefined =>
+  level === 'all' ? jobs.archiver.peek(key).catch(asError) : undefined
+
 export async function readReplicas(jobs: Jobs): Promise<Replica[]> {
   jobs.host.assertOpen()
   jobs.assertSupported('replicas()')
@@ -61,18 +64,19 @@ export async function readStatus(
 ): Promise<JobStatus | null> {
   jobs.checkCall('history()', key)
   const records = Promise.all([jobs.peek(key), jobs.peekSlots(key)])
-  return jobs.sideRecords.forCaller(statusWith(jobs, key, records, level, replicaListFor(jobs, level), signal))
+  return jobs.sideRecords.forCaller(
+    statusWith(jobs, key, records, archiveFor(jobs, key, level), replicaListFor(jobs, level), signal),
+  )
 }
 
 async function statusWith(
   jobs: Jobs,
   key: string,
   records: Promise<[HistoryRecord, SlotRecord]>,
-  level: DetailLevel,
+  archived: Promise<Archive | Error> | Archive | undefined,
   replicaList: Promise<ReplicaList | Error> | undefined,
   signal?: AbortSignal,
 ): Promise<JobStatus | null> {
-  const archived = level === 'all' ? jobs.archiver.peek(key).catch(asError) : undefined
   const [[record, slots], control, list] = await Promise.all([records, jobs.controls.peek(key), replicaList])
   const archive = await archived
   const readable = archive instanceof Error ? NO_ARCHIVE : archive
@@ -99,9 +103,11 @@ export async function* listJobs(jobs: Jobs, prefix: string, level: DetailLevel):
     const record = new HistoryRecord(key, byKey.get(key) ?? [])
     return [record, record.isEmpty ? new SlotRecord(key, []) : await jobs.peekSlots(key)]
   }
+  const archiveOf = (key: string) =>
+    level === 'all' && !byKey.get(key)?.some(isListed) ? NO_ARCHIVE : archiveFor(jobs, key, level)
   // A record that cannot be read must hide neither its own job nor the others.
   const statusOf = (key: string) =>
-    statusWith(jobs, key, recordsOf(key), level, replicaList).catch((error: LeaseError) => {
+    statusWith(jobs, key, recordsOf(key), archiveOf(key), replicaList).catch((error: LeaseError) => {
       if (error.code !== 'ERR_LEASE_BAD_RECORD') throw error
       return unreadableStatus(key, errorMessage(error))
     })

@@ -15,6 +15,8 @@ export const sideRecord = (key: string, suffix: string, what: string): SideRecor
   title: `the ${what} of ${JSON.stringify(key)}`,
 })
 
+export const alertRecord = (key: string): SideRecord => sideRecord(key, '#holdfast-alerts', 'reported failures')
+
 /** A record is limited to printable ASCII. */
 export const stringify = (stored: object): string =>
   JSON.stringify(stored).replace(/[^ -~]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)

@@ -138,30 +138,42 @@ function createGroup(
     }
     validUntil = earliest
   }
+  const follow = (signal: AbortSignal) => {
+    if (signal.aborted) lost.abort(signal.reason)
+    return onAbort(signal, () => lost.abort(signal.reason))
+  }
   const subscriptions = uses.flatMap(({ lease, stopSignal }) => {
     lease.addEndListener(onEnded)
-    if (stopSignal?.aborted) lost.abort(stopSignal.reason)
-    return stopSignal ? [onAbort(stopSignal, () => lost.abort(stopSignal.reason))] : []
+    return stopSignal ? [follow(stopSignal)] : []
   })
+  // A reentrant call can join the lease of a job, which `stopJob()` interrupts without ending it.
+  const jobs = uses.flatMap(({ lease }) => (lease.job ? lease : []))
+  const noticeStop = () => jobs.find((lease) => lease.noticeStop())?.noticeStop()
+  let unwatchedJobs = jobs
   const release = () => {
     const released = releaseAll()
     ended ??= uses[0]?.lease
     for (const { lease } of uses) lease.removeEndListener(onEnded)
     for (const unsubscribe of subscriptions) unsubscribe()
+    unwatchedJobs = []
     return released
   }
   return {
     get signal() {
       checkExpiry()
+      for (const { signal } of unwatchedJobs) subscriptions.push(follow(signal))
+      unwatchedJobs = []
       return lost.signal
     },
     get held() {
       checkExpiry()
-      return !ended
+      return !ended && !noticeStop()
     },
     assertHeld() {
       checkExpiry()
       if (ended) throw ended.lost ?? releasedError(ended)
+      const stop = noticeStop()
+      if (stop) throw stop
     },
     get(key) {
       const lease = byKey.get(key)

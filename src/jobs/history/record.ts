@@ -290,9 +290,8 @@ export class HistoryRecord {
     this.#retainMs = ms
   }
 
-  /** Keeps the attempt counts, and a mark that outlasts any copy of what was cleared. */
+  /** Keeps the attempt counts, and a mark that hides any copy of what was cleared. */
   clear(slots: SlotRecord, wallMs: number): void {
-    this.retainFor(Math.max(this.retainMs, slots.retainMs))
     this.#cleared = this.#nextOrder(wallMs)
     this.floor = Math.max(this.floor, ...slots.begun().map(({ at }) => at))
     this.#normalize()

@@ -202,7 +202,8 @@ function pendingOf(
   const [plannedAt, [maxAttempts, until]] = [Number(last.slot), last.retry]
   const isRerun = ({ trigger, outcome, order }: StoredRun) =>
     trigger?.plannedAt === plannedAt && outcome === 'succeeded' && order > last.order
-  const isCancelled = stopOf(control, last) || wasPaused(control, plannedAt, Number.POSITIVE_INFINITY)
+  const aliveAt = last.endedAt ?? last.aliveAt ?? last.startedAt ?? plannedAt
+  const isCancelled = stopOf(control, last) || wasPaused(control, Math.min(aliveAt, wallMs), Number.POSITIVE_INFINITY)
   if (isCancelled || wallMs > until || slots.has(plannedAt) || runs.some(isRerun)) return pending
   const retry = { plannedAt: new Date(plannedAt), attempt: last.attempt + 1, maxAttempts, until: new Date(until) }
   return { ...pending, retry }
@@ -222,7 +223,12 @@ function listRuns(
   const latest = record.runs.find(({ attempt }) => attempt > 0)
   const entries = record.runs.map((run) => ({ at: timeOf(run), run: toRun(run, run === latest && isRunning(run)) }))
   const insert = (at: number, run: JobRun) => {
-    const index = entries.findIndex((entry) => entry.at < at || entry.at > wallMs + MAX_SKEW_MS)
+    // A trigger that expires during a run goes below it, so that the run's success ends the problem.
+    const outlasts = ({ outcome, endedAt }: JobRun) =>
+      run.outcome === 'missed' && (outcome === 'running' || Number(endedAt) >= at)
+    const index = entries.findIndex(
+      (entry) => (entry.at < at && !outlasts(entry.run)) || entry.at > wallMs + MAX_SKEW_MS,
+    )
     entries.splice(index < 0 ? entries.length : index, 0, { at, run })
   }
   for (const each of bare) {

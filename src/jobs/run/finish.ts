@@ -24,7 +24,7 @@ export interface SlotRun {
   end(failure?: SlotFailure): Promise<void>
   /** Leaves it to the caller to limit the rest of the work. */
   liftMaxHold(): void
-  /** Sets the function that ends the work after `stopJob()`. The lease stays valid, and the slot is used up. */
+  /** Sets the function that ends the work after `stopJob()`. The lease stays valid. */
   onStop(listener: (by: string) => void): void
   /** Who has asked the run to stop. */
   readonly stoppedBy: string | undefined
@@ -49,7 +49,7 @@ export function runningSlot(
   lease: ActiveLease,
   recorder: RunRecorder,
   write: () => Promise<void>,
-  usesSlotOnSuccess: boolean,
+  { slot, usesSlotOnSuccess = false }: { readonly slot: Slot; readonly usesSlotOnSuccess?: boolean },
 ): SlotRun {
   // Work that ignores its signal may never end.
   lease.addEndListener(() => lease.lost && void recorder.end())
@@ -58,8 +58,8 @@ export function runningSlot(
     usesSlotOnSuccess,
     onStop: (listener: (by: string) => void) =>
       recorder.watchForStop((by) => {
-        // The work may never end, so this does not wait for it.
-        if (usesSlotOnSuccess)
+        // A stopped time must not be retried, even if its work never ends. A name, as of a migration, runs again.
+        if (usesSlotOnSuccess && typeof slot === 'number')
           usingSlot = write().then(
             () => true,
             () => false,
@@ -113,7 +113,7 @@ export async function finishRun<T>(host: PatternHost, active: ActiveLease, run: 
       value = await work(
         run.usesSlotOnSuccess ? new SharedLease(active, async () => (active.lost ? 'lost' : 'released')) : lease,
       )
-      // Work that has the signal may have returned early. Other work has run to its end.
+      // Work that may have seen the stop may have returned early. Other work has run to its end.
       if (stop && active.isSignalUsed) throw stop
     } catch (error) {
       await run.end({ error })

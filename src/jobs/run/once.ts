@@ -63,6 +63,7 @@ export async function once<T>(
   if (isCurrentTime(slot, plan.wallMs)) host.settings.warn('HOLDFAST_SLOT_IS_NOW', describeCurrentTimeSlot(key))
   const warnIfEarly = jobs.onceWarnings.noteCall(key, plan)
   const request = {
+    isOnce: true,
     slot: slotText(plan.slot),
     readAhead: recordsToRead(key, plan),
     ...host.options.resolve('wait', { waitMs, ...rest }),
@@ -77,7 +78,10 @@ export async function once<T>(
     await releaseAfterWork(active)
     throw error
   }
-  if (typeof run === 'object') return { ran: true, value: await finishRun(host, active, run, work) }
+  if (typeof run === 'object') {
+    active.job = 'once'
+    return { ran: true, value: await finishRun(host, active, run, work) }
+  }
   if (run === 'done') warnIfEarly()
   const [, result] = await Promise.all([releaseAfterWork(active), skip(jobs, key, plan, run)])
   return result

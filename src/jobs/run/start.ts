@@ -107,7 +107,7 @@ export async function startRun<Skip extends string | null>(
 
   lease.resumeHoldLimits()
   if (plan.reportLifeMs) recorder.reportLife(plan.reportLifeMs)
-  return runningSlot(lease, recorder, writeSlot, usesSlotOnSuccess)
+  return runningSlot(lease, recorder, writeSlot, plan)
 }
 
 const writeSlots = (lease: ActiveLease, slots: SlotRecord, retries?: number): Promise<void> =>

@@ -39,7 +39,7 @@ export interface StartFacts {
   readonly isPassed: boolean
   /** An operator has stopped one of its attempts. */
   readonly wasStopped: boolean
-  /** The job has been paused at some moment since the time. */
+  /** The job has been paused while the time was waiting: since it came, or since its last attempt was alive. */
   readonly wasPaused: boolean
   /** The time came during a run, and the schedule has `skipWhileRunning`. */
   readonly isSkipped: boolean

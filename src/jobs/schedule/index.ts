@@ -69,6 +69,7 @@ export function schedule(
     })
     if (!started) return void (await releaseAfterWork(active))
     const { run, ...scheduled } = started
+    active.job = 'schedule'
     await new Promise((resolve, reject) => {
       const watchedWork = async (lease: Lease) => {
         working()

@@ -1,5 +1,6 @@
 /** Warns about a schedule that is valid, but probably not what its author meant. */
 import { onAbort } from '../../util/cancellation.js'
+import type { Registration } from '../history/format.js'
 import type { Schedule } from './schedule.js'
 
 /** `counts` has the number of schedules that the `Leases` instance has for each key. */
@@ -30,4 +31,16 @@ function checkDuplicate({ jobs, key, stopped }: Schedule, counts: Map<string, nu
     `The key ${JSON.stringify(key)} has a schedule in this process already, so each planned time runs only one of ` +
     'their functions. Give each job its own key, or stop the first schedule.'
   jobs.host.settings.warn('HOLDFAST_SCHEDULE_DUPLICATE', message, key)
+}
+
+/** Each replica computes the times with its own Node.js, so a stored time that this one lacks shows other rules. */
+export function warnOfOtherZoneData({ jobs, key, calendar }: Schedule, { next, through = next }: Registration): void {
+  if (calendar.timeZone === 'UTC') return
+  const foreign = [next, through].find((time) => time < Number.MAX_SAFE_INTEGER && calendar.latest(time) !== time)
+  if (foreign === undefined) return
+  const message =
+    `Another process planned the job ${JSON.stringify(key)} for ${new Date(foreign).toJSON()}, which is not a time of ` +
+    `"${calendar.cron}" in ${calendar.timeZone} with this one's time zone data (${process.versions.tz ?? 'unknown'}). ` +
+    'While both run, the job runs at the times of both. Give all replicas the same, current version of Node.js.'
+  jobs.host.settings.warn('HOLDFAST_TIME_ZONE_DATA', message, key)
 }

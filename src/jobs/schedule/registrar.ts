@@ -8,6 +8,7 @@ import { ClockCheck } from './clock-check.js'
 import type { HistoryPoller } from './history-poller.js'
 import type { HistoryView } from './history-view.js'
 import { Misses } from './misses.js'
+import { warnOfOtherZoneData } from './mistakes.js'
 import { inheritedTime, type Predecessor, predecessorsOf } from './predecessors.js'
 import { isExcused, MISS_DELAY_MS, type Schedule, windowEnd } from './schedule.js'
 
@@ -54,6 +55,7 @@ export class Registrar {
       this.#cursor = this.#throughOf(record) ?? Math.min(this.#cursor, own.since)
       this.#isPollPublished ||= own.confirmed?.idlePollMs === this.#idlePollMs
       this.#wasCurrent ||= own === record.schedules[0]
+      warnOfOtherZoneData(this.#schedule, own)
     }
     const other = record.schedules.find(
       (each) => each !== own && each.order > Math.max(this.#createdAt, each.since) + DEPLOY_MS,

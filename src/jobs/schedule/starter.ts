@@ -70,7 +70,7 @@ function planIfDue(context: ScheduleContext, time: PlannedTime, slots: SlotRecor
     isInSlots: slots.has(time.at),
     isPassed: registrar.isPassed(time.at),
     wasStopped: control.stop?.plannedAt === time.at,
-    wasPaused: wasPaused(control, time.at, Number.POSITIVE_INFINITY),
+    wasPaused: wasPaused(control, Math.min(time.aliveAt, wallMs), Number.POSITIVE_INFINITY),
     isSkipped: registrar.misses.isSkipped(time.at, history.record),
     isScheduleStopped: stopped.aborted,
   })

@@ -8,11 +8,11 @@ const untilAborted = (lease) => once(lease.signal, 'abort')
 const fail = () => Promise.reject(new RangeError())
 
 /** Two replicas and an operator, 20 s after the first planned time. */
-async function setUp(work, options = {}) {
+async function setUp(work, options = {}, leasesOptions = {}) {
   const fleet = createFleet('2030-01-01T00:09:50Z')
   const alerts = []
   const all = { cron: '*/10 * * * *', retries: 9, onError() {}, onAlert: (each) => alerts.push(each), ...options }
-  const replicas = [0, -SECOND].map((skewMs) => fleet.replica({ skewMs, hasSteadyWall: false }))
+  const replicas = [0, -SECOND].map((skewMs) => fleet.replica({ skewMs, hasSteadyWall: false, ...leasesOptions }))
   for (const replica of replicas) replica.schedule(all, work)
   const { leases } = fleet.replica({ label: 'operator' })
   await fleet.env.advance(30 * SECOND)
@@ -38,7 +38,7 @@ test('a stopped run fails, names who asked, is reported once and is not retried'
 })
 
 test('work that ignores the request keeps its lease, and its success counts', async () => {
-  const { fleet, stop } = await setUp((lease, _run, self) => self.sleep(2 * MINUTE).then(() => lease.assertHeld()))
+  const { fleet, stop } = await setUp((lease, _run, self) => lease.held && self.sleep(2 * MINUTE))
   assert.deepEqual([(await stop()).outcome, (await fleet.history()).stop.by], ['asked', 'ana'])
   await fleet.env.advance(3 * MINUTE)
   assert.deepEqual([await fleet.outcomes(), (await fleet.history()).stop], [['succeeded'], undefined])
@@ -71,15 +71,66 @@ test('a pending retry is shown until it is cancelled, paused or too late', async
   }
 })
 
-test('a run of once() can be stopped, and uses up its slot despite retry', async () => {
+/** Each sends mail while its check passes, and then returns. */
+const CHECKS = {
+  held: (handle) => handle.held,
+  signal: (handle) => !handle.signal.aborted,
+  'assertHeld()': (handle) => handle.assertHeld() ?? true,
+  'a caught assertHeld()': (handle) =>
+    Promise.resolve()
+      .then(() => handle.assertHeld() ?? true)
+      .catch(() => false),
+}
+const HANDLES = {
+  'its lease': (lease, _leases, send) => send(lease),
+  'a nested run()': (_lease, leases, send) => leases.run('job', send),
+  'a nested runAll()': (_lease, leases, send) => leases.runAll(['job', 'other'], send),
+}
+
+for (const [how, check] of Object.entries(CHECKS))
+  test(`work that watches ${how} stops and counts as stopped, and keeps its key until it ends`, async () => {
+    for (const [name, withHandle] of Object.entries(HANDLES))
+      for (const retries of [0, 9]) {
+        let [sent, cleanedUp] = [0, undefined]
+        const work = (lease, _run, { leases, sleep }) =>
+          withHandle(lease, leases, async (handle) => {
+            try {
+              for (; sent < 600 && (await check(handle)); sent++) await sleep(SECOND)
+            } finally {
+              await sleep(MINUTE)
+              await lease.renew()
+              cleanedUp = [(await leases.inspect('job')).fence === lease.fence, leases.heldKeys().includes('job')]
+            }
+          })
+        const { fleet, stop } = await setUp(work, { retries }, { reentrant: true })
+        await stop()
+        await fleet.env.advance(3 * MINUTE)
+        const { runs } = await fleet.history()
+        assert.ok(sent < 30, `${name} sent ${sent}`)
+        assert.deepEqual([cleanedUp, runs.map(({ stoppedBy }) => stoppedBy)], [[true, true], ['ana']], name)
+      }
+  })
+
+test('with retry, a named slot of once() runs again after a stop, and a time stays used', async () => {
   const { fleet, wait, stop } = await setUp(() => {})
-  const { leases } = fleet.replica()
-  const call = () => leases.once('export', { slot: 'a', retry: true }, untilAborted)
-  const rejected = assert.rejects(call(), { reason: 'revoked', message: /stopped by ana/ })
-  await fleet.env.advance(SECOND)
-  assert.equal((await stop('export')).outcome, 'stopped')
-  await wait(rejected)
-  assert.deepEqual(await wait(call()), { ran: false, reason: 'done' })
+  const { leases, sleep } = fleet.replica()
+  const [again, done] = [
+    { ran: true, value: 1 },
+    { ran: false, reason: 'done' },
+  ]
+  for (const [options, work, next] of [
+    [{ slot: 'v42', retry: true }, untilAborted, again],
+    [{ slot: 'v43' }, untilAborted, done],
+    [{ slot: new Date(0), retry: true }, untilAborted, done],
+    [{ slot: 'ignores the stop', retry: true }, () => sleep(8 * SECOND), done],
+  ]) {
+    const result = leases.once('export', options, work)
+    const ended = work === untilAborted ? assert.rejects(result, { reason: 'revoked', message: /by ana/ }) : result
+    await fleet.env.advance(SECOND)
+    assert.equal((await stop('export')).outcome, work === untilAborted ? 'stopped' : 'ended')
+    await wait(ended)
+    assert.deepEqual(await wait(leases.once('export', options, () => 1)), next)
+  }
   await assert.rejects(stop('exprot'), { code: 'ERR_LEASE_NO_JOB' })
   await assert.rejects(leases.stopJob('export', { by: '' }), /by/)
 })

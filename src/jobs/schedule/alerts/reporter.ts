@@ -10,7 +10,7 @@ import { backoff } from '../../../util/backoff.js'
 import { within } from '../../../util/within.js'
 import { triggerSlot } from '../../control/format.js'
 import type { AlertDelivery } from '../../history/events.js'
-import { sideRecord } from '../../side-record.js'
+import { alertRecord } from '../../side-record.js'
 import type { LockedRecord } from '../../side-records.js'
 import { MAX_RETAIN_MS } from '../../slot-record.js'
 import type { ScheduleContext } from '../context.js'
@@ -104,7 +104,7 @@ export class Reporter {
 
   #lock(): Promise<LockedRecord> {
     const { jobs, key, request } = this.#context
-    return jobs.companions.acquire(sideRecord(key, '#holdfast-alerts', 'reported failures'), request.options, true)
+    return jobs.companions.acquire(alertRecord(key), request.options, true)
   }
 
   #learn({ reported, undelivered }: StoredAlerts): void {
