@@ -10,7 +10,7 @@ import type { Clock } from '../runtime/environment.js'
 import type { Archiver } from './archive/archiver.js'
 import type { Controls } from './control/controls.js'
 import type { Inbox } from './control/inbox.js'
-import type { AlertDelivery, JobEvent } from './history/events.js'
+import type { AlertDelivery, JobEvent, JobHealth } from './history/events.js'
 import type { HistoryRecord } from './history/record.js'
 import type { JobStatus } from './history/status.js'
 import type { Change, HistoryWriter } from './history/writer.js'
@@ -29,14 +29,14 @@ export const JOBS_REVISION = 3
  *   `keepPromise`, `addMisses`, `attemptsAt`, `hasAttemptsSince`, `countAttempt`, `registration`, `register` and
  *   `advance`.
  * - `SlotRecord`: `has`, `hasRun`, `promiseOf`.
- * - `HistoryWriter`: `open`, `update`.
+ * - `HistoryWriter`: `open`, `update`. `LockedRecord`: `read`, `write`.
  */
 export interface SharedJobs {
   readonly revision?: number
   readonly host: PatternHost
   readonly clock: Clock
   readonly isClosed: boolean
-  readonly companions: Pick<SideRecords, 'peek' | 'acquire' | 'release'>
+  readonly companions: Pick<SideRecords, 'peek' | 'acquire' | 'release'> & { readonly isClosed?: boolean }
   readonly controls: Pick<Controls, 'known' | 'load' | 'refresh'> &
     Partial<Pick<Controls, 'follow'>> & { readonly inbox: Pick<Inbox, 'watch'> & { readonly hasIntervals?: boolean } }
   assertSupported(method: string): void
@@ -51,8 +51,10 @@ export interface SharedJobs {
   warn(error: unknown): void
   emit(key: string, slot: Slot, details: Omit<JobEvent, 'namespace' | 'key' | 'store' | 'slot'>): void
   watch(key: string): () => void
+  /** For `holdfast/metrics`, which can come from another version too. */
+  health(): JobHealth[]
 
-  // Since 0.5.0, like the optional members of `controls`.
+  // Since 0.5.0, like the optional members of `companions` and `controls`.
   readonly alertObservers?: Set<(delivery: AlertDelivery) => void>
   readonly archiver?: Pick<Archiver, 'add'>
   readonly beforeClose?: { add(listener: () => void): void }

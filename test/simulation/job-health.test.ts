@@ -24,6 +24,12 @@ test(`in ${HISTORIES} random histories, jobs --check agrees with what happened`,
   )
 })
 
+test('seed 901 has the stated limit of changing an expression, and nothing else', async () => {
+  const violations = await checkJob(901, newTally(), { isStrict: true })
+  assert.ok(violations.length > 0 && violations.every((each) => each.startsWith('silent: 00:20:00')), violations.join())
+  assert.deepEqual(await checkJob(901), [])
+})
+
 /** The unmodified code must pass the history that catches the mutant. `firstSeed` only saves time. */
 async function assertCaught(t, rule: string, only: string[], mutant, firstSeed = 1): Promise<void> {
   for (let seed = firstSeed; seed <= 40; seed++) {
@@ -37,7 +43,7 @@ async function assertCaught(t, rule: string, only: string[], mutant, firstSeed =
 const history = (file: string, from: string, to: string) => ({ file: `jobs/history/${file}.js`, from, to })
 const control = (from: string, to: string) => ({ file: 'jobs/control/controls.js', from, to })
 const cron = (file: string, from: string, to: string) => ({ file: `jobs/schedule/${file}.js`, from, to })
-const LATE_END = cron('waiting', '? UNSAVED_POLL', '? { baseMs: 500, capMs: 60_000 }')
+const LATE_END = cron('waiting', ', UNSAVED_POLL)', ', { baseMs: 500, capMs: 60_000 })')
 
 for (const [rule, name, only, edit, firstSeed] of [
   [
@@ -190,6 +196,42 @@ for (const [rule, name, only, edit, firstSeed] of [
     ['stop', 'throw'],
     cron('starter', 'stop?.plannedAt', 'stop?.at'),
     14,
+  ],
+  [
+    'not stopped',
+    'held ignores it',
+    ['stop', 'slow'],
+    { file: 'core/lease.js', from: '&& !this.#core.noticeStop?.()', to: '' },
+  ],
+  [
+    'no retry',
+    'a pause that ended during the run cancels it',
+    ['pause in a run'],
+    cron('starter', 'Math.min(time.aliveAt, wallMs)', 'time.at'),
+  ],
+  ['caught up', 'a time during a run is not skipped', ['skip'], cron('decisions', 'facts.isSkipped &&', 'false &&')],
+  [
+    'missed in a run',
+    'a skip is a miss',
+    ['skip', 'interval'],
+    cron('misses', '!this.isSkipped(time, record)', 'true'),
+  ],
+  ['false alarm', 'the runner does not record its skips', ['skip'], cron('registrar', 'ownRuns.isSkipping', 'isNever')],
+  [
+    'silent',
+    'a run that has died goes on causing skips',
+    ['skip', 'crash later', 'hold'],
+    cron('own-runs', 'wasAlive(run) ?', 'true ?'),
+  ],
+  [
+    'stalled',
+    'an interval counts from the start',
+    ['interval'],
+    cron(
+      'calendar',
+      'Math.floor(time / this.#rule) * this.#rule',
+      'Math.floor((time - 3e5) / this.#rule) * this.#rule + 3e5',
+    ),
   ],
   ['wrong replica', 'a replica reports only once', ['throw'], cron('presence', 'this.#plan(pauseMs)', '')],
   ['over the limit', 'a job does not wait for its place', ['limit', 'slow'], cron('job', ' || sleepMs > 0', '')],

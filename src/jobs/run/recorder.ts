@@ -193,7 +193,7 @@ export class RunRecorder {
     const { unsavedEnds, dropsLateEnd, onSaved } = this.#details
     if (await this.#jobs.save(key, this.#writer, change, false)) return this.#record && onSaved?.(this.#record)
     const isLater = (run: StoredRun) => Number(run.startedAt) > this.#startedAt || Number(run.fence) > Number(fence)
-    void unsavedEnds.save(key, this.#writer, (record) => {
+    unsavedEnds.add(key, this.#writer, (record) => {
       if (!dropsLateEnd || !record.runs.some(isLater)) change(record)
     })
   }

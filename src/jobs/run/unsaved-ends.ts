@@ -16,12 +16,18 @@ export interface SaveRules {
   onSaved?(): void
 }
 
+interface Waiting {
+  readonly writer: HistoryWriter
+  readonly ends: readonly Change[]
+  refusals: number
+}
+
 export class UnsavedEnds {
   /** The latest try. It never rejects. */
   saving: Promise<boolean> | undefined
   readonly #jobs: SharedJobs
   readonly #rules: SaveRules
-  readonly #waiting = new BoundedMap<string, { readonly ends: readonly Change[]; refusals: number }>(MAX_KEYS)
+  readonly #waiting = new BoundedMap<string, Waiting>(MAX_KEYS)
 
   constructor(jobs: SharedJobs, rules: SaveRules) {
     this.#jobs = jobs
@@ -29,10 +35,19 @@ export class UnsavedEnds {
   }
 
   /** The key's earlier ends join this one, and the tries begin again. */
-  async save(key: string, writer: HistoryWriter, end: Change): Promise<void> {
-    const [jobs, rules] = [this.#jobs, this.#rules]
+  add(key: string, writer: HistoryWriter, end: Change): void {
     const { ends = [], refusals = 0 } = this.#waiting.get(key) ?? {}
-    const entry = { ends: [...ends, end].slice(-MAX_ENDS), refusals }
+    void this.#save(key, { writer, ends: [...ends, end].slice(-MAX_ENDS), refusals })
+  }
+
+  /** Call this when the history has taken another write. Until the ends follow, their runs seem to have died. */
+  hurry(key: string): void {
+    const waiting = this.#waiting.get(key)
+    if (waiting) void this.#save(key, { ...waiting, refusals: 0 })
+  }
+
+  async #save(key: string, entry: Waiting): Promise<void> {
+    const [jobs, rules] = [this.#jobs, this.#rules]
     this.#waiting.set(key, entry)
     const change: Change = (record) => {
       for (const each of entry.ends) each(record)
@@ -40,13 +55,13 @@ export class UnsavedEnds {
     const tryOnce = async () => {
       // In an outage a read fails at once, whereas an acquisition would keep trying and delay a shutdown.
       await jobs.peek(key)
-      const isSaved = !jobs.isClosed && (await jobs.save(key, writer, change, false))
+      const isSaved = !jobs.isClosed && (await jobs.save(key, entry.writer, change, false))
       if (isSaved) rules.onSaved?.()
       else entry.refusals++
       return isSaved
     }
     for (
-      let tries = 0, ms = rules.pauseMs(0, refusals);
+      let tries = 0, ms = rules.pauseMs(0, entry.refusals);
       ms !== undefined;
       ms = rules.pauseMs(++tries, entry.refusals)
     ) {

@@ -10,6 +10,7 @@ import { errorMessage } from '../../util/error-message.js'
 import * as check from '../../util/validate.js'
 import { type StoredTrigger, triggerSlot } from '../control/format.js'
 import { shorten } from '../history/format.js'
+import type { HistoryRecord } from '../history/record.js'
 import { sleepsWhenIdle } from '../idle-poll.js'
 import type { SlotRun } from '../run/finish.js'
 import { summarize } from '../run/recorder.js'
@@ -112,7 +113,11 @@ export class ScheduledJob implements AsyncDisposable {
       pauseMs: (tries, refusals) => unsavedPauseMs(tries, refusals, environment.random),
       onSaved: () => this.#upkeep.request(),
     })
-    const recording = { request, recordErrors: timing.recordErrors, unsavedEnds, onSaved: history.accept.bind(history) }
+    const onSaved = (record: HistoryRecord) => {
+      history.accept(record)
+      unsavedEnds.hurry(key)
+    }
+    const recording = { request, recordErrors: timing.recordErrors, unsavedEnds, onSaved }
     this.#context = Object.assign(schedule, { history, registrar, recording })
     this.#triggers = new Triggers(this.#context)
     this.#failures = new FailureStreak(request.options)

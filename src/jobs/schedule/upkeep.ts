@@ -118,7 +118,7 @@ export class Upkeep {
 
   /** Resolves with whether the history is up to date. `used` is a planned time whose slot is known to be recorded. */
   async #writeIfNeeded(used: number | undefined, { seenSince, mayConfirm }: Request): Promise<boolean> {
-    const { jobs, key, history, registrar, request } = this.#context
+    const { jobs, key, history, registrar, request, recording } = this.#context
     const closedUpTo = registrar.latestClosed()
     const needsWrite = (record: HistoryRecord) => registrar.needsWrite(record, Math.max(closedUpTo, used ?? closedUpTo))
     const needsConfirmation = (record: HistoryRecord) => mayConfirm && registrar.isUnconfirmed(record)
@@ -140,7 +140,7 @@ export class Upkeep {
     }
     const mayBeBusy = this.#failedWrites < QUIET_WRITES
     const isSaved = await jobs.save(key, jobs.writer(key, request.options), change, false, mayBeBusy)
-    if (isSaved && written) history.accept(written)
+    if (isSaved && written) recording.onSaved?.(written)
     return isSaved
   }
 

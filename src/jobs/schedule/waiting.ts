@@ -13,8 +13,10 @@ const UNSAVED_POLL = { baseMs: 500, capMs: 1_000 }
 const MAX_PROMPT_WRITES = 60
 
 /** Returns the pause before a schedule tries again to store the end of a run. */
-export const unsavedPauseMs = (tries: number, refusals: number, random: Random): number =>
-  tries === 0 ? 0 : backoff(tries - 1, random.next(), refusals < MAX_PROMPT_WRITES ? UNSAVED_POLL : HISTORY_POLL)
+export function unsavedPauseMs(tries: number, refusals: number, random: Random): number {
+  if (refusals >= MAX_PROMPT_WRITES) return backoff(refusals, random.next(), HISTORY_POLL)
+  return tries === 0 ? 0 : backoff(tries - 1, random.next(), UNSAVED_POLL)
+}
 
 /** A sleep that can end early. The caller checks afterwards what is due. */
 export class Sleeper {

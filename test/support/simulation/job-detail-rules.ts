@@ -2,11 +2,16 @@
 import { MINUTE, SECOND } from './fleet.js'
 import { overlaps, time } from './job-world.js'
 
-/** No attempt starts after the stop of its planned time. */
-export function* stopRules({ stops, runs, losses }) {
-  for (const { plannedAt, at } of stops)
-    if (losses.length === 0 && runs.some((run) => run.plannedAt === plannedAt && run.from > at + SECOND))
+/** No attempt starts after the stop of its planned time, and work that watches for a stop ends soon. */
+export function* stopRules({ stops, runs, losses, outages, to }) {
+  for (const { plannedAt, at, run } of stops) {
+    if (losses.length > 0) continue
+    if (runs.some((each) => each.plannedAt === plannedAt && each.from > at + SECOND))
       yield `retried after a stop: ${time(plannedAt)}`
+    const until = at + 15 * SECOND
+    if (run.watches !== 'nothing' && Math.min(run.to, to) > until && !overlaps(outages, run.from, until))
+      yield `not stopped: ${time(plannedAt)}, which watches ${run.watches}`
+  }
 }
 
 export function* detailRules({ checks, lives, runs, outages, losses, wrongClocks, options }) {

@@ -62,7 +62,7 @@ export function* alertRules(world, tally) {
   const { planned, triggered, calls: alerts, lives, pauses, outages, losses, wrongClocks, options, hasVisited } = world
   if (wrongClocks.length > 0) return
   const ofTriggers = triggered.map((run) => ({ at: run.plannedAt, closes: 0, runs: [run], begins: run.from }))
-  for (const { at, calendar, closes, runs: own, begins = at } of [...planned, ...ofTriggers]) {
+  for (const { at, calendar, closes, runs: own, begins = at, mayBeSkipped } of [...planned, ...ofTriggers]) {
     const exact = alerts.filter(({ plannedAt }) => plannedAt === at)
     const hasSucceeded = own.some(({ outcome }) => outcome === 'succeeded')
     const lastEnd = Math.max(0, ...own.map(({ to }) => to))
@@ -76,7 +76,7 @@ export function* alertRules(world, tally) {
       exact.filter((each) => hasSucceeded || world.alerts.includes(each)).length > Number(!hasSucceeded)
     )
       yield `needless alert: ${time(at)} has ${exact.map(({ outcome }) => outcome)}`
-    const isExcused = own.length === 0 && overlaps(pauses, at - SKEW_MS, closes + SKEW_MS)
+    const isExcused = mayBeSkipped || (own.length === 0 && overlaps(pauses, at - SKEW_MS, closes + SKEW_MS))
     // What the store loses before any survivor has read it is gone.
     const isUnread = (loss: number) =>
       loss < finalAt + MINUTE || (own.length > 0 && !overlaps(lives, lastEnd + 1, loss))

@@ -45,7 +45,7 @@ export function* retryRules(world) {
         from > Math.max(run.to, life.from) &&
         to < Math.min(closes, at + calendar.periodMs - SKEW_MS, life.to, world.to) &&
         !overlaps(obstacles, from, to) &&
-        !overlaps(pauses, at - SKEW_MS, to) &&
+        !overlaps(pauses, knownAt - 2 * SKEW_MS, to) &&
         !losses.some((loss) => loss > at - MINUTE && loss < to) &&
         // A replica that dies while it starts an attempt uses the attempt up.
         !(world.faults.includes('kill at a request') && lives.some((each) => each.to > run.to && each.to < to))

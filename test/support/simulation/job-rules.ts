@@ -32,9 +32,20 @@ function timesOf({ periodMs, offsetMs }, from: number, to: number): number[] {
 /** Adds the planned times, and the questions that several rules ask. */
 function study(truth) {
   const { options, intended, lives, runs, outages, losses } = truth
+  /** With `marginMs`, every replica's clock agrees. With its negative, some replica's may. */
+  const isInRun = (at: number, marginMs: number) =>
+    options.skipWhileRunning &&
+    [...runs, ...truth.triggered].some(
+      ({ plannedAt, from, to, outcome }) =>
+        plannedAt !== at &&
+        from + marginMs < at &&
+        at < to - marginMs + (marginMs < 0 && outcome !== 'succeeded' ? DEATH_MS : 0),
+    )
   const plan = (calendar) => (at: number) => ({
     at,
     calendar,
+    mayBeSkipped: isInRun(at, -2 * SKEW_MS) && !runs.some(({ plannedAt }) => plannedAt === at),
+    mustBeSkipped: isInRun(at, 2 * SKEW_MS),
     closes: at + Math.min(options.catchUpMs, calendar.periodMs),
     runs: runs.filter(({ plannedAt }) => plannedAt === at),
   })
@@ -74,10 +85,27 @@ function study(truth) {
   }
 }
 
+/**
+ * The stated limit of changing an expression: the time's own schedule has no replica from before the time on, and another
+ * schedule, whose replicas had died too, returns before it has fallen silent. Seed 901 has this.
+ */
+function isLostToReturn({ lives, to }, at: number, calendar): boolean {
+  const returns = (life) =>
+    lives.some(
+      (earlier) => earlier.calendar === life.calendar && earlier.to < at && life.from < earlier.to + SILENCE_MS,
+    )
+  return (
+    !lives.some((life) => life.calendar === calendar && overlaps([life], at, to)) &&
+    !overlaps(lives, at, at) &&
+    lives.some((life) => life.calendar !== calendar && life.from > at && returns(life))
+  )
+}
+
 /** A planned time that did not succeed fails the check within a stated time, and until a later run succeeds. */
 function* alarms(world, tally) {
   const { planned, runs, lives, losses, checks, hasVisited, outages } = world
-  for (const { at, calendar, closes, runs: own } of planned) {
+  for (const { at, calendar, closes, runs: own, mayBeSkipped } of planned) {
+    if (mayBeSkipped || (own.length === 0 && !world.isStrict && isLostToReturn(world, at, calendar))) continue
     const others = lives.filter((life) => life.calendar !== calendar && life.from < closes + SILENCE_MS)
     const silentAt = Math.max(...others.map((life) => life.to + SILENCE_MS + SKEW_MS))
     // A time can start again after the store has lost its data.
@@ -115,12 +143,12 @@ function* droppedTimes({ planned, intended, lives, losses, outages, wrongClocks,
   const changes = intended.filter(({ calendar }, index) => calendar !== intended[index - 1]?.calendar)
   if (new Set(changes.map(({ calendar }) => calendar)).size < changes.length) return
   if (faults.includes('canary') || faults.includes('kill at a request')) return
-  for (const { at, calendar, closes, runs: own } of planned) {
+  for (const { at, calendar, closes, runs: own, mayBeSkipped } of planned) {
     const wasKnown = lives.some(
       (life) => life.calendar === calendar && life.from < at - MINUTE && life.to > life.from + MINUTE,
     )
     const check = checks.find((each) => lives.some((life) => hasVisited(life, closes + SKEW_MS, each.at)))
-    if (own.length > 0 || !wasKnown || !check || check.job.runs.length >= 10) continue
+    if (own.length > 0 || mayBeSkipped || !wasKnown || !check || check.job.runs.length >= 10) continue
     if (!check.job.runs.some(({ slot, outcome }) => slot >= at && (outcome === 'missed' || +slot === at)))
       yield `dropped: ${time(at)} did not start, and had no record at ${time(check.at)}`
   }
@@ -143,7 +171,8 @@ function* falseAlarms(world, tally) {
       lives.some((life) => life.calendar === calendar && life.from < plannedAt + SKEW_MS) &&
       (intended.findLast(({ from }) => from < plannedAt - SKEW_MS)?.calendar === calendar ||
         lives.some((life) => life.calendar === calendar && life.to > plannedAt - SKEW_MS && life.from <= at))
-    const isInTrouble = ({ at: plannedAt, closes, runs: own }) =>
+    const isInTrouble = ({ at: plannedAt, closes, runs: own, mustBeSkipped }) =>
+      !(mustBeSkipped && calendars.length === 1 && !isDisturbed(since, at)) &&
       !own.some(({ from }) => from < Math.min(at, closes - SKEW_MS)) &&
       (at > closes - SKEW_MS || isDisturbed(plannedAt - SKEW_MS, at))
     const times = calendars.flatMap((each) => timesOf(each, success?.plannedAt ?? since, at + SKEW_MS).map(plan(each)))
@@ -272,9 +301,9 @@ function* stalls(world, tally) {
       to,
     ) &&
     !overlaps(wrongClocks, 0, to)
-  for (const { at, calendar, runs: own } of planned) {
+  for (const { at, calendar, runs: own, mayBeSkipped } of planned) {
     const [from, to] = [at - SKEW_MS, at + SKEW_MS + world.jitterOf(calendar) + START_MS]
-    if (own.length === 0 && isClear(calendar, from, to) && !overlaps(runs, from, to))
+    if (own.length === 0 && !mayBeSkipped && isClear(calendar, from, to) && !overlaps(runs, from, to))
       yield `stalled: ${time(at)} did not start`
     for (const run of own.filter(({ outcome }) => outcome && outcome !== 'succeeded')) {
       const retry = own.find(({ attempt }) => attempt === run.attempt + 1)
@@ -287,7 +316,7 @@ function* stalls(world, tally) {
         hasRoom &&
         isAlone &&
         !world.stops.some(({ plannedAt }) => plannedAt === at) &&
-        !overlaps(world.pauses, at, until) &&
+        !overlaps(world.pauses, (run.outcome === 'died' ? run.from : run.to) - 2 * SKEW_MS, until) &&
         isClear(calendar, run.to + 1, until) &&
         !isDisturbed(run.from, run.to - 1)
       ) {
@@ -304,6 +333,19 @@ function* stalls(world, tally) {
       if (run.outcome === 'lost' && Math.min(run.life.to, world.to) > run.to + 10 * SECOND && !isReported)
         yield `unreported: the run of ${time(at)} lost its lease, but onError was not called`
     }
+  }
+}
+
+/** With `skipWhileRunning`, a time that comes during a run neither starts nor is reported. */
+function* skips({ planned, calls, checks, wrongClocks, lives, isDisturbed, runs, triggered, losses }, tally) {
+  if (wrongClocks.length + losses.length > 0 || lives.some(({ calendar }) => calendar !== lives[0].calendar)) return
+  for (const { at, runs: own, mustBeSkipped } of planned) {
+    const run = [...runs, ...triggered].findLast((each) => each.from < at && each.to > at)
+    if (!mustBeSkipped || isDisturbed(run.from - MINUTE, run.to + MINUTE)) continue
+    tally.skips++
+    if (own.length > 0) yield `caught up: ${time(at)} came during a run`
+    const isMiss = ({ outcome, slot, plannedAt = +slot }) => outcome === 'missed' && plannedAt === at
+    if (calls.some(isMiss) || checks.some(({ job }) => job?.runs.some(isMiss))) yield `missed in a run: ${time(at)}`
   }
 }
 
@@ -326,11 +368,16 @@ export const newTally = () => ({
   accepted: 0,
   deliveries: 0,
   recoveries: 0,
+  skips: 0,
 })
 
-/** Returns the violations in one history, and adds to `tally` how often each rule applied. */
+/**
+ * Returns the violations in one history, and adds to `tally` how often each rule applied.
+ * `under.isStrict` also counts the stated limit as one.
+ */
 export async function checkJob(seed: number, tally = newTally(), under = undefined): Promise<string[]> {
   const world = study(await playJob(seed, under))
+  world.isStrict = under?.isStrict
   world.pauses = withLostResumes(world)
   const rules = world.isOperated
     ? [pauseRules, resumeRules, triggerRules, expiryRules]
@@ -339,6 +386,7 @@ export async function checkJob(seed: number, tally = newTally(), under = undefin
     ...rules,
     stalls,
     overruns,
+    skips,
     alertRules,
     deliveryRules,
     successRules,

@@ -28,6 +28,7 @@ const CALENDARS = [
   every('5,25,45 * * * *', 20, 5),
   every('*/15 * * * *', 15),
 ]
+const INTERVALS = [every('@every 10m', 10), CALENDARS[1], every('@every 17m', 17), every('@every 900s', 15)]
 const DAILY = every('0 0 * * *', 24 * 60)
 
 /** Each history draws a few of these, so that the others do not drown them out. */
@@ -48,6 +49,8 @@ const FAULTS = [
 ]
 /** An operator acts in every third history. */
 const OPERATIONS = ['pause', 'pause for a time', 'trigger', 'backfill', 'lose a resume']
+/** How work that is going to be stopped looks for that. */
+const WATCHES = ['signal', 'held', 'assertHeld', 'nothing']
 
 /** `code` and `explain` replace what is under test. `only` names the endings and faults to use. */
 export async function playJob(seed: number, { code = undefined, explain = currentExplain, only = undefined } = {}) {
@@ -78,16 +81,25 @@ export async function playJob(seed: number, { code = undefined, explain = curren
   const limit = has('limit') && { maxRunningJobs: 1 }
   if (!only && seed % 2 === 1) options.recordErrors = true
   const stopper = (only ? only.includes('stop') : seed % 8 === 6) && fleet.replica({ label: 'stopper' }).leases
-  const failureRate = pick(recovers ? [0.5, 1] : [0.2, 0.5, 1])
+  // These go by the seed's number, so that they leave the draws of other histories alone.
+  const takes = (name: string, isTurn: boolean) => (only ? only.includes(name) : isTurn)
+  const calendars = takes('interval', seed % 5 === 3) ? INTERVALS : CALENDARS
+  const pausesInRuns = takes('pause in a run', seed % 12 === 0)
+  if (pausesInRuns) endings.push('fail slowly')
+  if (takes('skip', seed % 6 === 5)) {
+    Object.assign(options, { skipWhileRunning: true, maxHoldMs: pick([12, 25, 25]) * MINUTE })
+    endings.push('slow', 'slow', 'slow')
+  }
+  const failureRate = pick(recovers || options.skipWhileRunning ? [0.5, 1] : [0.2, 0.5, 1])
   const truth = {
     from: now(),
     options,
     faults: [...endings, ...faults, ...operations],
     /** The longest delay that jitter may add to a start. */
     jitterOf: ({ periodMs }) => Math.min(options.jitterMs ?? 0, options.catchUpMs / 2, periodMs / 2),
-    isOperated: operations.length > 0,
+    isOperated: operations.length > 0 || pausesInRuns,
     /** The schedule that the operator wants, from each time on. */
-    intended: [{ from: now(), calendar: pick(CALENDARS) }],
+    intended: [{ from: now(), calendar: pick(calendars) }],
     lives: [],
     runs: [],
     /** The runs that a trigger started. */
@@ -132,9 +144,15 @@ export async function playJob(seed: number, { code = undefined, explain = curren
       const run = { life, plannedAt: +plannedAt, attempt, from: now(), to: NEVER, outcome: undefined }
       const end = (outcome: string) => run.outcome ?? Object.assign(run, { outcome, to: now() })
       truth[triggered ? 'triggered' : 'runs'].push(run)
-      // This work ends as soon as it is stopped, which leaves its lease valid.
-      lease.signal.addEventListener('abort', () => (lease.held ? end('failed') && onStop() : end('lost')))
-      if (stopper && !triggered && truth.runs.length % 3 === 0) clock.timer(SECOND, () => void stopRun(run))
+      const willBeStopped = stopper && !triggered && truth.runs.length % 3 === 0
+      if (willBeStopped) clock.timer(SECOND, () => void stopRun(run))
+      run.watches = willBeStopped ? WATCHES[(Math.floor(seed / 8) + truth.runs.length) % WATCHES.length] : 'signal'
+      // Reading the lease's signal would count as watching it.
+      const unobserve = self.leases.observe(({ type, key, fence }) => {
+        if (type === 'lost' && key === 'job' && fence === lease.fence) end('lost')
+        if (run.outcome) unobserve()
+      })
+      void watchForStop(run, lease, self, () => end('failed') && onStop())
       const ending = endings.length > 0 && random.next() < failureRate ? pick(endings) : 'return'
       if (ending === 'crash at once' && life.to === NEVER) return restart(life, 20 * SECOND)
       if (ending === 'hang') return new Promise(() => {})
@@ -143,15 +161,30 @@ export async function playJob(seed: number, { code = undefined, explain = curren
         outage((20 + 98 * random.next()) * SECOND)
       }
       const isSlow = ending.includes('slow')
+      if (isSlow && pausesInRuns) clock.timer(15 * SECOND, () => void pause(true, nothing, 45 * SECOND))
+      const longestMinutes = options.skipWhileRunning ? 24 : 9
       if (isSlow || random.next() < 0.7)
-        await self.sleep(isSlow ? (2.5 + 9 * random.next()) * MINUTE : random.next() * 5 * SECOND)
+        await self.sleep(isSlow ? (2.5 + longestMinutes * random.next()) * MINUTE : random.next() * 5 * SECOND)
       if (ending === 'crash later' && life.to === NEVER) return restart(life, duration())
       const fails = ending === 'throw' || ending.startsWith('fail')
       end(fails ? 'failed' : 'succeeded')
       if (fails) throw new Error('the job failed')
     }
+  /** A stop leaves the lease valid. */
+  async function watchForStop(run, lease, self, onStop) {
+    const stopIfValid = () => lease.remainingMs > 0 && onStop()
+    if (run.watches === 'signal') lease.signal.addEventListener('abort', stopIfValid)
+    for (; /held/i.test(run.watches) && !run.outcome; await self.sleep(SECOND)) {
+      try {
+        if (run.watches === 'assertHeld') lease.assertHeld()
+        else if (!lease.held) return stopIfValid()
+      } catch {
+        return stopIfValid()
+      }
+    }
+  }
   async function stopRun(run) {
-    const entry = { plannedAt: run.plannedAt, at: NEVER }
+    const entry = { plannedAt: run.plannedAt, at: NEVER, run }
     truth.stops.push(entry)
     const result = await stopper.stopJob('job').catch(nothing)
     if (/asked|cancelled/.test(result?.outcome) && +result.run.slot === run.plannedAt) entry.at = now()
@@ -220,11 +253,11 @@ export async function playJob(seed: number, { code = undefined, explain = curren
       for (const _ of old) boot()
     })
   }
-  const operator = operations.length > 0 && fleet.replica({ label: 'operator' }).leases
+  const operator = truth.isOperated && fleet.replica({ label: 'operator' }).leases
   /** `from` and `to` enclose the pause, and it is certain from `hasReturned` to `endsFrom`. */
-  async function pause(isTimed: boolean, afterResume = nothing) {
+  async function pause(isTimed: boolean, afterResume = nothing, givenMs = undefined) {
     if (overlaps(truth.pauses, now(), now())) return
-    const forMs = pick([1, 12, 35]) * MINUTE
+    const forMs = givenMs ?? pick([1, 12, 35]) * MINUTE
     const entry = { from: now(), to: NEVER, endsFrom: now() + forMs, hasReturned: undefined }
     truth.pauses.push(entry)
     await operator.pauseJob('job', isTimed ? { forMs } : {}).then(() => (entry.hasReturned = now()), nothing)
@@ -274,9 +307,9 @@ export async function playJob(seed: number, { code = undefined, explain = curren
     flush: () => loseData(NEVER),
     failover: () => loseData(pick([MINUTE, 25 * MINUTE])),
     deploy: () => deploy(intended()),
-    'new schedule': () => deploy(pick(CALENDARS)),
+    'new schedule': () => deploy(pick(calendars)),
     canary() {
-      const life = boot(pick([...CALENDARS, DAILY, DAILY]), true)
+      const life = boot(pick([...calendars, DAILY, DAILY]), true)
       clock.timer(pick([1, 10, 10, 90]) * MINUTE, () => stop(life))
     },
     'clock step'() {

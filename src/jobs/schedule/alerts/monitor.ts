@@ -169,8 +169,10 @@ export class AlertMonitor {
     const record = await history.read()
     stopped.throwIfAborted()
     // The run that was being watched has usually succeeded. Only a trigger can then be unaccounted for.
-    if (this.#examined.length + this.#suspects.size + jobs.controls.known(key).triggers.length === 0) return false
-    const status = await jobs.ownStatus(key, stopped, record)
+    const hasTriggers = jobs.controls.known(key).triggers.length > 0 || Number.isFinite(this.#expiries.nextInMs)
+    if (this.#examined.length + this.#suspects.size === 0 && !hasTriggers) return false
+    // What the store has lost proves no failure, because another replica may be about to restore a later result.
+    const status = await jobs.ownStatus(key, stopped, history.isStoreBehind ? undefined : record)
     stopped.throwIfAborted()
     const { runs = [], triggers = [] } = status ?? {}
     const oldest = runs.findIndex(({ attempt, startedAt }) => attempt && Number(startedAt) < this.#horizon)
