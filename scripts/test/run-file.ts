@@ -39,6 +39,15 @@ function takeChildrenCpuMs(): number {
   return reportedCpuMs - previous
 }
 
+/** A process that ends early may print nothing, and its error's cause is only "test failed". */
+function describeFailure(
+  error: Error & { readonly exitCode?: number | null; readonly signal?: string | null },
+): string {
+  const text = inspect(error.cause ?? error)
+  if (error.signal) return `${text}: the process was ended by ${error.signal}`
+  return error.exitCode ? `${text}: the process exited with ${error.exitCode}` : text
+}
+
 /** Runs one test file in a child process with `node:test`. */
 export async function runFile(file: string, { isLowPriority, stalls }: RunOptions = {}): Promise<FileResult> {
   const startedAt = performance.now()
@@ -74,7 +83,7 @@ export async function runFile(file: string, { isLowPriority, stalls }: RunOption
     result.log.push(`${String(Math.round(details.duration_ms)).padStart(6)} ms  ${name}`)
     if (type === 'test:fail') {
       const list = details.error.failureType === 'subtestsFailed' ? failedParents : result.failures
-      list.push(`FAIL ${file}: ${name}\n${inspect(details.error.cause ?? details.error)}`)
+      list.push(`FAIL ${file}: ${name}\n${describeFailure(details.error)}`)
     } else if (skip) result.skipped.push(`skipped: ${name} (${skip})`)
     else if (details.type !== 'suite') result.passed++
   }
