@@ -2,6 +2,7 @@
 
 import { StoreError } from '../../errors.js'
 import { errorMessage } from '../../util/error-message.js'
+import { forAudience } from '../../util/message-style.js'
 import { markSilence, silenceOf } from '../../util/timeout-error.js'
 import { escapeGlob } from './keys.js'
 import { shardsObstacle } from './obstacles.js'
@@ -110,6 +111,16 @@ export function describeDisconnect(error: unknown, hasReplied: boolean): string 
     `connection closed before the first reply (${message}). ` +
     'Check the port, the TLS settings, any client certificate, and the maxclients limit of the server'
   )
+}
+
+/** A sentinel has its own credentials, which a URL's password does not set. */
+export function describeSentinelFailure(error: unknown): string {
+  if (!['NOAUTH', 'WRONGPASS'].includes(serverErrorCode(error) ?? '')) return describeDisconnect(error, false)
+  const settings = forAudience({
+    library: "sentinel-password-file in the URL, or the client's sentinelPassword or sentinelClientOptions",
+    cli: 'sentinel-password-file=/path in the URL',
+  })
+  return `authentication failed: give the sentinel's own password with ${settings} (${redactedMessage(error)})`
 }
 
 /** The server of a connection, and the prefix of the store's keys and channels. */

@@ -52,7 +52,7 @@ describe('redis+sentinel://', () => {
   test('errors exit with 69 or 64 and do not reveal the password', async () => {
     for (const [store, code, message] of [
       [url({ master: 'other' }), 69, /redis sentinel at .*, master "other", database 2 .*unknown master "other"/],
-      [url({ more: '' }), 69, /from any sentinel .*authentication failed.*\(NOAUTH/],
+      [url({ more: '' }), 69, /from any sentinel .*authentication failed.*sentinel-password-file.*\(NOAUTH/],
       [url({ more: '&sentinel-password-file=/dev/null' }), 69, /\/dev\/null is empty.*sentinel-password-file/],
       [url({ login: ':s3cret@' }), 69, /authentication failed.*\(WRONGPASS .*at the master 127\.0\.0\.1:/],
       [
@@ -99,7 +99,7 @@ describe('redis+sentinel://', () => {
       assert.match(unreachable, new RegExp(`\\(${first}: .*ECONNREFUSED.*; ${second}: `))
       assert.match(
         await attempt({ ...right, sentinelPassword: 'wrong' }),
-        /from any sentinel .*authentication failed.*\(WRONGPASS/,
+        /from any sentinel .*authentication failed.*sentinel-password-file.*sentinelPassword.*\(WRONGPASS/,
       )
       const { sentinelPassword: _, ...without } = right
       assert.match(await attempt(without), /from any sentinel .*authentication failed.*\(NOAUTH/)

@@ -7,7 +7,7 @@ import { formatMs } from '../../../util/message-style.js'
 import { silenceError, silenceOf } from '../../../util/timeout-error.js'
 import type { StoreWarnings } from '../../../util/warnings.js'
 import { resultWithin } from '../../../util/within.js'
-import { describeDisconnect } from '../errors.js'
+import { describeSentinelFailure } from '../errors.js'
 import { DEPARTED_MS, judgeContact, requiredReports } from './contact.js'
 import type { SentinelSource } from './drivers.js'
 import { countDistinct, type MasterReport, SentinelConnection } from './report.js'
@@ -153,7 +153,7 @@ export class MasterDiscovery {
       if (report === null) return new UnknownMasterError(`unknown master ${JSON.stringify(this.#source.master)}`)
       return report
     } catch (error) {
-      return new Error(describeDisconnect(error, false))
+      return new Error(describeSentinelFailure(error))
     }
   }
 
