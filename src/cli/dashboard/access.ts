@@ -13,8 +13,8 @@ function readPassword(path: string): string {
   try {
     password = readFileSync(path, 'utf8').replace(/^\ufeff|[\r\n]+$/g, '')
   } catch (cause) {
-    // The path is left out, in case it is the password itself.
-    throw usageError(`--password-file must name a readable file (${(cause as NodeJS.ErrnoException).code})`, { cause })
+    const { code } = cause as NodeJS.ErrnoException
+    throw usageError(`cannot read ${path} (${code}); --password-file must name a file with the password`, { cause })
   }
   if (password.trim() === '' || /[\r\n]/.test(password))
     throw usageError(`--password-file ${path} must contain the password on one line, and nothing else`)

@@ -48,6 +48,7 @@ test('another address needs a password, which protects everything but the probes
   for (const flag of ['--listen=0.0.0.0:0', `--password-file=${file}`, `--password-file=${file}-missing`]) {
     const { code, stderr } = await cli.run(['dashboard', flag])
     assert.match(`${code} ${stderr}`, /^64 .*--password-file/)
+    assert.ok(stderr.includes(flag.replace(/^[^=]*=|:0$/g, '')), stderr)
   }
   writeFileSync(file, 'pä:ss\r\n')
   const { get, shows, stop } = await start('--password-file', file)
