@@ -20,8 +20,8 @@ export function connectionTests(database: Database): void {
     t.after(() => store.close())
     return store
   }
-  const behindProxy = async (t: TestContext) => {
-    const proxy = await tcpProxy({ port: database.config.port })
+  const behindProxy = async (t: TestContext, latencyMs = 0) => {
+    const proxy = await tcpProxy({ port: database.config.port, latencyMs })
     t.after(() => proxy.close())
     return { proxy, proxied: { ...database, config: { ...database.config, port: proxy.port } } }
   }
@@ -42,13 +42,22 @@ export function connectionTests(database: Database): void {
 
   test("calls succeed after the event loop was blocked for a leaseless session's idle timeout", async (t) => {
     const { key } = claimOf('idle')
-    const [reader, taker] = [await open(t, database), await open(t, database)]
-    for (const store of [reader, taker]) await store.inspect(key, call)
-    const unsent = [reader.inspect(key, call), reader.peekRecord(key, call), reader.probe(call).then(Boolean)]
+    // The proxy is blocked too, so its clients learn of the timeout only after they have sent their requests.
+    const { proxied } = await behindProxy(t, 60)
+    const openPair = (target: Database) => Promise.all([open(t, target), open(t, target)])
+    const pairs = await Promise.all([database, proxied].map(openPair))
+    await Promise.all(pairs.flat().map((store) => store.inspect(key, call)))
+    const unsent = pairs.map(([reader]) => [
+      reader.inspect(key, call),
+      reader.peekRecord(key, call),
+      reader.probe(call).then(Boolean),
+    ])
     // MySQL rounds the timeout of 2,020 ms up to whole seconds.
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, database.kind === 'mysql' ? 3_200 : 2_200)
-    const [{ kind }, ...reads] = await Promise.all([taker.acquire(claimOf('after idle'), call), ...unsent])
-    assert.deepEqual([kind, ...reads], ['granted', null, [], true])
+    const results = pairs.map(([, taker], n) =>
+      Promise.all([taker.acquire(claimOf(`after idle ${n}`), call).then(({ kind }) => kind), ...unsent[n]]),
+    )
+    for (const result of await Promise.all(results)) assert.deepEqual(result, ['granted', null, [], true])
   })
 
   describe('connections', { concurrency: true }, () => {
