@@ -19,6 +19,7 @@ import {
 } from './classify.js'
 import { ERRNO, errnoOf } from './errors.js'
 import { LOCK_WAIT_S } from './fences.js'
+import { incarnationOf } from './incarnation.js'
 import { SESSION_LOCK } from './keys.js'
 import {
   failoverFindings,
@@ -95,6 +96,7 @@ export async function inspectServer(
   settings: SessionSettings,
 ): Promise<MysqlServerInfo> {
   const { location } = session
+  const sentAt = settings.environment.clock.now()
   const sessionFacts = await readVariables(session, announcedId)
   const factsAt = settings.environment.clock.now()
   const facts = await withGlobalWsrep(session, sessionFacts)
@@ -105,7 +107,9 @@ export async function inspectServer(
   const status = await readFacts(session, `SHOW GLOBAL STATUS ${named(['Uptime', ...REPLICATION_STATUS])}`)
   const uptime = status.get('uptime') ?? ''
   const receivedAt = settings.environment.clock.now()
-  const serverTimeMs = Math.floor(Number(facts.get('timestamp')) * 1_000 + receivedAt - factsAt)
+  const notBeforeMs = Number(facts.get('timestamp')) * 1_000
+  const notAfterMs = notBeforeMs + receivedAt - sentAt
+  const serverTimeMs = Math.floor(notBeforeMs + receivedAt - factsAt)
   const upS = /^\d+$/.test(uptime) ? Number(uptime) : null
   if (upS === null && !settings.trustRestart)
     refusal ??= new StoreUnsafeError(
@@ -136,7 +140,7 @@ export async function inspectServer(
   return {
     pid,
     id,
-    incarnation: `${id} ${upS === null ? 'unknown' : stableStartTime(id, serverTimeMs - upS * 1_000)}`,
+    incarnation: upS === null ? `${id} unknown` : incarnationOf(id, { uptimeS: upS, notBeforeMs, notAfterMs }),
     version: facts.get('version') ?? 'unknown',
     serverTimeMs,
     isDurable: notDurable === null,
@@ -159,15 +163,6 @@ async function readFacts(session: Executor, text: string): Promise<Facts> {
 export const idOf = (facts: Facts): string => {
   const fallback = ['hostname', 'port', 'datadir', 'server_id'].map((name) => facts.get(name)).join(' ')
   return `mysql ${facts.get('server_uuid') ?? `${facts.get('server_uid') ?? ''} ${fallback}`}`
-}
-
-/** Start times by server ID. Uptime is in whole seconds, so the computed start time varies between readings. */
-const starts = new Map<string, number>()
-export function stableStartTime(id: string, ms: number): number {
-  const known = starts.get(id)
-  if (known !== undefined && Math.abs(known - ms) < 2_500) return known
-  starts.set(id, ms)
-  return ms
 }
 
 /** Returns `null` if the user lacks the privilege to check. */

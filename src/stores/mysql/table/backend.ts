@@ -19,7 +19,8 @@ export function mysqlTableBackend(
   const isDedicated = client.pool?.isDedicated ?? false
   const gaps = client.pool && new LockedGaps(client.pool, environment.clock)
   const lastPoll = new LastPoll(environment.clock)
-  const shared = { environment, lastPoll, running, isDedicated, gaps, inspector: new TableServerInspector(isDedicated) }
+  const inspector = new TableServerInspector(isDedicated, environment.clock)
+  const shared = { environment, lastPoll, running, isDedicated, gaps, inspector }
   return {
     name: 'mysql-table',
     location,

@@ -1,12 +1,14 @@
 /** The server checks of the MySQL table store. They need no privileges. */
 
 import { StoreUnsafeError } from '../../../errors.js'
+import type { Clock } from '../../../runtime/environment.js'
 import type { Finding } from '../../../store.js'
 import { markWrongServer, type TableServer } from '../../sql-table/dialect.js'
 import { type Classification, classify, distributedProduct, isOn, perconaWarning, VARIABLES } from '../classify.js'
 import { ERRNO, serverErrno } from '../errors.js'
+import { incarnationOf } from '../incarnation.js'
 import { failoverFindings, isSemiSynchronous, REPLICATION_STATUS, REPLICATION_VARIABLES } from '../replication.js'
-import { idOf, stableStartTime } from '../server-info.js'
+import { idOf } from '../server-info.js'
 import type { TableReply } from './client.js'
 import { type TableExecutor, UNSUPPORTED } from './executor.js'
 import { LEASES, NOW, PRUNED } from './statements.js'
@@ -33,17 +35,22 @@ export class TableServerInspector {
   /** These statements are not repeated, because some clients log every error. */
   readonly #unavailable = new Set<string>()
   readonly #isDedicated: boolean
+  readonly #clock: Clock
 
   /** `isDedicated` means that the application cannot have begun a transaction on the connection. */
-  constructor(isDedicated: boolean) {
+  constructor(isDedicated: boolean, clock: Clock) {
+    this.#clock = clock
     this.#isDedicated = isDedicated
   }
 
   async inspect(executor: TableExecutor): Promise<TableServer> {
     const { location } = executor
-    const rows = [...(await executor.select(SETTINGS)), ...((await this.#show(executor, [STATUS])) ?? [])]
+    const variables = await executor.select(SETTINGS)
+    const sentAt = this.#clock.now()
+    const rows = [...variables, ...((await this.#show(executor, [STATUS])) ?? [])]
     const facts = new Map(rows.map(([name = '', value = '']) => [name.toLowerCase(), value.toLowerCase()]))
     const [[version = '', nowUs, autocommit, otherEngine] = []] = await executor.select(OVERVIEW)
+    const elapsedMs = this.#clock.now() - sentAt
     executor.setVersion(version)
     const uncommitted = this.#isDedicated && autocommit === '1' ? null : await executor.checkAutocommit()
     this.hasNamedLocks = !distributedProduct(version)
@@ -71,9 +78,10 @@ export class TableServerInspector {
     const serverTimeMs = Math.floor(Number(nowUs) / 1_000)
     const uptimeS = Number(facts.get('uptime')) || 0
     const hasStartTime = facts.has('uptime') && !isTidb
+    const reading = { uptimeS, notBeforeMs: serverTimeMs - elapsedMs, notAfterMs: serverTimeMs }
     return {
       id,
-      incarnation: hasStartTime ? `${id} ${stableStartTime(id, serverTimeMs - uptimeS * 1_000)}` : id,
+      incarnation: hasStartTime ? incarnationOf(id, reading) : id,
       version,
       serverTimeMs,
       // Uptime is a difference of whole seconds, so it can be up to a second too high.
