@@ -28,6 +28,7 @@ import type {
 import { deferred } from '../../util/async.js'
 import { awaitResponse, cancellationOf, cancelledError } from '../../util/cancellation.js'
 import { errorMessage } from '../../util/error-message.js'
+import { formatMs } from '../../util/message-style.js'
 import { Steps } from '../../util/steps.js'
 import { StoreWarnings } from '../../util/warnings.js'
 import { type Handover, Handovers } from '../shared/handovers.js'
@@ -140,8 +141,12 @@ export class TableStore implements Store {
       warn(
         'HOLDFAST_NO_EXTRA_CONNECTION',
         `${backend.location}: the store cannot open an extra connection for renewals, because ${whyNoExtra}. ` +
-          "A lease is lost if other queries occupy the client's connections for too long. Pass a plain pool, or " +
-          'ignore this warning if only the store uses the client.',
+          "A lease is lost if other queries occupy the client's connections for too long. " +
+          (settings.connectTimeoutMs === undefined
+            ? ''
+            : 'A full pool also looks like a sleeping server, so a call can wait for the whole connection timeout ' +
+              `(${formatMs(settings.connectTimeoutMs)}). `) +
+          'Pass a plain pool, or ignore this warning if only the store uses the client.',
       )
   }
 

@@ -289,6 +289,12 @@ describe('a shared pool', { concurrency: true }, () => {
       [postgresTableStore(traced), /^$/],
       [postgresTableStore(new Tenant()), /connect method/],
       [postgresTableStore({ query: replaced }), /not a pg pool/],
+      [
+        postgresTableStore(postgresJs(`postgres://postgres@127.0.0.1:${postgres.port}/postgres`)),
+        /^(?!.*connection timeout).*not a pg pool/,
+      ],
+      [postgresTableStore({ query: replaced }, { connectTimeoutMs: 20_000 }), /full pool .*timeout \(20000 ms/],
+      [mysqlTableStore({ query: replaced }, { connectTimeoutMs: 20_000 }), /full pool .*timeout \(20000 ms/],
       [changed({ connect: replaced }), /connect method/],
       [changed({ query: replaced }), /query method/],
       [changed({ Client: undefined }), /hides/],
