@@ -41,7 +41,7 @@ export const isSlow = matcher([
 export const isSampled = matcher([
   /^compat\/(?:cli|cli-patterns|dynamodb|etcd|jobs|kubernetes|mongodb|mysql|postgres|redis|sqlite|zookeeper)\./,
   /^integration\/all-stores\/(?:distant-patterns|docs|heartbeat-thread|jobs|listing|read-write)\./,
-  /^integration\/(?:dynamodb|etcd|postgres)\/conformance\./,
+  /^integration\/(?:dynamodb|etcd|postgres|redis)\/conformance\./,
   /^integration\/(?:all-stores\/cas-|etcd\/|redis\/|zookeeper\/)every-step\./,
   /^integration\/(?:mysql|postgres)\/every-step\./,
   /^integration\/redis\/plain-key-deploy\./,

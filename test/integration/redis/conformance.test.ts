@@ -3,6 +3,7 @@
  */
 
 import { after } from 'node:test'
+import { IS_SAMPLE } from '../../support/host/sample.js'
 import { conformanceOf, conformanceSharedBy, redisHarness } from '../../support/redis/harness.js'
 import { redisServer } from '../../support/servers/redis.js'
 import { MINIMUM_ACL } from '../../support/servers/redis-acl.js'
@@ -24,4 +25,5 @@ const older = await Promise.all(
     redisHarness(library.name, server, library),
   ),
 )
-await Promise.all([conformanceOf(newest), conformanceSharedBy(older, 4)])
+// In a sample, these drivers share one run too. `matrix/redis` runs the whole suite through each.
+await Promise.all([IS_SAMPLE ? conformanceSharedBy(newest) : conformanceOf(newest), conformanceSharedBy(older, 4)])
