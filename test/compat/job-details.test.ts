@@ -49,6 +49,29 @@ for (const old of releases('schedule').filter((release) => !releases('stops').in
   })
 }
 
+for (const old of releases('schedule'))
+  test(`${old.name} reads a job with an interval and skips as healthy, and can share its key`, async () => {
+    const { fleet, upgrade } = await mixedFleet(current)
+    const modern = fleet.replica({ hasSteadyWall: false })
+    const options = { cron: '@every 7m', skipWhileRunning: true, maxHoldMs: 30 * MINUTE, catchUpMs: 10 * SECOND }
+    modern.schedule(options, () => fleet.starts.length === 1 && modern.sleep(20 * MINUTE))
+    await upgrade(old)
+    for (let minute = 0; minute < 40; minute++) {
+      await fleet.env.advance(MINUTE)
+      const { schedule, state, problem } = await fleet.history()
+      assert.deepEqual([schedule.cron, problem], ['@every 7m', undefined])
+      assert.match(state, /^(?:new|running|ok)$/)
+    }
+    // This is a rollback to an expression, of which the release knows only its own.
+    fleet.replica().schedule({ cron: '*/5 * * * *' })
+    await fleet.env.advance(MINUTE)
+    await fleet.env.runUntil(modern.leases.close())
+    const before = fleet.starts.length
+    await fleet.env.advance(40 * MINUTE)
+    const { state, problem } = await fleet.history()
+    assert.deepEqual([fleet.starts.length - before, state, problem, fleet.warnings], [8, 'ok', undefined, []])
+  })
+
 const fail = () => Promise.reject(new RangeError('the work failed'))
 const untilStopped = ({ signal }) => once(signal, 'abort')
 const DETAILS = { details: true }

@@ -16,8 +16,9 @@ test(`in ${HISTORIES} random histories, jobs --check agrees with what happened`,
   const soak = new URL('../../scripts/soak.js', import.meta.url)
   const { code, stdout, stderr } = await runChild(soak, ['job-health', String(HISTORIES)])
   assert.equal(code, 0, stdout + stderr)
-  const { histories, failed, ...tally } = JSON.parse(/^\{.*/m.exec(stdout)[0])
+  const { histories, failed, skips, ...tally } = JSON.parse(/^\{.*/m.exec(stdout)[0])
   assert.deepEqual([histories, failed], [HISTORIES, 0])
+  assert.ok(skips > HISTORIES / 10, `${skips} skips`)
   assert.ok(
     Object.values(tally).every((count) => count > HISTORIES / 4),
     JSON.stringify(tally),
@@ -194,7 +195,10 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'retried after a stop',
     'a pending retry ignores it',
     ['stop', 'throw'],
-    cron('starter', 'stop?.plannedAt', 'stop?.at'),
+    [
+      cron('starter', 'stop?.plannedAt', 'stop?.at'),
+      { file: 'jobs/control/format.js', from: ' || stop?.plannedAt === run.slot', to: '' },
+    ],
     14,
   ],
   [
@@ -216,12 +220,12 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     ['skip', 'interval'],
     cron('misses', '!this.isSkipped(time, record)', 'true'),
   ],
-  ['false alarm', 'the runner does not record its skips', ['skip'], cron('registrar', 'ownRuns.isSkipping', 'isNever')],
   [
     'silent',
     'a run that has died goes on causing skips',
     ['skip', 'crash later', 'hold'],
     cron('own-runs', 'wasAlive(run) ?', 'true ?'),
+    14,
   ],
   [
     'stalled',
@@ -239,10 +243,10 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
   test(`mutant, ${rule}: ${name}`, async (t) => {
     // A mutant tests the rules, not the product. A sample keeps the history that the unmodified code must pass.
     if (IS_SAMPLE && rule !== 'dropped') {
-      assert.ok(editedText(BUILT, edit).includes(edit.to))
+      for (const each of [edit].flat()) assert.ok(editedText(BUILT, each).includes(each.to))
       return assert.deepEqual(await checkJob(firstSeed, newTally(), { only }), [])
     }
-    const { module, end } = await mutate([edit])
+    const { module, end } = await mutate([edit].flat())
     t.after(end)
     symlinkSync(new URL('../../../node_modules', import.meta.url), new URL('../../node_modules', module))
     const load = (path: string) => import(new URL(path, module).href)

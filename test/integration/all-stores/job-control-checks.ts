@@ -45,7 +45,7 @@ export async function checkJobControl({ open, openReader, canList, replicaOption
   const timesAfter = (from: number) => starts.filter(({ time, triggered }) => !triggered && time > from)
   await until('the job runs', async () => starts.length > 0, WAIT_MS)
 
-  const stopping = checkStop(first, operator)
+  const stopping = Promise.all([checkStop(first, operator), checkSkips([first, second], operator)])
   stopping.catch(() => {})
   state.failsNext = true
   const failures = () => alerts.filter(({ outcome }) => outcome === 'failed')
@@ -91,13 +91,38 @@ export async function checkJobControl({ open, openReader, canList, replicaOption
 
 async function checkStop(runner, operator): Promise<void> {
   let stopped: Promise<{ outcome: string }>
+  const options = { slot: 'a', retry: true, waitMs: WAIT_MS }
   const run = () =>
-    runner.once('long', { slot: 'a', retry: true, waitMs: WAIT_MS }, ({ signal }) => {
+    runner.once('long', options, ({ signal }) => {
       stopped = operator.stopJob('long', { waitMs: WAIT_MS })
       return Promise.race([once(signal, 'abort'), stopped])
     })
   await assert.rejects(run(), /stopped by operator/)
-  assert.deepEqual([(await stopped).outcome, await run()], ['stopped', { ran: false, reason: 'done' }])
+  assert.equal((await stopped).outcome, 'stopped')
+  assert.deepEqual(await runner.once('long', options, () => 'again'), { ran: true, value: 'again' })
+}
+
+/** The first run outlasts two planned times. The job is then cleared, which leaves nothing to list. */
+async function checkSkips(replicas, operator): Promise<void> {
+  const [starts, misses] = [[], []]
+  let endedAt: number
+  const onAlert = ({ outcome, plannedAt }) => outcome === 'missed' && misses.push(+plannedAt)
+  const options = { cron: '@every 3s', skipWhileRunning: true, maxHoldMs: WAIT_MS, onAlert }
+  async function work(_lease, { plannedAt }) {
+    if (starts.push({ time: +plannedAt, at: Date.now() }) > 1) return
+    await sleep(7_000)
+    endedAt = Date.now()
+  }
+  const jobs = replicas.map((leases) => schedule(leases, 'slow', options, work))
+  await until('the slow job runs again', async () => starts.length > 1, WAIT_MS)
+  await Promise.all(jobs.map((job) => job.stop()))
+  const recorded = (await operator.history('slow')).runs.filter(({ outcome }) => outcome === 'missed')
+  const times = [...starts.map(({ time }) => time), ...misses, ...recorded.map(({ slot }) => +slot)]
+  assert.deepEqual(
+    times.filter((time) => time % 3_000 !== 0 || (time > starts[0].at && time < endedAt)),
+    [],
+  )
+  assert.deepEqual([await operator.clearHistory('slow'), await operator.history('slow')], [true, null])
 }
 
 async function checkSideLeasesAreHidden(holder, other): Promise<void> {

@@ -83,10 +83,10 @@ export async function playJob(seed: number, { code = undefined, explain = curren
   const stopper = (only ? only.includes('stop') : seed % 8 === 6) && fleet.replica({ label: 'stopper' }).leases
   // These go by the seed's number, so that they leave the draws of other histories alone.
   const takes = (name: string, isTurn: boolean) => (only ? only.includes(name) : isTurn)
-  const calendars = takes('interval', seed % 5 === 3) ? INTERVALS : CALENDARS
+  const calendars = takes('interval', seed % 7 === 3) ? INTERVALS : CALENDARS
   const pausesInRuns = takes('pause in a run', seed % 12 === 0)
   if (pausesInRuns) endings.push('fail slowly')
-  if (takes('skip', seed % 6 === 5)) {
+  if (takes('skip', seed % 5 === 4)) {
     Object.assign(options, { skipWhileRunning: true, maxHoldMs: pick([12, 25, 25]) * MINUTE })
     endings.push('slow', 'slow', 'slow')
   }

@@ -1,6 +1,7 @@
 /** A schedule reads its history only when its view of it is too old. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { StoreError } from '../../../src/index.js'
 import { HistoryRecord } from '../../../src/jobs/history/record.js'
 import { createFleet, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
@@ -75,4 +76,38 @@ test('restoring an earlier view gives what merging both stored values gives', ()
       restored.restore(new HistoryRecord('job', [seen]), DUE)
       assert.equal(restored.encode('default', DUE), new HistoryRecord('job', [seen, stored]).encode('default', DUE))
     }
+})
+
+test('ends that the history refused for minutes follow its next write, before a deploy can lose them', async () => {
+  const fleet = createFleet('2030-01-01T01:59:40Z')
+  const runner = fleet.replica()
+  runner.schedule({ cron: '* * * * *' })
+  await fleet.until(DUE - SECOND)
+  fleet.intercept = ({ method, name }) => {
+    if (method === 'writeRecord' && name.endsWith('history')) throw new StoreError('permission denied', 'none')
+  }
+  await fleet.until(DUE + 3 * MINUTE - SECOND / 2)
+  fleet.intercept = () => {}
+  await fleet.until(DUE + 3 * MINUTE + 2 * SECOND)
+  await fleet.env.runUntil(runner.leases.close())
+  assert.deepEqual(await fleet.outcomes(), Array(4).fill('succeeded'))
+})
+
+test('a trigger that expires in an outage is reported although the store has lost it', async () => {
+  for (let seed = 0; seed < 4; seed++) {
+    const fleet = createFleet('2030-01-01T00:00Z', { seed: `expiry ${seed}` })
+    const [replica, { leases }, alerts] = [fleet.replica(), fleet.replica(), []]
+    replica.schedule({ cron: '0 3 * * *', catchUpMs: 30 * SECOND, onAlert: ({ outcome }) => alerts.push(outcome) })
+    await fleet.env.advance(5 * SECOND)
+    await fleet.env.runUntil(leases.pauseJob('job'))
+    fleet.intercept = ({ method, name }) => {
+      if (method === 'acquire' && name === 'job') fleet.store = 'down'
+      if (fleet.store === 'down') throw new StoreError('connection refused', 'none')
+    }
+    void leases.triggerJob('job').catch(() => {})
+    await fleet.env.advance(MINUTE + seed * 1_100)
+    Object.assign(fleet, { intercept() {}, store: 'up' }).loseData()
+    await fleet.env.advance(2 * MINUTE)
+    assert.deepEqual([fleet.starts, alerts], [[], ['missed']])
+  }
 })
