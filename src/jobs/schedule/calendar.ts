@@ -95,8 +95,9 @@ export class Calendar {
   #describeIgnoredZone(everyMs: number, wallMs: number): string | undefined {
     if ((this.#givenZone ?? 'UTC') === 'UTC' || everyMs <= HOUR_MS || everyMs % HOUR_MS !== 0) return undefined
     return (
-      `The interval "${this.cron}" counts from 1970 in UTC, and ignores the zone ${this.#givenZone}. Its next time is ` +
-      `${new Date(this.next(wallMs)).toJSON()}. For local times, write a cron expression. Otherwise use the zone UTC.`
+      `The interval "${this.cron}" counts from 1970 in UTC, and ignores the zone ${this.#givenZone}. ` +
+      `Its next time is ${new Date(this.next(wallMs)).toJSON()}. ` +
+      'For local times, write a cron expression. Otherwise use the zone UTC.'
     )
   }
 

@@ -39,8 +39,9 @@ export function warnOfOtherZoneData({ jobs, key, calendar }: Schedule, { next, t
   const foreign = [next, through].find((time) => time < Number.MAX_SAFE_INTEGER && calendar.latest(time) !== time)
   if (foreign === undefined) return
   const message =
-    `Another process planned the job ${JSON.stringify(key)} for ${new Date(foreign).toJSON()}, which is not a time of ` +
-    `"${calendar.cron}" in ${calendar.timeZone} with this one's time zone data (${process.versions.tz ?? 'unknown'}). ` +
-    'While both run, the job runs at the times of both. Give all replicas the same, current version of Node.js.'
+    `Another process planned the job ${JSON.stringify(key)} for ${new Date(foreign).toJSON()}, which is not a ` +
+    `time of "${calendar.cron}" in ${calendar.timeZone} with this one's time zone data ` +
+    `(${process.versions.tz ?? 'unknown'}). While both run, the job runs at the times of both. ` +
+    'Give all replicas the same, current version of Node.js.'
   jobs.host.settings.warn('HOLDFAST_TIME_ZONE_DATA', message, key)
 }

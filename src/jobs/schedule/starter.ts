@@ -90,7 +90,7 @@ export function delayRetry(schedule: Schedule, time: PlannedTime, isOwn: boolean
   time.awaitRetry(clock.now() + pauseMs)
 }
 
-/** Starts to read the history, and returns a function that waits for it. Only counted attempts and skips depend on it. */
+/** Starts to read the history, and returns a function that waits for it. Counted attempts and skips depend on it. */
 function readHistory(
   { jobs, calendar, history, retries, skipWhileRunning }: ScheduleContext,
   time: PlannedTime,

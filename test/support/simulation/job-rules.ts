@@ -86,8 +86,8 @@ function study(truth) {
 }
 
 /**
- * The stated limit of changing an expression: the time's own schedule has no replica from before the time on, and another
- * schedule, whose replicas had died too, returns before it has fallen silent. Seed 901 has this.
+ * The stated limit of changing an expression: the time's own schedule has no replica from before the time on, and
+ * another schedule, whose replicas had died too, returns before it has fallen silent, as in seed 901.
  */
 function isLostToReturn({ lives, to }, at: number, calendar): boolean {
   const returns = (life) =>
