@@ -25,7 +25,8 @@ export function codeBlocks(page: string, text: string): CodeBlock[] {
 }
 
 /** Replaces each quoted five-field cron expression with one that matches every second. */
-export const everySecond = (code: string): string => code.replace(/'(?:[\d*,/-]+ ){4}[\w*,/-]+'/g, "'* * * * * *'")
+export const everySecond = (code: string): string =>
+  code.replace(/'(?:(?:[\d*,/-]+ ){4}[\w*,/-]+|@every \w+)'/g, "'* * * * * *'")
 
 const withoutCode = (text: string) => text.replace(FENCE, '').replace(/`[^`\n]*`/g, '')
 
