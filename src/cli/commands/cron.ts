@@ -44,11 +44,11 @@ export const cron = (parsed: Parsed): Promise<number> =>
     } = readFlags(parsed, CRON_PROCESS_FLAGS)
     const wall = () => systemEnvironment().clock.wall()
     const capturesOutput = ENGINE === 'node' && Boolean(prefixesOutput || scripts.onFailure || scripts.onSuccess)
-    const source = path === undefined ? undefined : { path, isSystem, timeZone, directory, leftovers, capturesOutput }
+    const source =
+      path === undefined ? undefined : { path, isSystem, isWatching, timeZone, directory, leftovers, capturesOutput }
     if (source) checkFileArguments(parsed, timeZone)
     const reloader = source && !isDryRun ? new Reloader(source) : undefined
-    if (isWatching) await reloader?.watch()
-    const list = source ? await loadCrontab(source) : parseJob(parsed, timeZone)
+    const list = source ? await (reloader?.load() ?? loadCrontab(source)) : parseJob(parsed, timeZone)
     const { startupJobs = [] } = list
     if (isDryRun) {
       readFlags(parsed, SUPERVISE_FLAGS)

@@ -4,7 +4,7 @@ import { readFile, stat } from 'node:fs/promises'
 import { userInfo } from 'node:os'
 import { join, resolve } from 'node:path'
 import { systemEnvironment } from '../../runtime/environment.js'
-import { usageError } from '../exit.js'
+import { EXIT, UsageErrors, usageError } from '../exit.js'
 import { AT_STARTUP, type CrontabEntry, parseCrontab, type Variables } from './crontab.js'
 import type { Supervision } from './crontab-command.js'
 import type { Job, JobList } from './job.js'
@@ -13,19 +13,37 @@ import { isDirectory } from './run-job.js'
 export const MAX_FILE_BYTES = 1_048_576
 /** Fails the run, with the shell's message, if the directory is missing by then. */
 const IN_DIRECTORY = ['/bin/sh', '-c', 'cd "$1" && shift && exec "$@"', 'sh']
+/** Replaces the command of a job whose directory is unknown. In another one, it could delete the wrong files. */
+const WITHOUT_DIRECTORY = [
+  '/bin/sh',
+  '-c',
+  `echo 'holdfast: the command did not run, because its chdir setting is invalid' >&2; exit ${EXIT.usage}`,
+]
 
 export interface CrontabSource extends Supervision {
   readonly path: string
   readonly isSystem: boolean
+  readonly isWatching?: boolean | undefined
   /** From `--time-zone`. */
   readonly timeZone: string | undefined
   /** From `--chdir`. */
   readonly directory?: string | undefined
 }
 
-/** @throws CliError (exit 64) if the file cannot be read, or has a wrong line. */
-export async function loadCrontab(source: CrontabSource, isReload = false): Promise<JobList> {
+export interface LoadedCrontab extends JobList {
+  /** The message about each invalid setting, by its job and text, which stay the same when lines move. */
+  readonly invalidSettings: ReadonlyMap<string, string>
+}
+
+export interface Reload {
+  /** The version whose jobs are scheduled. */
+  readonly previous: LoadedCrontab
+}
+
+/** @throws CliError (exit 64) if the file cannot be read or has a wrong line, or if a reload adds an invalid setting. */
+export async function loadCrontab(source: CrontabSource, reload?: Reload): Promise<LoadedCrontab> {
   const { path, timeZone } = source
+  const isReload = reload !== undefined
   // A deploy may be replacing the directory, and nothing would repeat a reload that was refused.
   if (!isReload && source.directory && !isDirectory(source.directory))
     throw usageError(`--chdir: ${source.directory} is not a directory that this user can enter`)
@@ -39,14 +57,19 @@ export async function loadCrontab(source: CrontabSource, isReload = false): Prom
     isUserName: (word, variables) => users.has(word) && !isProgram(word, variables),
     wallMs: systemEnvironment().clock.wall(),
   })
+  const invalidSettings = listInvalidSettings(entries, path)
+  const added = [...invalidSettings].filter(([id]) => reload && !reload.previous.invalidSettings.has(id))
+  if (added.length > 0) throw new UsageErrors(added.map(([, message]) => message))
   const defaults = { SHELL: '/bin/sh', HOME: process.env.HOME ?? account.homedir, LOGNAME: account.username }
   const notes = entries.length > 0 ? [] : [`${path} has no jobs.`]
-  const toJob = ({ script, line, settings = {}, ...entry }: CrontabEntry): Job => {
+  const toJob = ({ script, line, settings = {}, invalidSettings = [], ...entry }: CrontabEntry): Job => {
     const { directory, maxHoldMs, leftovers, ...schedule } = settings
-    const cwd = (directory ?? source.directory) && resolve(source.directory ?? '', directory ?? '')
+    const isAstray = invalidSettings.some((setting) => setting.isDirectory)
+    const cwd = !isAstray && (directory ?? source.directory) && resolve(source.directory ?? '', directory ?? '')
     if (cwd && !isDirectory(cwd)) notes.push(`${path}, line ${line}: the job fails until its chdir directory exists.`)
     const variables = { ...defaults, ...entry.variables }
-    const command = [...(cwd ? [...IN_DIRECTORY, cwd] : []), variables.SHELL || defaults.SHELL, '-c', script]
+    const shell = [variables.SHELL || defaults.SHELL, '-c', script]
+    const command = isAstray ? WITHOUT_DIRECTORY : [...(cwd ? [...IN_DIRECTORY, cwd] : []), ...shell]
     return { ...entry, timeZone: entry.timeZone ?? timeZone, command, variables, maxHoldMs, leftovers, schedule }
   }
   const jobs = entries.map(toJob)
@@ -54,8 +77,16 @@ export async function loadCrontab(source: CrontabSource, isReload = false): Prom
     jobs: jobs.filter(({ cron }) => cron !== AT_STARTUP),
     startupJobs: jobs.filter(({ cron }) => cron === AT_STARTUP),
     warnings: [...warnings, ...notes],
+    invalidSettings,
   }
 }
+
+const listInvalidSettings = (entries: readonly CrontabEntry[], path: string): Map<string, string> =>
+  new Map(
+    entries.flatMap(({ key, invalidSettings = [] }) =>
+      invalidSettings.map(({ text, line, problem }) => [`${key}\n${text}`, `${path}, line ${line}: ${problem}`]),
+    ),
+  )
 
 async function readText(path: string, isReload: boolean): Promise<string> {
   const refuse = (why: string) => usageError(`cannot use the crontab ${path}: ${why}`)

@@ -6,7 +6,8 @@ import { errorMessage } from '../../util/error-message.js'
 import * as check from '../../util/validate.js'
 import { UsageErrors } from '../exit.js'
 import { commandWarnings, deriveKey, type Supervision, splitInput } from './crontab-command.js'
-import { type JobSettings, parseSettings } from './crontab-settings.js'
+import { type InvalidSettingAt, PendingComments } from './crontab-comments.js'
+import type { JobSettings } from './crontab-settings.js'
 import { followDebian } from './crontab-times.js'
 
 export const MAX_JOBS = 1_000
@@ -29,6 +30,7 @@ export interface CrontabEntry {
   /** Those that earlier lines have set. */
   readonly variables: Variables
   readonly settings?: JobSettings
+  readonly invalidSettings?: readonly InvalidSettingAt[]
 }
 
 export interface Crontab {
@@ -49,10 +51,6 @@ export interface CrontabOptions extends Supervision {
 }
 
 const NAME = /^#[ \t]*name:(.*)$/s
-const SETTINGS = /^#[ \t]*holdfast:(.*)$/is
-const SETTINGS_WITHOUT_COLON = /^#[ \t]*holdfast[ \t]+[\w-]+=/i
-const NICKNAME = '@(?:reboot|yearly|annually|monthly|weekly|daily|midnight|hourly)'
-const DISABLED_JOB = new RegExp(String.raw`^#+[ \t]*(?:${NICKNAME}|(?:[\d*][\d*,/-]*[ \t]+){3}\S+[ \t]+\S+)[ \t]+\S`)
 const VARIABLE = /^(["']?)([A-Za-z_][^\s="']*)\1[ \t]*=[ \t]*(.*)$/s
 const NAMED = '(?:sun|mon|tue|wed|thu|fri|sat|jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}'
 const TIME_FIELD = new RegExp(`^(?:[\\d*?,/#+LW~-]|${NAMED}(?![a-z]))+$`, 'i')
@@ -94,8 +92,9 @@ class Parser {
   /** By topic, so that a file gets each warning once. */
   readonly #warnings = new Map<string, string>()
   #variables: Variables = {}
-  #name: { readonly key: string; readonly line: number } | undefined
-  #settings: { readonly values: JobSettings; readonly line: number } | undefined
+  readonly #comments = new PendingComments((line, message, topic = `${line} ${message}`) =>
+    this.#warn(topic, line, message),
+  )
   #variableCount = 0
 
   constructor(options: CrontabOptions) {
@@ -106,15 +105,7 @@ class Parser {
     if (text.length > MAX_LINE_LENGTH) throw new Error(`it is longer than ${MAX_LINE_LENGTH} characters; use a script`)
     if (/[\0\r]/.test(text)) throw new Error('it contains NUL or CR; save the file as UTF-8, with LF or CRLF')
     const name = NAME.exec(text)?.[1]?.trim()
-    // The name and settings of a job that is commented out must not pass to the next one.
-    if (DISABLED_JOB.test(text)) this.#takeComments()
-    if (SETTINGS_WITHOUT_COLON.test(text))
-      this.#warnOfLine(line, 'this comment is ignored. Begin it with "# holdfast:"')
-    const settings = SETTINGS.exec(text)?.[1]
-    if (settings !== undefined) {
-      const values = parseSettings(settings, (message) => this.#warnOfLine(line, message))
-      this.#settings = { values: { ...this.#settings?.values, ...values }, line }
-    }
+    this.#comments.read(text, line)
     if (name === undefined && (text === '' || text.startsWith('#'))) return
     if (text.includes('\ufffd')) throw new Error('it is not valid UTF-8; convert the file')
     if (name !== undefined) return this.#readName(name, line)
@@ -124,26 +115,13 @@ class Parser {
   }
 
   finish(): Crontab {
-    this.#dropName()
-    if (this.#settings) this.#warnOfLine(this.#settings.line, 'no job follows these settings')
+    this.#comments.finish()
     return { entries: [...this.#entries.values()], warnings: [...this.#warnings.values()] }
   }
 
   #readName(key: string, line: number): void {
     check.key(key)
-    this.#dropName()
-    this.#name = { key, line }
-  }
-
-  #takeComments(): { name: string | undefined; settings: JobSettings | undefined } {
-    const comments = { name: this.#name?.key, settings: this.#settings?.values }
-    this.#name = undefined
-    this.#settings = undefined
-    return comments
-  }
-
-  #dropName(): void {
-    if (this.#name) this.#warn('name', this.#name.line, 'no job follows this name')
+    this.#comments.setName(key, line)
   }
 
   #readVariable(name: string, value: string, line: number): void {
@@ -162,7 +140,7 @@ class Parser {
     if (this.#entries.size === MAX_JOBS) throw new Error(`a file can have at most ${MAX_JOBS} jobs`)
     const variables = this.#variables
     const timeZone = variables.CRON_TZ || undefined
-    const { name, settings } = this.#takeComments()
+    const { name, settings, invalid } = this.#comments.take()
     const { cron, year, rest } = this.#readTimes(text, line)
     const command = this.#skipUser(rest, line, year !== '')
     const { script, input } = splitInput(command)
@@ -184,7 +162,8 @@ class Parser {
     if (!name && !isStartup) this.#warnOfDerivedKey(key, twin, line)
     if (variables.TZ && !variables.CRON_TZ)
       this.#warn('TZ', line, 'TZ applies only to the command, as in cron. For the times, set CRON_TZ')
-    this.#entries.set(key, { line, key, cron, timeZone, script, input, variables, ...(settings && { settings }) })
+    const comments = { ...(settings && { settings }), ...(invalid.length > 0 && { invalidSettings: invalid }) }
+    this.#entries.set(key, { line, key, cron, timeZone, script, input, variables, ...comments })
   }
 
   #warnOfDerivedKey(key: string, twin: CrontabEntry | undefined, line: number): void {

@@ -9,7 +9,7 @@ import { say } from '../output/output.js'
 import type { CommandSession } from '../run/session.js'
 import { suggestCommand } from '../stores/target.js'
 import { listWarnings } from './cron-warnings.js'
-import { type CrontabSource, loadCrontab } from './crontab-file.js'
+import { type CrontabSource, type LoadedCrontab, loadCrontab } from './crontab-file.js'
 import type { Scheduler } from './scheduler.js'
 
 const MAX_LISTED_JOBS = 10
@@ -22,8 +22,9 @@ export class Reloader {
   #attach: (target: [Scheduler, CommandSession]) => void = () => {}
   readonly #request: () => void
   #isQueued = false
+  #current: LoadedCrontab | undefined
 
-  /** Create this before the file is read, so that no change is missed. */
+  /** Handles HUP from now on, so that none is missed while the file is first read. */
   constructor(source: CrontabSource) {
     this.#source = source
     const attached = new Promise<[Scheduler, CommandSession]>((resolve) => {
@@ -38,11 +39,14 @@ export class Reloader {
     process.on('SIGHUP', this.#request)
   }
 
-  /** Await this before the file is read. Unlike `fs.watch`, polling follows a symbolic link that is replaced. */
-  async watch(): Promise<void> {
-    void this.#poll(await this.#version())
+  /** Reads the file for the first time. */
+  async load(): Promise<LoadedCrontab> {
+    if (this.#source.isWatching) void this.#poll(await this.#version())
+    this.#current = await loadCrontab(this.#source)
+    return this.#current
   }
 
+  /** Unlike `fs.watch`, polling follows a symbolic link that is replaced. */
   async #poll(initial: string): Promise<never> {
     let [loaded, previous] = [initial, initial]
     for (;;) {
@@ -69,12 +73,14 @@ export class Reloader {
   async #reload(scheduler: Scheduler, session: CommandSession): Promise<void> {
     const { path } = this.#source
     this.#isQueued = false
-    const list = await loadCrontab(this.#source, true).catch((error) => {
+    const previous = this.#current as LoadedCrontab
+    const list = await loadCrontab(this.#source, { previous }).catch((error) => {
       session.report.reload('reload-failed', { message: errorMessage(error) })
       const [first, ...more] = error instanceof UsageErrors ? error.lines : [errorMessage(error)]
       for (const line of [`did not reload, and keeps the previous jobs: ${first}`, ...more]) say(line)
     })
     if (!list || scheduler.isEnding) return
+    this.#current = list
     for (const warning of listWarnings(list, systemEnvironment().clock.wall())) session.warn(warning)
     const { added, changed, removed } = scheduler.setJobs(list.jobs)
     session.report.reload('reloaded', { added, changed, removed })

@@ -88,6 +88,39 @@ test('settings go to the next job, and a wrong one is only a warning', () => {
   assert.match(warnings.join(), /2: "jitter" is ignored.*2: "ttl" is ignored.*7: this comment is ignored/)
 })
 
+test('valid settings apply beside an invalid one, and a stray word invalidates the one before it', () => {
+  for (const [comment, settings, isAstray] of [
+    ['# holdfast: chdir=/srv/cache max-hold=2 h', { directory: '/srv/cache' }, false],
+    ['# holdfast: chdir=/srv/cache max_hold=2s', { directory: '/srv/cache' }, false],
+    ['# holdfast: retries=1 0 max-hold=1h', { maxHoldMs: 3_600_000 }, false],
+    ['# holdfast: max-hold=1h 30m retries=1', { retries: 1 }, false],
+    ['# holdfast: retries 2 max-hold=1h', { maxHoldMs: 3_600_000 }, false],
+    ['# holdfast: chdir=/secret/my app retries=1', { retries: 1 }, true],
+    ['# holdfast: chdir="/secret/my app', {}, true],
+    ['# holdfast: chdir= /secret', {}, true],
+    ['# holdfast: chdir=', {}, true],
+    ['# holdfast: chdir /secret', {}, true],
+    ['# holdfast: chdir = /secret retries=1', { retries: 1 }, true],
+    ['# holdfast: retries=1 chdir:/secret', {}, true],
+    ['# holdfast: retries=1,chdir=/secret', {}, true],
+    ['# holdfast: --chdir=/secret', {}, true],
+    ['# holdfast: CHDIR=/secret', {}, true],
+    ['# holdfast: chdr=/secret', {}, true],
+    ['# holdfast: use chdir=/secret', {}, true],
+    ['# holdfast chdir=/secret', {}, true],
+    ['# holdfast : chdir=/secret', {}, true],
+    ['#\u00a0holdfast: chdir=/secret', {}, true],
+  ] as const) {
+    const { entries, warnings } = parse(`# name: a\n${comment}\n@daily a\n# name: b\n@daily b`)
+    const [{ settings: actual, invalidSettings }, next] = entries
+    assert.deepEqual([actual, invalidSettings?.map(({ isDirectory }) => isDirectory)], [settings, [isAstray]], comment)
+    assert.deepEqual([next.settings, next.invalidSettings, warnings.length], [undefined, undefined, 1], comment)
+    assert.equal(/^tab, line 2: .*the job fails/.test(warnings[0]), isAstray, comment)
+    assert.doesNotMatch(warnings[0], /secret/)
+  }
+  assert.equal(parse('# holdfast: runs this file\n@daily a').entries[0].invalidSettings, undefined)
+})
+
 test('what cron accepts is read as cron reads it, with a warning', () => {
   for (const [line, cron, pattern] of [
     ['0 0 */1 * 1-5 x', '0 0 */1 * +1-5', /both day fields/],

@@ -1,0 +1,90 @@
+/** Collects the comments that give the next job of a crontab its name and settings. */
+import {
+  type InvalidSetting,
+  ignoreSettings,
+  type JobSettings,
+  NOT_SETTINGS,
+  type ParsedSettings,
+  parseSettings,
+} from './crontab-settings.js'
+
+const SETTINGS = /^#[ \t]*holdfast:(.*)$/is
+const MISSPELT_SETTINGS = /^#\s*holdfast(?:\s*:\s*|\s+)([\w-]+=.*)$/is
+const NICKNAME = '@(?:reboot|yearly|annually|monthly|weekly|daily|midnight|hourly)'
+const DISABLED_JOB = new RegExp(String.raw`^#+[ \t]*(?:${NICKNAME}|(?:[\d*][\d*,/-]*[ \t]+){3}\S+[ \t]+\S+)[ \t]+\S`)
+
+export type InvalidSettingAt = InvalidSetting & { readonly line: number }
+
+export interface JobComments {
+  readonly name: string | undefined
+  readonly settings: JobSettings | undefined
+  readonly invalid: readonly InvalidSettingAt[]
+}
+
+/** A file gets one warning for each topic, which is by default the line with its message. */
+type Warn = (line: number, message: string, topic?: string) => void
+
+export class PendingComments {
+  readonly #warn: Warn
+  #name: { readonly key: string; readonly line: number } | undefined
+  #settings: (ParsedSettings & { readonly line: number })[] = []
+
+  constructor(warn: Warn) {
+    this.#warn = warn
+  }
+
+  /** Call this with every line. */
+  read(text: string, line: number): void {
+    // The name and settings of a job that is commented out must not pass to the next one.
+    if (DISABLED_JOB.test(text)) this.#clear()
+    const settings = this.#parse(text, line)
+    if (!settings) return
+    this.#settings.push({ ...settings, line })
+    for (const { problem, isDirectory } of settings.invalid)
+      this.#warn(line, isDirectory ? `${problem}. Without a valid chdir, the job fails` : problem)
+  }
+
+  setName(key: string, line: number): void {
+    this.#dropName()
+    this.#name = { key, line }
+  }
+
+  /** Returns the comments of a job. */
+  take(): JobComments {
+    return this.#clear()
+  }
+
+  finish(): void {
+    this.#dropName()
+    const last = this.#settings.at(-1)
+    if (last) this.#warn(last.line, 'no job follows these settings')
+  }
+
+  #parse(text: string, line: number): ParsedSettings | undefined {
+    const written = SETTINGS.exec(text)?.[1]
+    if (written === undefined) {
+      const misspelt = MISSPELT_SETTINGS.exec(text)?.[1]
+      const problem = 'this comment is ignored. Begin it with "# holdfast:", with a plain space'
+      return misspelt === undefined ? undefined : ignoreSettings(misspelt, problem)
+    }
+    const settings = parseSettings(written)
+    if (!settings) this.#warn(line, NOT_SETTINGS)
+    return settings
+  }
+
+  #clear(): JobComments {
+    const all = this.#settings
+    const name = this.#name?.key
+    this.#name = undefined
+    this.#settings = []
+    return {
+      name,
+      settings: all.length > 0 ? Object.assign({}, ...all.map(({ values }) => values)) : undefined,
+      invalid: all.flatMap(({ invalid, line }) => invalid.map((setting) => ({ ...setting, line }))),
+    }
+  }
+
+  #dropName(): void {
+    if (this.#name) this.#warn(this.#name.line, 'no job follows this name', 'name')
+  }
+}
