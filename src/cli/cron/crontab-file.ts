@@ -33,11 +33,14 @@ export interface CrontabSource extends Supervision {
 export interface LoadedCrontab extends JobList {
   /** The message about each invalid setting, by its job and text, which stay the same when lines move. */
   readonly invalidSettings: ReadonlyMap<string, string>
+  readonly hasFinalNewline: boolean
 }
 
 export interface Reload {
   /** The version whose jobs are scheduled. */
   readonly previous: LoadedCrontab
+  /** Whether HUP has asked for the reload, which shows that the file is complete. */
+  readonly isRequested: boolean
 }
 
 /** @throws CliError (exit 64) if the file cannot be read or has a wrong line, or if a reload adds an invalid setting. */
@@ -48,6 +51,9 @@ export async function loadCrontab(source: CrontabSource, reload?: Reload): Promi
   if (!isReload && source.directory && !isDirectory(source.directory))
     throw usageError(`--chdir: ${source.directory} is not a directory that this user can enter`)
   const text = await readText(path, isReload)
+  const hasFinalNewline = text.endsWith('\n')
+  if (!hasFinalNewline && reload?.previous.hasFinalNewline && !reload.isRequested)
+    throw usageError(`${path} has lost its final newline, and may be half written. Add the newline, or send HUP`)
   const account = currentAccount()
   const passwd = await readFile('/etc/passwd', 'utf8').catch(() => '')
   const users = new Set(['root', 'www-data', account.username, ...(passwd.match(/^[^:\n]+/gm) ?? [])])
@@ -62,6 +68,8 @@ export async function loadCrontab(source: CrontabSource, reload?: Reload): Promi
   if (added.length > 0) throw new UsageErrors(added.map(([, message]) => message))
   const defaults = { SHELL: '/bin/sh', HOME: process.env.HOME ?? account.homedir, LOGNAME: account.username }
   const notes = entries.length > 0 ? [] : [`${path} has no jobs.`]
+  if (source.isWatching && !hasFinalNewline)
+    notes.push(`${path} has no final newline, so --watch cannot tell whether a new version is complete. Add one.`)
   const toJob = ({ script, line, settings = {}, invalidSettings = [], ...entry }: CrontabEntry): Job => {
     const { directory, maxHoldMs, leftovers, ...schedule } = settings
     const isAstray = invalidSettings.some((setting) => setting.isDirectory)
@@ -78,6 +86,7 @@ export async function loadCrontab(source: CrontabSource, reload?: Reload): Promi
     startupJobs: jobs.filter(({ cron }) => cron === AT_STARTUP),
     warnings: [...warnings, ...notes],
     invalidSettings,
+    hasFinalNewline,
   }
 }
 

@@ -22,6 +22,7 @@ export class Reloader {
   #attach: (target: [Scheduler, CommandSession]) => void = () => {}
   readonly #request: () => void
   #isQueued = false
+  #hasSignal = false
   #current: LoadedCrontab | undefined
 
   /** Handles HUP from now on, so that none is missed while the file is first read. */
@@ -36,7 +37,10 @@ export class Reloader {
       this.#isQueued = true
       this.#queue = this.#queue.then(async () => this.#reload(...(await attached)))
     }
-    process.on('SIGHUP', this.#request)
+    process.on('SIGHUP', () => {
+      this.#hasSignal = true
+      this.#request()
+    })
   }
 
   /** Reads the file for the first time. */
@@ -73,8 +77,9 @@ export class Reloader {
   async #reload(scheduler: Scheduler, session: CommandSession): Promise<void> {
     const { path } = this.#source
     this.#isQueued = false
-    const previous = this.#current as LoadedCrontab
-    const list = await loadCrontab(this.#source, { previous }).catch((error) => {
+    const reload = { previous: this.#current as LoadedCrontab, isRequested: this.#hasSignal }
+    this.#hasSignal = false
+    const list = await loadCrontab(this.#source, reload).catch((error) => {
       session.report.reload('reload-failed', { message: errorMessage(error) })
       const [first, ...more] = error instanceof UsageErrors ? error.lines : [errorMessage(error)]
       for (const line of [`did not reload, and keeps the previous jobs: ${first}`, ...more]) say(line)
