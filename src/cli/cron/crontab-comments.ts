@@ -28,6 +28,8 @@ export class PendingComments {
   readonly #warn: Warn
   #name: { readonly key: string; readonly line: number } | undefined
   #settings: (ParsedSettings & { readonly line: number })[] = []
+  /** The comments that a commented-out job has taken since the last real one. */
+  #disabled: (JobComments & { readonly line: number }) | undefined
 
   constructor(warn: Warn) {
     this.#warn = warn
@@ -36,7 +38,8 @@ export class PendingComments {
   /** Call this with every line. */
   read(text: string, line: number): void {
     // The name and settings of a job that is commented out must not pass to the next one.
-    if (DISABLED_JOB.test(text)) this.#clear()
+    if (DISABLED_JOB.test(text) && (this.#name || this.#settings.length > 0))
+      this.#disabled = { ...this.#clear(), line }
     const settings = this.#parse(text, line)
     if (!settings) return
     this.#settings.push({ ...settings, line })
@@ -49,9 +52,12 @@ export class PendingComments {
     this.#name = { key, line }
   }
 
-  /** Returns the comments of a job. */
-  take(): JobComments {
-    return this.#clear()
+  /** Returns the comments of the job in this line. */
+  take(line: number): JobComments {
+    const own = this.#clear()
+    this.#warnOfDisabled(own, line)
+    this.#disabled = undefined
+    return own
   }
 
   finish(): void {
@@ -70,6 +76,21 @@ export class PendingComments {
     const settings = parseSettings(written)
     if (!settings) this.#warn(line, NOT_SETTINGS)
     return settings
+  }
+
+  /** The commented-out line may be an old version of this job. Only another name shows that it is not. */
+  #warnOfDisabled(own: JobComments, line: number): void {
+    const disabled = this.#disabled
+    if (!disabled || (own.name !== undefined && own.name !== disabled.name)) return
+    const lost = [
+      ...(disabled.name !== own.name ? [`the name ${JSON.stringify(disabled.name)}`] : []),
+      ...(disabled.settings && !own.settings ? ['the settings'] : []),
+    ]
+    if (lost.length === 0) return
+    const cause = `the commented-out job in line ${disabled.line} takes ${lost.join(' and ')} above it`
+    const effect = disabled.name === own.name ? 'runs without them' : 'has another key, and can run beside that one'
+    const remedy = `If both are one job, move line ${disabled.line} above its comments; otherwise give this job its own name`
+    this.#warn(line, `${cause}, so this job ${effect}. ${remedy}`)
   }
 
   #clear(): JobComments {

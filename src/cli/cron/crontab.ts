@@ -140,7 +140,7 @@ class Parser {
     if (this.#entries.size === MAX_JOBS) throw new Error(`a file can have at most ${MAX_JOBS} jobs`)
     const variables = this.#variables
     const timeZone = variables.CRON_TZ || undefined
-    const { name, settings, invalid } = this.#comments.take()
+    const { name, settings, invalid } = this.#comments.take(line)
     const { cron, year, rest } = this.#readTimes(text, line)
     const command = this.#skipUser(rest, line, year !== '')
     const { script, input } = splitInput(command)

@@ -76,6 +76,30 @@ test('a name goes to the next job, unless that is commented out', () => {
   )
 })
 
+test('a warning names a commented-out line that takes the comments of the job below it', () => {
+  const [name, settings, old] = ['# name: billing', '# holdfast: retries=2', '#30 2 * * * bill']
+  for (const [comments, key, pattern] of [
+    [[name, settings, old], undefined, /^tab, line 5: .* line 4 takes the name "billing" and the settings/],
+    [
+      [name, '# * * * * * command to execute', old, ''],
+      undefined,
+      /^tab, line 6: .* line 3 takes the name "billing" a/,
+    ],
+    [[name, old, settings], undefined, /^tab, line 5: .* line 3 takes the name "billing" above/],
+    [[settings, old], undefined, /^tab, line 4: .* line 3 takes the settings/],
+    [[name, settings, old, name], 'billing', /^tab, line 6: .* line 4 takes the settings/],
+    [[name, settings, old, '# name: other'], 'other', /^$/],
+    [[old, name, settings], 'billing', /^$/],
+    [[old], undefined, /^$/],
+  ] as const) {
+    const { entries, warnings } = parse(['@daily first', ...comments, '30 2 * * * bill -v', '@daily last'].join('\n'))
+    assert.equal(entries[1].key, key ?? deriveKey('bill -v'))
+    const own = warnings.filter((warning) => warning.includes('commented-out'))
+    assert.match(own.join(), pattern)
+    assert.ok(own.length <= 1)
+  }
+})
+
 test('settings go to the next job, and a wrong one is only a warning', () => {
   const { entries, warnings } = parse(
     '# holdfast: retries=2 chdir="/a b" # why\n#holdfast: max-hold=1h jitter=x ttl=1s\n@daily a\n@daily b\n' +
