@@ -36,7 +36,7 @@ export interface Supervision {
 }
 
 /** Names what a command probably does not do as its author expects. */
-export function commandWarnings(command: string, { leftovers, capturesOutput }: Supervision): string[] {
+export function commandWarnings(command: string, { leftovers, capturesOutput }: Supervision, shell = ''): string[] {
   const { script, input } = splitInput(command)
   const unquoted = script.replace(/\\.|'[^']*'|"(?:\\.|[^"\\])*"|`[^`]*`/gs, '_')
   const isOpen = /["'`]|[({][^)}]*$/.test(unquoted)
@@ -52,7 +52,25 @@ export function commandWarnings(command: string, { leftovers, capturesOutput }: 
     warnings.push("this reopens holdfast's output, which can fail or truncate a log. Use >&1 or >&2")
   if (leftovers !== 'leave' && /(?:^|[\s;&|(/])(?:setsid|start-stop-daemon|daemonize)\s/.test(unquoted))
     warnings.push('a daemon is ended with the run that started it, unless the job has leftovers=leave')
+  if (leftovers !== 'leave') warnings.push(...backgroundWarnings(unquoted, shell))
   if (/\s#\s*(?:holdfast|name):/.test(unquoted))
     warnings.push('a name or settings after the command are ignored. Put the comment on a line before it')
+  return warnings
+}
+
+function backgroundWarnings(unquoted: string, shell: string): string[] {
+  const code = unquoted.replace(/\s#.*/s, '').replace(/\(\([^()]*\)\)|&&|[<>|]&/g, '_')
+  const warnings: string[] = []
+  if (code.includes('&>') && !/(?:bash|zsh)$/.test(shell))
+    warnings.push(
+      'in a shell such as dash, &> starts the command in the background, so the run succeeds even if it fails. ' +
+        'Write >FILE 2>&1',
+    )
+  // With an argument, `wait` returns the exit code of the work.
+  if (/&(?!>)(?!.*\bwait\s+["$_-])/s.test(code))
+    warnings.push(
+      'the exit code of a command before & is lost, so the run succeeds even if it fails. ' +
+        'Remove or quote the &, or set leftovers=leave',
+    )
   return warnings
 }

@@ -180,7 +180,7 @@ class Parser {
 
   #checkCommand(command: string, isStartup: boolean, settings: JobSettings | undefined, line: number): void {
     const supervision: Supervision = isStartup ? { leftovers: 'leave' } : { ...this.#options, ...settings }
-    for (const message of commandWarnings(command, supervision)) this.#warnOfLine(line, message)
+    for (const message of commandWarnings(command, supervision, this.#variables.SHELL)) this.#warnOfLine(line, message)
     if (isStartup) this.#warn('boot', line, '@reboot runs on each host whenever holdfast starts, not only after a boot')
     if (isStartup && Object.keys(settings ?? {}).some((setting) => setting !== 'directory'))
       this.#warnOfLine(line, 'of the settings, only chdir applies to @reboot')

@@ -1,7 +1,8 @@
 /** Runs the command of a job under its lease, apart from the other jobs of the process. */
 import { statSync } from 'node:fs'
 import { Calendar } from '../../jobs/schedule/calendar.js'
-import type { ScheduledRun } from '../../jobs/schedule/options.js'
+import { DEFAULT_CATCH_UP_MS, type ScheduledRun } from '../../jobs/schedule/options.js'
+import { formatDuration } from '../../util/format-duration.js'
 import { EXIT } from '../exit.js'
 import { say } from '../output/output.js'
 import type { LaunchOptions } from '../process/child.js'
@@ -9,10 +10,11 @@ import type { Grant } from '../run/grant.js'
 import type { LeftoverPolicy } from '../run/leftovers.js'
 import { runGranted } from '../run/runner.js'
 import type { CommandSession } from '../run/session.js'
+import { backgroundDeadline } from './background-deadline.js'
 import type { Job } from './job.js'
 import type { OutputCapture } from './output-capture.js'
 
-/** Concludes the session's report. */
+/** Concludes the session's report. `job.schedule` must include the options from flags. */
 export async function runJob(
   session: CommandSession,
   job: Job,
@@ -22,17 +24,13 @@ export async function runJob(
   const { plannedAt, attempt } = started
   const env = { ...job.variables, HOLDFAST_PLANNED_AT: plannedAt.toISOString(), HOLDFAST_ATTEMPT: String(attempt) }
   const prefix = session.request.isCrontab ? `${JSON.stringify(job.key)}: ` : ''
-  const leftovers = leftoverPolicy(session, job)
+  const tell = (message: string): void => say(prefix + message)
+  const leftovers = leftoverPolicy(session, job, tell)
   let exitCode: number = EXIT.software
   let output: Buffer | undefined
   try {
     const launch = launchOptions(job, capture)
-    exitCode = await runGranted(session, 'cron', started, {
-      env,
-      launch,
-      leftovers,
-      say: (message) => say(prefix + message),
-    })
+    exitCode = await runGranted(session, 'cron', started, { env, launch, leftovers, say: tell })
   } catch (error) {
     exitCode = session.report.failed(error)
     throw error
@@ -43,10 +41,18 @@ export async function runJob(
   return { exitCode, output }
 }
 
-const leftoverPolicy = ({ request }: CommandSession, job: Job): LeftoverPolicy => ({
-  action: job.leftovers ?? request.leftovers ?? (request.isCrontab ? 'wait' : 'kill'),
-  nextPlannedAt: (wall) => new Calendar(job.cron, job.timeZone, wall).next(wall),
-})
+function leftoverPolicy({ request }: CommandSession, job: Job, tell: (message: string) => void): LeftoverPolicy {
+  const { catchUpMs = DEFAULT_CATCH_UP_MS } = job.schedule ?? {}
+  return {
+    action: job.leftovers ?? request.leftovers ?? (request.isCrontab ? 'wait' : 'kill'),
+    deadline: (wall, graceMs) =>
+      backgroundDeadline(new Calendar(job.cron, job.timeZone, wall), wall, { catchUpMs, graceMs }),
+    onWait(limitMs) {
+      if (request.quiet) return
+      tell(`the command has exited; waiting up to ${formatDuration(limitMs)} for its background work (leftovers=wait)`)
+    },
+  }
+}
 
 function launchOptions({ input, variables }: Job, capture: OutputCapture | undefined): LaunchOptions {
   const stdin = input === undefined ? 'inherit' : input === '' ? 'ignore' : 'pipe'

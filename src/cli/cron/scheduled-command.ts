@@ -194,7 +194,8 @@ export class ScheduledCommand {
     const subject = `${describeRun(job.key, started)}${retries > 0 ? ` (attempt ${attempt} of ${retries + 1})` : ''}`
     if (!request.quiet) say(`starting ${subject}`)
     const [startedAt, startedAtWall] = [this.#clock.now(), this.#clock.wall()]
-    const { exitCode, output } = await runJob(session, job, started, capture)
+    const schedule = { ...options, ...job.schedule }
+    const { exitCode, output } = await runJob(session, { ...job, schedule }, started, capture)
     if (options.recordErrors && output) started.run?.recordOutput(output.toString())
     if (signals.interrupted.aborted) this.lastExitCode = exitCode
     const hasSucceeded = started.run?.hasSucceeded

@@ -4,13 +4,16 @@ import type { Signals } from '../process/signals.js'
 import type { ProcessTree } from '../process/tree.js'
 import type { CommandDeadline } from './command-deadline.js'
 import type { Grant } from './grant.js'
+import type { Plan } from './plan.js'
 
 export type Leftovers = 'wait' | 'kill' | 'leave'
 
 export interface LeftoverPolicy {
   readonly action: Leftovers
-  /** Returns the first planned time after this time on the wall clock. */
-  nextPlannedAt(wall: number): number
+  /** Returns when the work must make way for the next run, if the command exited at `wall`. Both are wall times. */
+  deadline(wall: number, graceMs: number): number
+  /** Called when the wait begins, with the longest time that it can take. */
+  onWait(limitMs: number): void
 }
 
 export interface WaitScope extends Grant {
@@ -18,6 +21,7 @@ export interface WaitScope extends Grant {
   readonly leftovers?: LeftoverPolicy
   /** When `--max-hold` passes, on the environment's clock. */
   readonly maxHoldAt: number
+  readonly plan: Plan
   readonly signals: Signals
   readonly environment: Environment
 }
@@ -34,7 +38,7 @@ export async function waitForBackground(
   tree: ProcessTree,
   deadline: CommandDeadline,
 ): Promise<string | null> {
-  const { leftovers, run, signals, maxHoldAt, environment } = context
+  const { leftovers, run, signals, maxHoldAt, plan, environment } = context
   if (leftovers?.action !== 'wait' || !deadline.isWatching) return null
   if (!tree.hasBackgroundWork()) return null
   const { clock } = environment
@@ -43,12 +47,13 @@ export async function waitForBackground(
     await sleep(clock, POLL_MS, { keepAlive: true })
     return tree.hasBackgroundWork() ? STOPPED : null
   }
-  const nextAt = leftovers.nextPlannedAt(clock.wall())
+  const endsAt = leftovers.deadline(clock.wall(), plan.graceMs)
+  leftovers.onWait(Math.max(0, Math.min(endsAt - clock.wall(), maxHoldAt - clock.now())))
   // The limit is enforced below, because only a valid lease can record that the run must not be retried.
   run?.liftMaxHold()
   do {
     if (clock.now() >= maxHoldAt) return 'at max-hold'
-    if (clock.wall() >= nextAt) return 'for the next run'
+    if (clock.wall() >= endsAt) return 'for the next run'
     // All runs wake together, and so share a scan.
     await sleep(clock, POLL_MS - (clock.now() % POLL_MS), { keepAlive: true })
     if (signals.stopping.aborted) return STOPPED

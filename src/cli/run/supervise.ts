@@ -17,7 +17,6 @@ import { WatchdogLink } from '../watchdog/link.js'
 import { CommandDeadline } from './command-deadline.js'
 import { releaseEnded, releaseUnstarted } from './grant.js'
 import { type WaitScope, waitForBackground } from './leftovers.js'
-import type { Plan } from './plan.js'
 import type { Progress } from './progress.js'
 import type { Report } from './report.js'
 
@@ -31,7 +30,6 @@ export interface RunContext extends WaitScope {
   readonly launch?: LaunchOptions
   /** Prints a message about the command. */
   say(message: string): void
-  readonly plan: Plan
   /** The command's control group, with `--cgroup`. */
   readonly cgroup: Cgroup | null
   readonly signals: Signals

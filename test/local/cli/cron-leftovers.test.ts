@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
-import { existsSync } from 'node:fs'
+import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
 import { alive, isolatedLinuxTest, pidsIn } from '../../support/cli/fixture.js'
-import { crontabDueNow } from '../../support/cli/jobs.js'
+import { crontabDueNow, waitForStatus } from '../../support/cli/jobs.js'
 
 const ENDLESS = 'sleep 300 & echo pid $!'
 
@@ -48,6 +48,30 @@ describe('background work', { concurrency: 2 }, () => {
     const replica = cli.start(['cron', '--leftovers=wait', 'job', '* * * * * *', '-c', ENDLESS])
     await replica.waitForOutput(/terminated for the next run[\s\S]*failed with exit code 143[\s\S]*starting/)
     assert.ok(!alive(pidsIn(replica.stdout())[0]))
+  })
+
+  isolatedLinuxTest('after a late start, it continues past the next planned time, which then runs', async (cli) => {
+    // The clock of holdfast begins 15 minutes before an hourly time, and jumps a minute past it on request.
+    const hour = Math.floor(Date.now() / 3_600_000) * 3_600_000
+    const start = (minute: number) => {
+      const preload = join(cli.directory, 'clock.cjs')
+      const jump = `(require('fs').existsSync(${JSON.stringify(join(cli.directory, 'jump'))}) ? 960_000 : 0)`
+      const offset = hour + minute * 60_000 - Date.now()
+      writeFileSync(preload, `const { now } = Date; Date.now = () => now() + ${offset} + ${jump}`)
+      const work = '(until [ -e jump ]; do sleep 0.1; done; sleep 1; echo finished) &'
+      const args = ['cron', '--leftovers=wait', '--ttl=1h', 'job', '@hourly', '-c', work]
+      return cli.start(args, { env: { NODE_OPTIONS: `--require ${preload}` } })
+    }
+    const first = start(-15)
+    await waitForStatus(cli, 'job', () => true)
+    first.process.kill('SIGTERM')
+    await first.ended
+    const replica = start(45)
+    await replica.waitForOutput(/the command has exited; waiting up to .* for its background work/)
+    writeFileSync(join(cli.directory, 'jump'), '')
+    await replica.waitForOutput(/(?:the run of "job" .* (?:succeeded|failed)[\s\S]*){2}/)
+    assert.doesNotMatch(replica.stderr(), /terminated|failed|missed/)
+    await replica.waitForOutput(/finished\nfinished/)
   })
 
   isolatedLinuxTest('with leave, it outlives the run and holdfast', async (cli) => {

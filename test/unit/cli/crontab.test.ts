@@ -177,6 +177,25 @@ test('what cron accepts is read as cron reads it, with a warning', () => {
   }
 })
 
+test('a command whose failure the background would hide causes a warning', () => {
+  const warningsOf = (command: string, head = '') => parse(`${head}\n# name: a\n@daily ${command}`).warnings.join()
+  for (const command of ['./missing &', 'a >log 2>&1 &', 'a & b', '(a &)', 'curl host?a=1&b=2', 'a & b & wait'])
+    assert.match(warningsOf(command), /line 3: the exit code of a command before & is lost/, command)
+  for (const command of ['./missing &> /dev/null', 'a &>>log']) assert.match(warningsOf(command), /line 3: .*dash, &>/)
+  for (const command of [
+    'a && b',
+    'a 2>&1 <&-',
+    'a "&" \'&>\' \\&',
+    'a # b & c',
+    'a $((1 & 2))',
+    'a & wait $!',
+    'a %&',
+  ])
+    assert.equal(warningsOf(command), '', command)
+  assert.equal(warningsOf('a &>log |& b', 'SHELL=/bin/bash'), '')
+  assert.equal(warningsOf('a &>log &', '# holdfast: leftovers=leave'), '')
+})
+
 test('a repeated command gets another key, and a year is not part of the command', () => {
   const [boot, first, second, year] = jobsOf('@reboot x\n0 8 * * * x\n0 9 * * * x\n*/2 * * * * * * x')
   assert.equal(new Set([boot.key, first.key, second.key]).size, 3)
