@@ -60,6 +60,16 @@ groups:
         annotations:
           summary: No job is reported. The metrics are not collected, or holdfast cannot read the store.
 
+  # Needs `holdfast cron --file` with --metrics-listen.
+  - name: holdfast-crontab
+    rules:
+      # The previous jobs still run, but the next process may refuse to start.
+      - alert: CrontabRefused
+        expr: holdfast_crontab_last_reload_successful == 0
+        for: 5m
+        annotations:
+          summary: The crontab {{ $labels.file }} was not reloaded on {{ $labels.instance }}. The log gives the reason.
+
   # Replace "nightly" with the name of your --metrics-file, or remove this group.
   - name: holdfast-cron
     rules:

@@ -72,6 +72,7 @@ export const cron = (parsed: Parsed): Promise<number> =>
         prefixesOutput,
       })
       metrics?.addJobs(() => scheduler.keys, options.idlePollMs)
+      if (reloader) metrics?.addCrontab(reloader)
       if (!scheduler.isEnding) for (const job of startupJobs) void runAtStartup(job, session)
       scheduler.setJobs(list.jobs)
       reloader?.attach(scheduler, session)

@@ -5,6 +5,7 @@ import { JOBS } from '../../jobs/shared.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
 import { UsageErrors } from '../exit.js'
+import type { ReloadState } from '../metrics/reload-gauge.js'
 import { say } from '../output/output.js'
 import type { CommandSession } from '../run/session.js'
 import { suggestCommand } from '../stores/target.js'
@@ -16,7 +17,8 @@ const MAX_LISTED_JOBS = 10
 const WATCH_INTERVAL_MS = 1_000
 
 /** Reloads a crontab on HUP or a change, and reports the jobs that have left it. */
-export class Reloader {
+export class Reloader implements ReloadState {
+  isRefused = false
   readonly #source: CrontabSource
   #queue: Promise<void>
   #attach: (target: [Scheduler, CommandSession]) => void = () => {}
@@ -41,6 +43,10 @@ export class Reloader {
       this.#hasSignal = true
       this.#request()
     })
+  }
+
+  get path(): string {
+    return this.#source.path
   }
 
   /** Reads the file for the first time. */
@@ -84,6 +90,7 @@ export class Reloader {
       const [first, ...more] = error instanceof UsageErrors ? error.lines : [errorMessage(error)]
       for (const line of [`did not reload, and keeps the previous jobs: ${first}`, ...more]) say(line)
     })
+    this.isRefused = !list
     if (!list || scheduler.isEnding) return
     this.#current = list
     for (const warning of listWarnings(list, systemEnvironment().clock.wall())) session.warn(warning)

@@ -11,6 +11,7 @@ import { Counters } from './counters.js'
 import { FailureGauge } from './failure-gauge.js'
 import { jobGauges } from './job-metrics.js'
 import { watchReadiness } from './readiness.js'
+import { type ReloadState, reloadGauge } from './reload-gauge.js'
 import { type Family, formatSeries, formatTextfile } from './textfile.js'
 
 const FLAG = '--metrics-listen'
@@ -21,6 +22,8 @@ const IDLE_TIMEOUT_MS = 10_000
 export interface MetricsServer {
   /** Also serves the metrics of the scheduled jobs with these keys. */
   addJobs(keys: () => readonly string[], idlePollMs: number | undefined): void
+  /** Also serves whether the last reload of a crontab was refused. */
+  addCrontab(state: ReloadState): void
 }
 
 type Route = () => Promise<readonly [status: number, text: string]>
@@ -65,6 +68,7 @@ function liveMetrics(leases: Leases, ownKey: string): MetricsServer & { render: 
   const { held, ...counted } = METRICS
   const { runs, alerts, duration } = JOB_METRICS
   let failures: FailureGauge | undefined
+  let crontab: ReloadState | undefined
   if (ownKey) stateOf(ownKey)
   leases.observe((event) => {
     const state = stateOf(event.key)
@@ -84,6 +88,9 @@ function liveMetrics(leases: Leases, ownKey: string): MetricsServer & { render: 
       observeAlerts(leases, ({ key, outcome }) => stateOf(key).counters.count(alerts, outcome))
       failures = new FailureGauge(leases, keys, idlePollMs)
     },
+    addCrontab(state) {
+      crontab = state
+    },
     async render() {
       // Its reads also bring the other gauges up to date.
       const failed = await failures?.collect()
@@ -94,6 +101,7 @@ function liveMetrics(leases: Leases, ownKey: string): MetricsServer & { render: 
         { metric: held, values },
         ...Object.values(counted).map(familyOf),
         ...(failed ? [...[runs, alerts, duration].map(familyOf), ...jobGauges(health), failed] : []),
+        ...(crontab ? [reloadGauge(crontab)] : []),
       ])
     },
   }

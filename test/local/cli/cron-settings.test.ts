@@ -95,6 +95,27 @@ isolatedTest('--watch waits for a final newline that the file has lost, or for H
   await replica.waitForOutput(/scheduled "c"/)
 })
 
+isolatedTest('a gauge shows a refused reload until one succeeds', async (cli) => {
+  const tab = join(cli.directory, 'tab')
+  writeFileSync(tab, '@yearly true\n')
+  const replica = cli.start(['cron', '--file=tab', '--metrics-listen=0'])
+  const [url] = await replica.waitForOutput(/http:\S+/)
+  const gaugeAfter = async (pattern: RegExp) => {
+    await replica.waitForOutput(pattern)
+    return /^holdfast_crontab_last_reload_successful\{file="tab"\} (.*)$/m.exec(await (await fetch(url)).text())?.[1]
+  }
+  assert.equal(await gaugeAfter(/scheduled/), '1')
+  for (const [text, pattern, value] of [
+    ['0 24 * * * backup\n', /did not reload/, '0'],
+    ['@yearly true\n', /reloaded tab/, '1'],
+    ['', /it is empty/, '0'],
+  ] as const) {
+    writeFileSync(tab, text)
+    replica.process.kill('SIGHUP')
+    assert.equal(await gaugeAfter(pattern), value)
+  }
+})
+
 isolatedTest('catch-up, jitter and leftovers apply to one job, and a reload changes settings', async (cli) => {
   // One draw in 130 is below the five minutes that have passed, so there are several.
   const spread = (text: string) => ({ spread1: text, spread2: text, spread3: text })

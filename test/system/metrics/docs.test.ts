@@ -5,6 +5,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
+import { RELOAD_METRIC } from '../../../src/cli/metrics/reload-gauge.js'
 import { RUN_METRICS } from '../../../src/cli/metrics/run-metrics.js'
 import { JOB_METRICS } from '../../../src/metrics/job-table.js'
 import { METRICS, type Metric } from '../../../src/metrics/table.js'
@@ -12,7 +13,12 @@ import { withPromtool } from '../../support/checks/promtool.js'
 
 const page = readFileSync(new URL('../../../../docs/reference/monitoring.md', import.meta.url), 'utf8')
 const rules = readFileSync(new URL('../../../../examples/prometheus-alerts.yml', import.meta.url), 'utf8')
-const metrics: Metric[] = [...Object.values(METRICS), ...Object.values(RUN_METRICS), ...Object.values(JOB_METRICS)]
+const metrics: Metric[] = [
+  ...Object.values(METRICS),
+  ...Object.values(RUN_METRICS),
+  ...Object.values(JOB_METRICS),
+  RELOAD_METRIC,
+]
 
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-rules-'))
 after(() => rmSync(directory, { recursive: true, force: true }))
@@ -55,7 +61,7 @@ test('promtool accepts the alert rules', withPromtool, () => {
     encoding: 'utf8',
   })
   assert.equal(status, 0, stderr)
-  assert.match(stdout, /11 rules found/)
+  assert.match(stdout, /12 rules found/)
 })
 
 test('no alert fires on healthy data, and each problem fires only its own alert', withPromtool, () => {
@@ -106,4 +112,10 @@ test('no alert fires on healthy data, and each problem fires only its own alert'
   const paused = { 'holdfast_job_paused{key="k"}': '1x1500' }
   assert.deepEqual(alertsAfter({ ...healthy, ...paused }), [])
   assert.ok(alertsAfter(paused, '25h').includes('JobPausedLong'))
+})
+
+test('a refused reload fires an alert, unless the next one soon succeeds', withPromtool, () => {
+  const fires = (values: string) =>
+    alertsAfter({ [`${RELOAD_METRIC.name}{file="tab"}`]: values }).includes('CrontabRefused')
+  assert.deepEqual(['1x120', '1x100 0x20', '1x117 0x3', '0x100 1x20'].map(fires), [false, true, false, false])
 })
