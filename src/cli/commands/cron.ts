@@ -6,6 +6,7 @@ import { ENGINE } from '../../runtime/engine.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { checkStoreDefault, listWarnings } from '../cron/cron-warnings.js'
 import { loadCrontab } from '../cron/crontab-file.js'
+import type { JobSettings } from '../cron/crontab-settings.js'
 import { formatDryRun } from '../cron/dry-run.js'
 import { Hooks } from '../cron/hooks.js'
 import type { JobList } from '../cron/job.js'
@@ -15,7 +16,7 @@ import { Scheduler } from '../cron/scheduler.js'
 import { runAtStartup } from '../cron/startup-jobs.js'
 import { asUsage, EXIT, usageError } from '../exit.js'
 import type { MetricsServer } from '../metrics/metrics-server.js'
-import { print } from '../output/output.js'
+import { print, say } from '../output/output.js'
 import type { Parsed } from '../parser/args.js'
 import { readFlags } from '../parser/flags.js'
 import { assertExecutable } from '../process/child.js'
@@ -34,6 +35,7 @@ export const cron = (parsed: Parsed): Promise<number> =>
       path,
       isSystem = false,
       isDryRun,
+      isStrict = false,
       isWatching,
       directory,
       prefixesOutput = false,
@@ -51,10 +53,8 @@ export const cron = (parsed: Parsed): Promise<number> =>
     const list = source ? await (reloader?.load() ?? loadCrontab(source)) : parseJob(parsed, timeZone)
     const { startupJobs = [] } = list
     if (isDryRun) {
-      readFlags(parsed, SUPERVISE_FLAGS)
-      for (const warning of listWarnings(list, wall(), true)) printWarning(warning)
-      await print(formatDryRun([...startupJobs, ...list.jobs], wall()))
-      return EXIT.ok
+      const defaults = { ...readFlags(parsed, CRON_FLAGS), ...readFlags(parsed, SUPERVISE_FLAGS) }
+      return dryRun(list, { ...defaults, ...(leftovers && { leftovers }) }, isStrict)
     }
     const run = (session: CommandSession, metrics?: MetricsServer) => {
       // Otherwise this host would use up the first planned time, which may be weeks away.
@@ -85,6 +85,16 @@ export const cron = (parsed: Parsed): Promise<number> =>
       ...(source && { key: '', isCrontab: true }),
     })
   })
+
+async function dryRun(list: JobList, defaults: JobSettings, isStrict: boolean): Promise<number> {
+  const wallMs = systemEnvironment().clock.wall()
+  const warnings = listWarnings(list, wallMs, true)
+  for (const warning of warnings) printWarning(warning)
+  await print(formatDryRun([...(list.startupJobs ?? []), ...list.jobs], wallMs, defaults))
+  if (!isStrict || warnings.length === 0) return EXIT.ok
+  say('the dry run failed, because --strict allows no warning')
+  return EXIT.no
+}
 
 function checkFileArguments({ positionals, command }: Parsed, timeZone: string | undefined): void {
   if (positionals.length > 0 || command.length > 0)

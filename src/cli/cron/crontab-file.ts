@@ -72,13 +72,14 @@ export async function loadCrontab(source: CrontabSource, reload?: Reload): Promi
     notes.push(`${path} has no final newline, so --watch cannot tell whether a new version is complete. Add one.`)
   const toJob = ({ script, line, settings = {}, invalidSettings = [], ...entry }: CrontabEntry): Job => {
     const { directory, maxHoldMs, leftovers, ...schedule } = settings
-    const isAstray = invalidSettings.some((setting) => setting.isDirectory)
-    const cwd = !isAstray && (directory ?? source.directory) && resolve(source.directory ?? '', directory ?? '')
+    const given = invalidSettings.some((setting) => setting.isDirectory) ? null : (directory ?? source.directory)
+    const cwd = given && resolve(source.directory ?? '', directory ?? '')
     if (cwd && !isDirectory(cwd)) notes.push(`${path}, line ${line}: the job fails until its chdir directory exists.`)
     const variables = { ...defaults, ...entry.variables }
     const shell = [variables.SHELL || defaults.SHELL, '-c', script]
-    const command = isAstray ? WITHOUT_DIRECTORY : [...(cwd ? [...IN_DIRECTORY, cwd] : []), ...shell]
-    return { ...entry, timeZone: entry.timeZone ?? timeZone, command, variables, maxHoldMs, leftovers, schedule }
+    const command = cwd === null ? WITHOUT_DIRECTORY : [...(cwd ? [...IN_DIRECTORY, cwd] : []), ...shell]
+    const overrides = { directory: cwd, maxHoldMs, leftovers, schedule }
+    return { ...entry, timeZone: entry.timeZone ?? timeZone, command, variables, ...overrides }
   }
   const jobs = entries.map(toJob)
   return {

@@ -96,7 +96,8 @@ export const CRON_PROCESS_FLAGS = {
     help: 'with --file: start the commands in this directory (default: HOME)',
   },
   prefixesOutput: { name: 'prefix-output', help: "write the commands' output as whole lines that begin with [KEY]" },
-  isDryRun: { name: 'dry-run', help: "print each job's key, zone and next three times, without a store" },
+  isDryRun: { name: 'dry-run', help: "print each job's key, zone, next three times and settings, without a store" },
+  isStrict: { name: 'strict', needs: ['dry-run'], help: 'with --dry-run: exit with 1 if there is a warning' },
   maxRunningJobs: {
     name: 'max-running',
     value: 'N',

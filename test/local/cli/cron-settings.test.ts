@@ -174,3 +174,36 @@ isolatedTest('after an overrun, the time that is due is announced as the next', 
   const replica = cli.start(['cron', 'k', '* * * * * *', '--', 'sleep', '1.2'])
   await replica.waitForOutput(/the next run is at (.*), which is already due\n(?:.*\n)*?.*starting .* for \1/)
 })
+
+isolatedTest('--dry-run prints the settings in effect, and --strict fails on any warning', async (cli) => {
+  mkdirSync(join(cli.directory, 'my app'))
+  const check = (text: string, ...flags: string[]) => {
+    writeFileSync(join(cli.directory, 'tab'), text)
+    return cli.run(['cron', '--file=tab', '--dry-run', ...flags])
+  }
+  const settingsIn = (table: string) =>
+    table
+      .trim()
+      .split('\n')
+      .map((row) => row.split(/ {2,}/)[6])
+  const settings = 'retries=2 catch-up=forever jitter=90s max-hold=1h chdir="my app" leftovers=kill'
+  const good = `# name: a\n# holdfast: ${settings}\n@daily a\n# name: b\n## holdfast: retries=2\n@daily b\n`
+  const clean = await check(good, '--strict', '--retries=1', '--max-hold=5m')
+  assert.deepEqual([clean.code, clean.stderr], [0, ''])
+  assert.deepEqual(settingsIn(clean.stdout), [
+    'SETTINGS',
+    `retries=2 catch-up=forever jitter=1m30s max-hold=1h chdir="${cli.directory}/my app" leftovers=kill`,
+    'retries=1 max-hold=5m',
+  ])
+  const bad = '# name: a\n# holdfast: chdir=my app retries=1\n@daily a\n@reboot b\n'
+  for (const flags of [[], ['--strict']]) {
+    const { code, stdout } = await check(bad, '--jitter=1s', ...flags)
+    assert.deepEqual(
+      [code, ...settingsIn(stdout).slice(1)],
+      [flags.length, undefined, 'retries=1 jitter=1s chdir=(invalid)'],
+    )
+  }
+  const zoned = await cli.run(['cron', '--dry-run', '--strict', 'k', '@daily'], { env: { TZ: 'Asia/Tokyo' } })
+  assert.equal(zoned.code, 1)
+  assert.match((await cli.run(['cron', '--file=tab', '--strict'])).stderr, /--strict requires --dry-run/)
+})
