@@ -12,6 +12,7 @@ const SETTINGS = /^#[ \t]*holdfast:(.*)$/is
 const MISSPELT_SETTINGS = /^#\s*holdfast(?:\s*:\s*|\s+)([\w-]+=.*)$/is
 const NICKNAME = '@(?:reboot|yearly|annually|monthly|weekly|daily|midnight|hourly)'
 const DISABLED_JOB = new RegExp(String.raw`^#+[ \t]*(?:${NICKNAME}|(?:[\d*][\d*,/-]*[ \t]+){3}\S+[ \t]+\S+)[ \t]+\S`)
+const DISABLED_INTERVAL = /^#+[ \t]*@every[ \t]+\d\w*[ \t]+\S/i
 
 export type InvalidSettingAt = InvalidSetting & { readonly line: number }
 
@@ -30,16 +31,25 @@ export class PendingComments {
   #settings: (ParsedSettings & { readonly line: number })[] = []
   /** The comments that a commented-out job has taken since the last real one. */
   #disabled: (JobComments & { readonly line: number }) | undefined
+  /**
+   * A commented-out `@every` job after the pending comments. To earlier releases it is plain text, so taking the
+   * comments from the next job would change that job's key.
+   */
+  #intervalLine: number | undefined
 
   constructor(warn: Warn) {
     this.#warn = warn
   }
 
+  get #hasComments(): boolean {
+    return this.#name !== undefined || this.#settings.length > 0
+  }
+
   /** Call this with every line. */
   read(text: string, line: number): void {
     // The name and settings of a job that is commented out must not pass to the next one.
-    if (DISABLED_JOB.test(text) && (this.#name || this.#settings.length > 0))
-      this.#disabled = { ...this.#clear(), line }
+    if (DISABLED_JOB.test(text) && this.#hasComments) this.#disabled = { ...this.#clear(), line }
+    if (DISABLED_INTERVAL.test(text) && this.#hasComments) this.#intervalLine = line
     const settings = this.#parse(text, line)
     if (!settings) return
     this.#settings.push({ ...settings, line })
@@ -48,12 +58,23 @@ export class PendingComments {
   }
 
   setName(key: string, line: number): void {
-    this.#dropName()
+    const intervalLine = this.#intervalLine ?? 0
+    // A second name shows that the earlier comments belong to the commented-out job.
+    if (this.#name && this.#name.line < intervalLine && this.#name.key !== key) {
+      this.#settings = this.#settings.filter((settings) => settings.line > intervalLine)
+      this.#intervalLine = undefined
+    } else this.#dropName()
     this.#name = { key, line }
   }
 
   /** Returns the comments of the job in this line. */
   take(line: number): JobComments {
+    if (this.#intervalLine !== undefined)
+      this.#warn(
+        line,
+        `this job gets the name or settings above the commented-out job in line ${this.#intervalLine}. ` +
+          'Remove them, or move them below that line',
+      )
     const own = this.#clear()
     this.#warnOfDisabled(own, line)
     this.#disabled = undefined
@@ -98,6 +119,7 @@ export class PendingComments {
     const name = this.#name?.key
     this.#name = undefined
     this.#settings = []
+    this.#intervalLine = undefined
     return {
       name,
       settings: all.length > 0 ? Object.assign({}, ...all.map(({ values }) => values)) : undefined,

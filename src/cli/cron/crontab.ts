@@ -1,7 +1,7 @@
 /** Parses the text of a crontab, as Debian's crontab(5) describes it. Messages never quote a command or a value. */
 import { dateFormatOf } from '../../jobs/run/slot-plan.js'
 import { Calendar, NoSuchDateError } from '../../jobs/schedule/calendar.js'
-import { otherMeaning } from '../../jobs/schedule/expression.js'
+import { isInterval, otherMeaning } from '../../jobs/schedule/expression.js'
 import { errorMessage } from '../../util/error-message.js'
 import * as check from '../../util/validate.js'
 import { UsageErrors } from '../exit.js'
@@ -56,6 +56,7 @@ const NAMED = '(?:sun|mon|tue|wed|thu|fri|sat|jan|feb|mar|apr|may|jun|jul|aug|se
 const TIME_FIELD = new RegExp(`^(?:[\\d*?,/#+LW~-]|${NAMED}(?![a-z]))+$`, 'i')
 /** A single name, such as `mon`, could also be a program. */
 const SIXTH_FIELD = /^(?:[\d*?][\d*,/#L-]*|(?:sun|mon|tue|wed|thu|fri|sat)(?:[,-](?:sun|mon|tue|wed|thu|fri|sat))+)$/i
+const INTERVAL = /^(@every)[ \t]+(\d[\w.]*)(?:[ \t]+(.*))?$/is
 const WEEKDAY = /^(?:sun|mon|tue|wed|thu|fri|sat)$/i
 
 const MAIL = 'holdfast sends no mail. Output goes to its own stdout and stderr; to be told of failures, pass'
@@ -160,7 +161,7 @@ class Parser {
           'Give each job its own name, in a comment such as "# name: backup" before it',
       )
     if (!name && !isStartup) this.#warnOfDerivedKey(key, twin, line)
-    if (variables.TZ && !variables.CRON_TZ)
+    if (variables.TZ && !variables.CRON_TZ && !isInterval(cron))
       this.#warn('TZ', line, 'TZ applies only to the command, as in cron. For the times, set CRON_TZ')
     const comments = { ...(settings && { settings }), ...(invalid.length > 0 && { invalidSettings: invalid }) }
     this.#entries.set(key, { line, key, cron, timeZone, script, input, variables, ...comments })
@@ -190,6 +191,7 @@ class Parser {
   #readTimes(text: string, line: number): { cron: string | undefined; year: string; rest: string } {
     const words = text.split(/[ \t]+/, 7)
     const [first = '', , , , , sixth = ''] = words
+    if (isInterval(first)) return this.#readInterval(text, line)
     const isNickname = /^@\S*\s*$/.test(first)
     const fields = words.slice(0, isNickname ? 1 : SIXTH_FIELD.test(sixth) ? 6 : 5)
     if (!isNickname && (fields.length < 5 || !fields.every((field) => TIME_FIELD.test(field))))
@@ -203,6 +205,14 @@ class Parser {
     if (fields.length === 6 && /^\d{4}[\d,/-]*\s/.test(rest))
       this.#warnOfLine(line, 'a seventh field can only be *, so this year is taken for the program')
     return { cron: first === AT_STARTUP ? first : this.#toCron(fields, line), year, rest: rest.slice(year.length) }
+  }
+
+  #readInterval(text: string, line: number): { cron: string | undefined; year: string; rest: string } {
+    const [, word = '', length = '', rest = ''] = INTERVAL.exec(text) ?? []
+    // A second duration, as in "@every 1h 30m", would be taken for the program.
+    if (length === '' || /^(?:\d+[smhd])+(?:\s|$)/.test(rest))
+      throw new Error('expected a duration without blanks and a command, as in "@every 1h30m backup"')
+    return { cron: this.#toCron([word, length], line), year: '', rest }
   }
 
   #toCron(fields: readonly string[], line: number): string | undefined {

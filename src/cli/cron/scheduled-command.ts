@@ -6,6 +6,7 @@ import { fullTime } from '../../display/wall-time.js'
 import { AcquireTimeoutError } from '../../errors.js'
 import type { JobEvent } from '../../jobs/history/events.js'
 import { Calendar } from '../../jobs/schedule/calendar.js'
+import { isInterval } from '../../jobs/schedule/expression.js'
 import { type DueRun, ScheduledJob } from '../../jobs/schedule/job.js'
 import { DEFAULT_CATCH_UP_MS, type ScheduledRun, type ScheduleOptions } from '../../jobs/schedule/options.js'
 import { JOBS } from '../../jobs/shared.js'
@@ -118,7 +119,8 @@ export class ScheduledCommand {
     this.#schedule = new ScheduledJob(session.leases[JOBS], key, all, (due) => this.#try(due))
     const next = this.#announceNext()
     const { quiet, target } = session.request
-    if (!quiet) say(`scheduled ${JSON.stringify(key)} for "${cron}" in ${timeZone} (${formatStore(target)})${next}`)
+    const zone = isInterval(cron) ? 'UTC' : timeZone
+    if (!quiet) say(`scheduled ${JSON.stringify(key)} for "${cron}" in ${zone} (${formatStore(target)})${next}`)
   }
 
   #stop(): Promise<void> {

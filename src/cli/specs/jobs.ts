@@ -149,7 +149,8 @@ export const CRON: CommandSpec = {
   },
   options: [...[CRON_FLAGS, CRON_PROCESS_FLAGS, SUPERVISE_FLAGS].flatMap<OptionSpec>(Object.values), ...STORE, HELP],
   notes: [
-    '<expr> has five fields, six with seconds first, or is a nickname such as @daily. At each planned time, ' +
+    '<expr> has five fields, six with seconds first, or is a nickname such as @daily or an interval such as ' +
+      '"@every 45m", which counts from 1970 in UTC. At each planned time, ' +
       'one host runs the command as holdfast run does, with HOLDFAST_PLANNED_AT and HOLDFAST_ATTEMPT set. If the ' +
       'store is unreachable or the key is held, the run starts late, or is recorded as missed.',
     'TERM, INT, HUP and QUIT are forwarded to a running command and end the schedule. The exit code is then 0, ' +
@@ -163,6 +164,7 @@ export const CRON: CommandSpec = {
   examples: [
     ["holdfast cron --time-zone Europe/Berlin backup '30 2 * * *' -- ./backup.sh", 'start this on every host'],
     ['holdfast cron --retries 2 --catch-up 6h report @daily -- ./report.sh', 'start by 06:00 UTC, try three times'],
+    ["holdfast cron poll '@every 45m' -- ./poll.sh", 'keep an even interval across hosts and restarts'],
     ['holdfast cron --file jobs.crontab --drain 10m --on-failure ./alert.sh', 'run a crontab, and report failures'],
   ],
 }

@@ -207,3 +207,18 @@ isolatedTest('--dry-run prints the settings in effect, and --strict fails on any
   assert.equal(zoned.code, 1)
   assert.match((await cli.run(['cron', '--file=tab', '--strict'])).stderr, /--strict requires --dry-run/)
 })
+
+isolatedTest('an interval runs at its multiples since 1970, from arguments and from a file', async (cli) => {
+  const script = 'echo at $HOLDFAST_PLANNED_AT'
+  writeFileSync(join(cli.directory, 'tab'), `CRON_TZ=Asia/Kolkata\n@every 2s ${script}\n`)
+  for (const replica of [['--file=tab'], ['k', '@every 2s', '-c', script]].map((args) =>
+    cli.start(['cron', ...args]),
+  )) {
+    const [, ...times] = await replica.waitForOutput(/^at (\S+)\nat (\S+)\n/)
+    assert.deepEqual(
+      times.map((time) => Date.parse(time) % 2_000),
+      [0, 0],
+    )
+    assert.match(replica.stderr(), /for "@every 2s" in UTC/)
+  }
+})

@@ -223,6 +223,21 @@ test('every nickname and form of field is accepted', () => {
     )
 })
 
+test('an interval takes two words, and ignores the zone', () => {
+  const jobs = jobsOf('CRON_TZ=Asia/Kolkata\n# name: a\n@every\t 45m app 7z a', true)
+  assert.deepEqual([jobs[0].cron, jobs[0].script], ['@every 45m', '7z a'])
+  assert.match(formatDryRun(jobs, wallMs), /^a +@every 45m +UTC .* 12:45:00 \+0000 .* 13:30:00 .* 14:15:00 \+0000$/m)
+})
+
+test('a commented-out interval changes no key, and keeps its settings from a job with another name', () => {
+  const head = '# name: a\n# holdfast: retries=1\n#@every 5m a\n'
+  const same = parse(`${head}@daily a`)
+  assert.deepEqual([same.entries[0].key, same.entries[0].settings], ['a', { retries: 1 }])
+  assert.match(same.warnings.join(), /line 4: .*commented-out job in line 3/)
+  const { entries, warnings } = parse(`${head}# holdfast: jitter=1s\n# name: b\n@daily b`)
+  assert.deepEqual([entries[0].key, entries[0].settings, warnings], ['b', { jitterMs: 1_000 }, []])
+})
+
 test('what holdfast does differently gets one warning', () => {
   const text = 'MAILTO=""\nMAILTO=a\nMAILTO=b\nTZ=Asia/Tokyo\n@daily a\n* * * * * * b\nHOLDFAST_STORE=x\n# name: z'
   const { warnings } = parse(text)
@@ -243,6 +258,11 @@ test('an error names the line and the remedy, and quotes no command', () => {
     ['@weekly\u00a0secret', /non-breaking space/],
     ['@sometimes x secret', /@sometimes.*such as @daily/],
     ['0 0 3 */2 * 1 x secret', /both in Debian's cron.* put \+/],
+    ['@every secret x', /duration without blanks/],
+    ['@every 1h 30m secret', /duration without blanks/],
+    ['@every 45 secret', /units s, m, h and d/],
+    ['@every 500ms secret', /units s, m, h and d/],
+    ['@every 45m', /command is missing/],
     ['60 3 * * * x secret', /minute/],
     ['0 3 * x secret y', /five time fields/],
     ['0 3 * * *', /command is missing/],
@@ -304,7 +324,9 @@ function draw(seed: number) {
       pick('*', 'jan'),
       pick('*', '7'),
     ]
-    const fields = random.chance(0.2) ? [pick('@daily', '@hourly')] : times
+    const fields = random.chance(0.2)
+      ? [pick('@daily', '@hourly', '@every 45m', '@every 1h30m')].flatMap((form) => form.split(' '))
+      : times
     const script = `run ${index} ${text('x', ' ', '\t', '%', '\\', '#', '=', '"', '*', '😀')}.`
     const input = Array.from({ length: pick(0, 0, 1, 3) }, () => `${text('x', ' ', '%', '#')}.`)
     const command = [script, ...input].map((part) => part.replace(/[\\%]/g, '\\$&')).join('%')
