@@ -6,7 +6,7 @@ import { ENGINE } from '../../runtime/engine.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { checkStoreDefault, listWarnings } from '../cron/cron-warnings.js'
 import { loadCrontab } from '../cron/crontab-file.js'
-import type { JobSettings } from '../cron/crontab-settings.js'
+import { type JobSettings, WHY_MAX_HOLD } from '../cron/crontab-settings.js'
 import { formatDryRun } from '../cron/dry-run.js'
 import { Hooks } from '../cron/hooks.js'
 import type { JobList } from '../cron/job.js'
@@ -18,7 +18,7 @@ import { asUsage, EXIT, usageError } from '../exit.js'
 import type { MetricsServer } from '../metrics/metrics-server.js'
 import { print, say } from '../output/output.js'
 import type { Parsed } from '../parser/args.js'
-import { readFlags } from '../parser/flags.js'
+import { readFlag, readFlags } from '../parser/flags.js'
 import { assertExecutable } from '../process/child.js'
 import { withReport, withSession } from '../run/runner.js'
 import type { CommandSession } from '../run/session.js'
@@ -46,9 +46,12 @@ export const cron = (parsed: Parsed): Promise<number> =>
     } = readFlags(parsed, CRON_PROCESS_FLAGS)
     const wall = () => systemEnvironment().clock.wall()
     const capturesOutput = ENGINE === 'node' && Boolean(prefixesOutput || scripts.onFailure || scripts.onSuccess)
-    const source =
-      path === undefined ? undefined : { path, isSystem, isWatching, timeZone, directory, leftovers, capturesOutput }
+    const maxHoldMs = readFlag(parsed, SUPERVISE_FLAGS.maxHoldMs)
+    const supervision = { leftovers, capturesOutput, maxHoldMs, skipWhileRunning: options.skipWhileRunning }
+    const source = path === undefined ? undefined : { path, isSystem, isWatching, timeZone, directory, ...supervision }
     if (source) checkFileArguments(parsed, timeZone)
+    else if (options.skipWhileRunning && maxHoldMs === undefined)
+      throw usageError(`--skip-while-running requires --max-hold, ${WHY_MAX_HOLD}; add one, such as --max-hold 1h`)
     const reloader = source && !isDryRun ? new Reloader(source) : undefined
     const list = source ? await (reloader?.load() ?? loadCrontab(source)) : parseJob(parsed, timeZone)
     const { startupJobs = [] } = list

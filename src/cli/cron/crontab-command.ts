@@ -28,9 +28,11 @@ export function deriveKey(command: string, times = ''): string {
   return `${name.slice(0, MAX_NAME_LENGTH)}-${hash.slice(0, 8)}`
 }
 
-/** The options that decide which warnings apply to a command. */
+/** The options that decide which warnings and errors apply to a command. */
 export interface Supervision {
   readonly leftovers?: Leftovers | undefined
+  readonly maxHoldMs?: number | undefined
+  readonly skipWhileRunning?: boolean | undefined
   /** Whether the command has its own pipes, as with `--prefix-output` or a hook. */
   readonly capturesOutput?: boolean
 }

@@ -6,6 +6,7 @@ import {
   NOT_SETTINGS,
   type ParsedSettings,
   parseSettings,
+  WHY_MAX_HOLD,
 } from './crontab-settings.js'
 
 const SETTINGS = /^#[ \t]*holdfast:(.*)$/is
@@ -67,8 +68,9 @@ export class PendingComments {
     this.#name = { key, line }
   }
 
-  /** Returns the comments of the job in this line. */
-  take(line: number): JobComments {
+  /** Returns the comments of the job in this line. `hasMaxHold` tells whether a flag limits every job. */
+  take(line: number, hasMaxHold: boolean): JobComments {
+    if (!hasMaxHold) this.#rejectUnlimitedSkip()
     if (this.#intervalLine !== undefined)
       this.#warn(
         line,
@@ -97,6 +99,15 @@ export class PendingComments {
     const settings = parseSettings(written)
     if (!settings) this.#warn(line, NOT_SETTINGS)
     return settings
+  }
+
+  #rejectUnlimitedSkip(): void {
+    const last = this.#settings.findLast(({ values }) => values.skipWhileRunning !== undefined)
+    if (!last?.values.skipWhileRunning || this.#settings.some(({ values }) => values.maxHoldMs !== undefined)) return
+    const problem = `"skip-while-running" is ignored without max-hold, ${WHY_MAX_HOLD}. Add one, such as max-hold=1h`
+    const invalid = [{ text: 'skip-while-running', problem, isDirectory: false }]
+    this.#settings.push({ values: { skipWhileRunning: false }, invalid, line: last.line })
+    this.#warn(last.line, problem)
   }
 
   /** The commented-out line may be an old version of this job. Only another name shows that it is not. */

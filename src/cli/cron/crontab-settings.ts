@@ -1,5 +1,6 @@
 /** Reads a comment such as `# holdfast: retries=2 max-hold=1h`. */
 import { nearest } from '../../util/nearest.js'
+import { oneOf } from '../parser/flags.js'
 import { CRON_FLAGS, CRON_PROCESS_FLAGS } from '../specs/jobs.js'
 import { SUPERVISE_FLAGS } from '../specs/run.js'
 import type { OptionSpec } from '../specs/spec.js'
@@ -7,7 +8,14 @@ import type { OptionSpec } from '../specs/spec.js'
 const { retries, catchUpMs, jitterMs } = CRON_FLAGS
 const { directory, leftovers } = CRON_PROCESS_FLAGS
 const { maxHoldMs } = SUPERVISE_FLAGS
-export const SETTING_FLAGS = { retries, catchUpMs, jitterMs, maxHoldMs, directory, leftovers }
+const BOOLEANS = ['true', 'false']
+/** Unlike the flag, the setting has a value, so that one job can turn it off. */
+const skipWhileRunning = {
+  ...CRON_FLAGS.skipWhileRunning,
+  choice: BOOLEANS,
+  parse: (flag: string, text: string): boolean => oneOf(BOOLEANS)(flag, text) === 'true',
+}
+export const SETTING_FLAGS = { retries, catchUpMs, jitterMs, maxHoldMs, skipWhileRunning, directory, leftovers }
 const NAMES: string[] = Object.values(SETTING_FLAGS).map(({ name }) => name)
 
 /** Each overrides its flag for one job. */
@@ -30,6 +38,7 @@ export interface ParsedSettings {
 
 const SYNTAX = 'Write each setting as NAME=value, with quotes around a value that has blanks'
 export const NOT_SETTINGS = `this comment is ignored. ${SYNTAX}`
+export const WHY_MAX_HOLD = 'because a run that hangs would skip every later time without an alert'
 const ASSIGNMENT = /^([\w-]+)=(["']?)(.*)\2$/s
 
 /** Never throws, because any comment is valid in a crontab. Returns `undefined` for prose without a setting. */
@@ -55,8 +64,10 @@ export const ignoreSettings = (text: string, problem: string): ParsedSettings =>
 /** Returns the words of each setting. A stray word belongs to the setting before it, whose value it may continue. */
 function splitSettings(text: string): string[][] {
   const groups: string[][] = []
-  for (const word of text.match(/(?:"[^"]*"|'[^']*'|\S)+/g) ?? []) {
-    if (word.startsWith('#')) break
+  for (const written of text.match(/(?:"[^"]*"|'[^']*'|\S)+/g) ?? []) {
+    if (written.startsWith('#')) break
+    // As a stray word, it would invalidate the max-hold that usually precedes it.
+    const word = written === skipWhileRunning.name ? `${written}=true` : written
     const previous = groups.at(-1)
     if (previous && !ASSIGNMENT.test(word)) previous.push(word)
     else groups.push([word])

@@ -7,7 +7,7 @@ import * as check from '../../util/validate.js'
 import { UsageErrors } from '../exit.js'
 import { commandWarnings, deriveKey, type Supervision, splitInput } from './crontab-command.js'
 import { type InvalidSettingAt, PendingComments } from './crontab-comments.js'
-import type { JobSettings } from './crontab-settings.js'
+import { type JobSettings, WHY_MAX_HOLD } from './crontab-settings.js'
 import { followDebian } from './crontab-times.js'
 
 export const MAX_JOBS = 1_000
@@ -141,7 +141,7 @@ class Parser {
     if (this.#entries.size === MAX_JOBS) throw new Error(`a file can have at most ${MAX_JOBS} jobs`)
     const variables = this.#variables
     const timeZone = variables.CRON_TZ || undefined
-    const { name, settings, invalid } = this.#comments.take(line)
+    const { name, settings, invalid } = this.#comments.take(line, this.#options.maxHoldMs !== undefined)
     const { cron, year, rest } = this.#readTimes(text, line)
     const command = this.#skipUser(rest, line, year !== '')
     const { script, input } = splitInput(command)
@@ -181,6 +181,11 @@ class Parser {
 
   #checkCommand(command: string, isStartup: boolean, settings: JobSettings | undefined, line: number): void {
     const supervision: Supervision = isStartup ? { leftovers: 'leave' } : { ...this.#options, ...settings }
+    if (supervision.skipWhileRunning && supervision.maxHoldMs === undefined)
+      throw new Error(
+        `--skip-while-running requires a limit, ${WHY_MAX_HOLD}. ` +
+          'Pass --max-hold, or give the job the setting max-hold or skip-while-running=false',
+      )
     for (const message of commandWarnings(command, supervision, this.#variables.SHELL)) this.#warnOfLine(line, message)
     if (isStartup) this.#warn('boot', line, '@reboot runs on each host whenever holdfast starts, not only after a boot')
     if (isStartup && Object.keys(settings ?? {}).some((setting) => setting !== 'directory'))

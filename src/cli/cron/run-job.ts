@@ -42,11 +42,14 @@ export async function runJob(
 }
 
 function leftoverPolicy({ request }: CommandSession, job: Job, tell: (message: string) => void): LeftoverPolicy {
-  const { catchUpMs = DEFAULT_CATCH_UP_MS } = job.schedule ?? {}
+  const { catchUpMs = DEFAULT_CATCH_UP_MS, skipWhileRunning } = job.schedule ?? {}
   return {
     action: job.leftovers ?? request.leftovers ?? (request.isCrontab ? 'wait' : 'kill'),
+    // No run waits for the key if its time is skipped, and max-hold is the limit.
     deadline: (wall, graceMs) =>
-      backgroundDeadline(new Calendar(job.cron, job.timeZone, wall), wall, { catchUpMs, graceMs }),
+      skipWhileRunning
+        ? Number.POSITIVE_INFINITY
+        : backgroundDeadline(new Calendar(job.cron, job.timeZone, wall), wall, { catchUpMs, graceMs }),
     onWait(limitMs) {
       if (request.quiet) return
       tell(`the command has exited; waiting up to ${formatDuration(limitMs)} for its background work (leftovers=wait)`)

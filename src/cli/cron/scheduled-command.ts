@@ -28,10 +28,13 @@ import { OutputCapture } from './output-capture.js'
 import { runJob } from './run-job.js'
 import { waitToSpawn } from './spawn-queue.js'
 
+type Options = Required<Pick<ScheduleOptions, 'retries'>> &
+  Pick<ScheduleOptions, 'catchUpMs' | 'recordErrors' | 'skipWhileRunning' | 'maxHoldMs'>
+
 /** What the jobs of one process share. */
 export interface CronContext {
   readonly session: CommandSession
-  readonly options: Required<Pick<ScheduleOptions, 'retries'>> & Pick<ScheduleOptions, 'catchUpMs' | 'recordErrors'>
+  readonly options: Options
   readonly idle: IdleReport
   readonly log: JsonLog | null
   readonly hooks: Hooks
@@ -61,6 +64,8 @@ export class ScheduledCommand {
   #stopping: Promise<void> | undefined
   /** What has kept the current planned time from starting. Each kind of obstacle is reported once. */
   #delays = { plannedAt: Number.NaN, kinds: new Set<string>() }
+  /** The wall times of the latest run here, including earlier ones that made it start late. */
+  #lastRun = { from: Number.POSITIVE_INFINITY, until: Number.NEGATIVE_INFINITY }
   /** The current try to acquire the key and run the command. It never rejects. */
   attempt: Promise<unknown> | undefined
   isRunning = false
@@ -76,7 +81,7 @@ export class ScheduledCommand {
   /** Applies to later runs. New times apply once a run in progress has ended. */
   update(job: Job): void {
     const hasNewTimes = job.cron !== this.#job.cron || (job.timeZone ?? 'UTC') !== (this.#job.timeZone ?? 'UTC')
-    const hasNewOptions = !isDeepStrictEqual(job.schedule, this.#job.schedule)
+    const hasNewOptions = !isDeepStrictEqual(this.#optionsOf(job), this.#optionsOf(this.#job))
     this.#job = job
     this.#isWanted = true
     if (hasNewTimes || hasNewOptions) void this.#stop()
@@ -103,19 +108,34 @@ export class ScheduledCommand {
       idle.schedule('missed', key, plannedAt, { count })
       const earlier = count > 1 ? ` and the ${count === 2 ? 'one' : count - 1} before it` : ''
       const advice = suggestCommand(session.request.target, 'history', key)
-      say(`missed ${describeRun(key, { plannedAt })}${earlier}; see ${advice}`)
+      const isOverrun = !this.#optionsOf(this.#job).skipWhileRunning && this.#wasBusyAt(+plannedAt)
+      const remedy = isOverrun ? '; if runs may outlast their period, use --skip-while-running' : ''
+      say(`missed ${describeRun(key, { plannedAt })}${earlier}; see ${advice}${remedy}`)
     }
   }
 
+  /** Each run gets its own limit from the session. The schedule needs it only to know how long a run can skip times. */
+  #optionsOf(job: Job): Options {
+    const options = { ...this.#context.options, ...job.schedule }
+    const maxHoldMs = job.maxHoldMs ?? this.#context.session.request.maxHoldMs
+    return options.skipWhileRunning && maxHoldMs !== undefined ? { ...options, maxHoldMs } : options
+  }
+
+  /** Whether a run of the job, here or elsewhere, seems to have kept this time from starting. */
+  #wasBusyAt(time: number): boolean {
+    const { from, until } = this.#lastRun
+    return (from < time && time < until) || (this.#delays.plannedAt >= time && this.#delays.kinds.has('held'))
+  }
+
   #start(): void {
-    const { session, options, hooks, ending } = this.#context
+    const { session, hooks, ending } = this.#context
     const { key, cron, timeZone = 'UTC' } = this.#job
     const listeners: Partial<ScheduleOptions> = {
       // Each failure has been printed already.
       onError() {},
       ...(hooks.hasAlerts && { onAlert: (alert) => hooks.failed(this.#job, alert) }),
     }
-    const all = { ...options, ...this.#job.schedule, ...listeners, cron, timeZone, signal: ending }
+    const all = { ...this.#optionsOf(this.#job), ...listeners, cron, timeZone, signal: ending }
     this.#schedule = new ScheduledJob(session.leases[JOBS], key, all, (due) => this.#try(due))
     const next = this.#announceNext()
     const { quiet, target } = session.request
@@ -196,8 +216,11 @@ export class ScheduledCommand {
     const subject = `${describeRun(job.key, started)}${retries > 0 ? ` (attempt ${attempt} of ${retries + 1})` : ''}`
     if (!request.quiet) say(`starting ${subject}`)
     const [startedAt, startedAtWall] = [this.#clock.now(), this.#clock.wall()]
-    const schedule = { ...options, ...job.schedule }
+    const schedule = this.#optionsOf(job)
+    const from = +plannedAt < this.#lastRun.until ? this.#lastRun.from : startedAtWall
+    this.#lastRun = { from, until: Number.POSITIVE_INFINITY }
     const { exitCode, output } = await runJob(session, { ...job, schedule }, started, capture)
+    this.#lastRun.until = this.#clock.wall()
     if (options.recordErrors && output) started.run?.recordOutput(output.toString())
     if (signals.interrupted.aborted) this.lastExitCode = exitCode
     const hasSucceeded = started.run?.hasSucceeded
@@ -227,8 +250,9 @@ export class ScheduledCommand {
   }
 
   #dueSince(after: number): number | undefined {
-    const { cron, timeZone, schedule } = this.#job
-    const { catchUpMs = DEFAULT_CATCH_UP_MS } = { ...this.#context.options, ...schedule }
+    const { cron, timeZone } = this.#job
+    const { catchUpMs = DEFAULT_CATCH_UP_MS, skipWhileRunning } = this.#optionsOf(this.#job)
+    if (skipWhileRunning) return undefined
     const wall = this.#clock.wall()
     const latest = Calendar.of(cron, timeZone, wall).latest(wall)
     return latest > after && wall <= latest + catchUpMs ? latest : undefined
@@ -249,6 +273,8 @@ export class ScheduledCommand {
     this.#context.idle.schedule('delayed', this.#job.key, plannedAt, { because, message, triggered })
     const subject = describeRun(this.#job.key, due)
     if (!isHeld) say(`${subject} cannot start yet (${message}); trying again within the catch-up window`)
+    else if (!request.quiet && this.#optionsOf(this.#job).skipWhileRunning && !triggered)
+      say(`${error.holder ?? 'another process'} holds the key; ${subject} is skipped if an earlier run has not ended`)
     else if (!request.quiet)
       say(`${error.holder ?? 'another process'} holds the key; ${subject} starts here if no other host starts it`)
   }

@@ -49,6 +49,10 @@ export const CRON_FLAGS = {
     parse: (flag: string, text: string) => (isBareZero(text) ? 0 : parseDuration(flag, text)),
     help: 'start up to this much later, at random, so that jobs spread over the hosts (default: 0s)',
   },
+  skipWhileRunning: {
+    name: 'skip-while-running',
+    help: 'with --max-hold: skip the times that come during a run, instead of starting late or missing them',
+  },
   recordErrors: {
     name: 'record-output',
     help: "store the end of a failed run's output, which can contain secrets, for holdfast history",

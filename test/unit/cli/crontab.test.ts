@@ -7,8 +7,9 @@ import { LinePrefixer } from '../../../src/cli/cron/line-prefixer.js'
 import { SeededRandom } from '../../../src/simulation/random.js'
 
 const wallMs = Date.UTC(2026, 2, 27, 12)
-const parse = (text: string, isSystem = false) =>
+const parse = (text: string, isSystem = false, flags = {}) =>
   parseCrontab(text, {
+    ...flags,
     path: 'tab',
     isSystem,
     user: 'app',
@@ -221,6 +222,26 @@ test('every nickname and form of field is accepted', () => {
       jobsOf(`${cron} 7z a`).map((job) => [job.cron, job.script]),
       [[cron, '7z a']],
     )
+})
+
+test('skip-while-running needs a max-hold, from a setting or the flag', () => {
+  const read = (settings: string, flags = {}) => parse(`# name: a\n# holdfast: ${settings}\n@daily a`, false, flags)
+  for (const [settings, flags, expected, pattern] of [
+    ['max-hold=1h skip-while-running', {}, true, /^$/],
+    ['skip-while-running=true\n# holdfast: max-hold=1h', {}, true, /^$/],
+    ['skip-while-running', { maxHoldMs: 1 }, true, /^$/],
+    ['skip-while-running=false', { skipWhileRunning: true }, false, /^$/],
+    ['skip-while-running=true', {}, false, /line 2: "skip-while-running" is ignored without max-hold/],
+    ['max-hold=1h skip-while-running=yes', {}, undefined, /one of true, false/],
+    ['max-hold=1h skip-while-running false', {}, undefined, /stray word/],
+  ] as const) {
+    const { entries, warnings } = read(settings, flags)
+    assert.equal(entries[0].settings.skipWhileRunning, expected, settings)
+    assert.equal(entries[0].invalidSettings?.length ?? 0, warnings.length)
+    assert.match(warnings.join(), pattern)
+  }
+  assert.throws(() => read('retries=1', { skipWhileRunning: true }), /line 3: --skip-while-running requires a limit/)
+  assert.equal(parse('@reboot a', false, { skipWhileRunning: true }).entries.length, 1)
 })
 
 test('an interval takes two words, and ignores the zone', () => {
