@@ -75,12 +75,14 @@ export async function stop(parsed: Parsed): Promise<number> {
   const name = JSON.stringify(key)
   const run = `the run of ${name} on ${result.run?.label ?? 'an unknown host'}`
   const [history, pause, revoke] = ['history', 'pause', 'revoke'].map((each) => suggestCommand(target, each, key))
+  const hasNamedSlot = typeof result.run?.slot === 'string' && !result.run.trigger
+  const sequel = hasNamedSlot ? 'if it had --retry, the next caller runs its slot again' : 'it is not retried'
   const reports: Record<typeof result.outcome, [exitCode: number, message: string]> = {
     asked:
       waitMs === undefined
         ? [EXIT.ok, `asked ${run} to stop; for the result, see ${history}`]
         : [EXIT.held, `asked ${run} to stop, but it has not ended yet; to take its lease away: ${revoke}`],
-    stopped: [EXIT.ok, `stopped ${run}; it is not retried`],
+    stopped: [EXIT.ok, `stopped ${run}; ${sequel}`],
     ended: [EXIT.ok, `${run} ended before it could be stopped; see ${history}`],
     'retry-cancelled': [EXIT.ok, `${name} is not running; cancelled its pending retry`],
     'not-running': [EXIT.no, `${name} is not running (store: ${target.location}); to prevent later runs: ${pause}`],

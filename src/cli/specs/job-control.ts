@@ -103,7 +103,8 @@ export const STOP: CommandSpec = {
   notes: [
     'Within about 5s, the host that runs the job sends SIGTERM to the command, and SIGKILL after its --grace. ' +
       'The library aborts lease.signal instead. The key stays held until the work has ended.',
-    'The run counts as failed. Later planned times still run, unless you pause the job.',
+    'The run counts as failed. Later planned times still run, unless you pause the job. ' +
+      'After holdfast run --slot NAME --retry, the slot stays free, so the next caller runs it again.',
   ],
   examples: [
     ['holdfast stop backup', 'ask for the run to end'],

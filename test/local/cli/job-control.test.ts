@@ -143,6 +143,26 @@ describe('stop, recorded output and replicas', { concurrency: 2 }, () => {
     assert.match(results[0].stdout, /web-1 is stopped \(holdfast \d/)
   })
 
+  isolatedTest('a stopped named slot runs again with --retry, but a stopped period stays used', async (cli) => {
+    const script = 'trap "exit 0" TERM; echo working; while :; do sleep 0.2; done'
+    const cases = [
+      ['named', ['--slot=v42', '--retry'], /runs its slot again/, [0, 75]],
+      ['once', ['--slot=v42'], /if it had --retry/, [75, 75]],
+      ['period', ['--once-per=1830d', '--retry'], /it is not retried/, [75, 75]],
+    ] as const
+    const check = async ([key, flags, message, expected]: (typeof cases)[number]) => {
+      const args = ['run', '--ttl=30s', ...flags, key]
+      const first = cli.start([...args, '-c', script])
+      await first.waitForOutput(/working/)
+      await waitForStatus(cli, key, ({ state }) => state === 'running')
+      assert.match((await cli.run(['stop', '--wait=1m', key])).stderr, message)
+      assert.equal(await first.exited, 143)
+      const again = () => cli.run([...args, '--', 'true'])
+      assert.deepEqual(codes([await again(), await again()]), expected, key)
+    }
+    await Promise.all(cases.map(check))
+  })
+
   isolatedTest('run stores the end of the output only if asked, and history shows it as text', async (cli) => {
     const script = 'seq 5000; printf "no space\\033[2J\\n"; exit 3'
     for (const flags of [[], ['--record-output']]) {
