@@ -94,7 +94,11 @@ export class PendingComments {
     if (written === undefined) {
       const misspelt = MISSPELT_SETTINGS.exec(text)?.[1]
       const problem = 'this comment is ignored. Begin it with "# holdfast:", with a plain space'
-      return misspelt === undefined ? undefined : ignoreSettings(misspelt, problem)
+      if (misspelt === undefined) return undefined
+      if (!misspelt.startsWith('-')) return ignoreSettings(misspelt, problem)
+      // A comment such as "# holdfast --chdir=/srv runs this" describes the service.
+      this.#warn(line, problem)
+      return undefined
     }
     const settings = parseSettings(written)
     if (!settings) this.#warn(line, NOT_SETTINGS)
@@ -121,7 +125,7 @@ export class PendingComments {
     if (lost.length === 0) return
     const cause = `the commented-out job in line ${disabled.line} takes ${lost.join(' and ')} above it`
     const effect = disabled.name === own.name ? 'runs without them' : 'has another key, and can run beside that one'
-    const remedy = `If both are one job, move line ${disabled.line} above its comments; otherwise give this job its own name`
+    const remedy = `If both are one job, move line ${disabled.line} above its comments; otherwise name this job`
     this.#warn(line, `${cause}, so this job ${effect}. ${remedy}`)
   }
 

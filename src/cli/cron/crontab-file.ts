@@ -43,7 +43,7 @@ export interface Reload {
   readonly isRequested: boolean
 }
 
-/** @throws CliError (exit 64) if the file cannot be read or has a wrong line, or if a reload adds an invalid setting. */
+/** @throws CliError (exit 64) if the file cannot be read or has a wrong line, or a reload adds an invalid setting. */
 export async function loadCrontab(source: CrontabSource, reload?: Reload): Promise<LoadedCrontab> {
   const { path, timeZone } = source
   const isReload = reload !== undefined
@@ -65,7 +65,8 @@ export async function loadCrontab(source: CrontabSource, reload?: Reload): Promi
   })
   const invalidSettings = listInvalidSettings(entries, path)
   const added = [...invalidSettings].filter(([id]) => reload && !reload.previous.invalidSettings.has(id))
-  if (added.length > 0) throw new UsageErrors(added.map(([, message]) => message))
+  if (added.length > 0)
+    throw new UsageErrors(added.map(([, message]) => `${message}. A reload cannot add an invalid setting`))
   const defaults = { SHELL: '/bin/sh', HOME: process.env.HOME ?? account.homedir, LOGNAME: account.username }
   const notes = entries.length > 0 ? [] : [`${path} has no jobs.`]
   if (source.isWatching && !hasFinalNewline)

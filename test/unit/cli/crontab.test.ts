@@ -143,7 +143,8 @@ test('valid settings apply beside an invalid one, and a stray word invalidates t
     assert.equal(/^tab, line 2: .*the job fails/.test(warnings[0]), isAstray, comment)
     assert.doesNotMatch(warnings[0], /secret/)
   }
-  assert.equal(parse('# holdfast: runs this file\n@daily a').entries[0].invalidSettings, undefined)
+  for (const prose of ['# holdfast: runs this file', '# holdfast --chdir=/srv runs this file'])
+    assert.equal(parse(`${prose}\n@daily a`).entries[0].invalidSettings, undefined)
 })
 
 test('what cron accepts is read as cron reads it, with a warning', () => {
