@@ -110,6 +110,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
   }
 
   #onAbort(): void {
+    this.#checkForOwnJob()
     this.cancel(this.#request.signal?.reason)
   }
 

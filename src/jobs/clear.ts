@@ -44,8 +44,10 @@ export async function clearHistory(
   const isEmpty = values.every(isIntact) && !statusOf(new HistoryRecord(key, values), slots, () => false, wallMs)
   await jobs.archiver.erase(key)
   const wasListed = !isEmpty || hasFreed
-  // A job that was paused when it was cleared, or that 0.5.0 or earlier cleared, is still kept for years.
-  if (!wasListed && new HistoryRecord(key, values).retainMs < MAX_RETAIN_MS) return false
+  const storedMs = wasListed ? MAX_RETAIN_MS : new HistoryRecord(key, values).retainMs
+  // A job that was paused when it was cleared, or that 0.5.0 or earlier cleared, is still kept for years. Otherwise
+  // only the record of an alert can be, if that was being delivered.
+  if (storedMs < MAX_RETAIN_MS) return shortenAlerts(jobs, key, storedMs).then(() => false)
   const keepMs = slots.retainMs || DEFAULT_RETAIN_MS
   const retainUntil = (until: number) => Math.min(Math.ceil(Math.max(until - wallMs, 0)) + keepMs, MAX_RETAIN_MS)
   const retryUntil = Math.max(0, ...values.flatMap((value) => tryParse(value)?.runs ?? []).map(retryDeadline))
@@ -64,11 +66,16 @@ export async function clearHistory(
     if (futureSlots) record.forgetFuture(wallMs)
   }
   jobs.cache(await writer.update(change))
-  // Of a quorum's values, the longest knows of the most alerts. One that it lacks could only be reported again.
-  const longest = (stored: readonly string[]) => stored.toSorted((a, b) => b.length - a.length)[0] ?? '{}'
-  await shorten(jobs, alertRecord(key), (stored) => ({ value: longest(stored), retainMs }))
+  await shortenAlerts(jobs, key, retainMs)
   return wasListed
 }
+
+/** Of a quorum's values, the longest knows of the most alerts. One that it lacks could only be reported again. */
+const shortenAlerts = (jobs: Jobs, key: string, retainMs: number): Promise<boolean> =>
+  shorten(jobs, alertRecord(key), (values) => ({
+    value: values.toSorted((a, b) => b.length - a.length)[0] ?? '{}',
+    retainMs,
+  }))
 
 const retryDeadline = ({ retry }: StoredRun): number => Number(retry?.[1]) || 0
 
@@ -88,7 +95,7 @@ async function shorten(
     if ((await jobs.sideRecords.peek(record)).length > 0) await jobs.sideRecords.rewrite(record, change)
     return true
   } catch (error) {
-    const message = `The store will keep ${record.title} for years after the clearing: ${errorMessage(error)}`
+    const message = `The store will keep ${record.title} for years, unless you clear the job again: ${errorMessage(error)}`
     jobs.host.settings.warn('HOLDFAST_HISTORY', message, 'retention')
     return false
   }

@@ -218,13 +218,13 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'missed in a run',
     'a skip is a miss',
     ['skip', 'interval'],
-    cron('misses', '!this.isSkipped(time, record)', 'true'),
+    cron('misses', '!this.ownRuns.skips(time, record)', 'true'),
   ],
   [
     'silent',
     'a run that has died goes on causing skips',
     ['skip', 'crash later', 'hold'],
-    cron('own-runs', 'wasAlive(run) ?', 'true ?'),
+    cron('own-runs', '&& heldKey(run)', ''),
     14,
   ],
   [

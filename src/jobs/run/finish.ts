@@ -15,6 +15,8 @@ type SlotFailure = RunFailure & { readonly isFinal?: boolean }
 
 /** A run whose work may start. */
 export interface SlotRun {
+  /** As the history has it. */
+  readonly startedAt: number
   /** Whether the slot is recorded only after success, for which the lease must still be held. */
   readonly usesSlotOnSuccess: boolean
   /**
@@ -55,6 +57,7 @@ export function runningSlot(
   lease.addEndListener(() => lease.lost && void recorder.end())
   let usingSlot: Promise<boolean> | undefined
   const run = {
+    startedAt: recorder.startedAt,
     usesSlotOnSuccess,
     onStop: (listener: (by: string) => void) =>
       recorder.watchForStop((by) => {

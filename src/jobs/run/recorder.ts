@@ -53,7 +53,7 @@ export class RunRecorder {
   readonly #lease: ActiveLease
   readonly #details: RunDetails
   readonly #writer: HistoryWriter
-  readonly #startedAt: number
+  readonly startedAt: number
   #attempt: number | undefined
   #isCounted = false
   #workStartedAt: number
@@ -68,7 +68,7 @@ export class RunRecorder {
     this.#details = details
     this.#writer = jobs.writer(lease.key, details.request.options)
     this.#attempt = details.attempt
-    this.#startedAt = Math.floor(jobs.clock.wall())
+    this.startedAt = Math.floor(jobs.clock.wall())
     this.#workStartedAt = jobs.clock.now()
   }
 
@@ -93,7 +93,7 @@ export class RunRecorder {
     const { key, fence } = this.#lease
     if (!describe) return
     const look = () => {
-      const stop = stopOf(controls.known(key), { slot, fence: String(fence), startedAt: this.#startedAt })
+      const stop = stopOf(controls.known(key), { slot, fence: String(fence), startedAt: this.startedAt })
       if (!stop || this.#ended || this.stoppedBy !== undefined) return
       this.stoppedBy = stop.by
       onStop(stop.by)
@@ -107,7 +107,7 @@ export class RunRecorder {
   recordMessage(message: string, keep: 'start' | 'end'): void {
     if (!this.#record || message === '') return
     const text = shortenMessage(message, keep)
-    this.#jobs.archiver?.add(this.#record, { fence: String(this.#lease.fence), startedAt: this.#startedAt, text })
+    this.#jobs.archiver?.add(this.#record, { fence: String(this.#lease.fence), startedAt: this.startedAt, text })
   }
 
   /** Records at intervals that the run is still alive, so that the time of its death is roughly known. */
@@ -125,7 +125,7 @@ export class RunRecorder {
   cancel(error: unknown): void {
     const { slot, trigger, request, describe } = this.#details
     if (this.#isCounted) return void this.end({ error })
-    const failure = { outcome: 'failed', endedAt: this.#startedAt, error: shorten(summarize(error)) } as const
+    const failure = { outcome: 'failed', endedAt: this.startedAt, error: shorten(summarize(error)) } as const
     const entry = { ...storedSlot(slot), trigger, attempt: 0, label: shorten(request.label), ...failure }
     if (describe) void this.#save((record) => record.putRun(entry, this.#jobs.clock.wall()))
   }
@@ -135,7 +135,7 @@ export class RunRecorder {
     const { slot, attempt = 1 } = this.#details
     const change: Change = (record) => {
       const isOwn = ({ startedAt, fence }: StoredRun) =>
-        startedAt === this.#startedAt && fence === String(this.#lease.fence)
+        startedAt === this.startedAt && fence === String(this.#lease.fence)
       if (record.attemptsAt(slot as number) >= attempt && !record.runsOf(slot).some(isOwn))
         throw new LeaseError('ERR_LEASE_LOST', `another process has counted attempt ${attempt}`)
       record.countAttempt(slot as number, attempt)
@@ -192,7 +192,7 @@ export class RunRecorder {
     const { key, fence } = this.#lease
     const { unsavedEnds, dropsLateEnd, onSaved } = this.#details
     if (await this.#jobs.save(key, this.#writer, change, false)) return this.#record && onSaved?.(this.#record)
-    const isLater = (run: StoredRun) => Number(run.startedAt) > this.#startedAt || Number(run.fence) > Number(fence)
+    const isLater = (run: StoredRun) => Number(run.startedAt) > this.startedAt || Number(run.fence) > Number(fence)
     unsavedEnds.add(key, this.#writer, (record) => {
       if (!dropsLateEnd || !record.runs.some(isLater)) change(record)
     })
@@ -206,13 +206,13 @@ export class RunRecorder {
     describe?.(record)
     this.#attempt ??= Math.max(0, ...record.runsOf(slot).map(({ attempt }) => attempt)) + 1
     const mayRetry = result.outcome !== 'succeeded' && this.stoppedBy === undefined
-    const retry = mayRetry && this.#details.retryTerms?.(result.endedAt ?? result.aliveAt ?? this.#startedAt)
+    const retry = mayRetry && this.#details.retryTerms?.(result.endedAt ?? result.aliveAt ?? this.startedAt)
     const run = {
       attempt: this.#attempt,
       controlled: 1,
       label: shorten(request.label),
       fence: String(this.#lease.fence),
-      startedAt: this.#startedAt,
+      startedAt: this.startedAt,
       ...storedSlot(slot),
       ...(trigger && { trigger }),
       ...(this.#jobs.controls.follow && ({ stoppable: 1 } as const)),

@@ -277,6 +277,9 @@ export class ScheduledJob implements AsyncDisposable {
       held(holder) {
         registrar.misses.obstacles.set(time.at, { holder: shorten(holder ?? 'another process') })
         time.sawHolder(holder, context.jobs.clock)
+        // Without the option, only the warning about a miss needs this, and a first refusal seldom leads to one.
+        if (time.state === 'due' && (count > 0 || context.skipWhileRunning))
+          void registrar.misses.ownRuns.inspectHolder(time.at)
       },
     })
     this.#afterTry(time, run)
@@ -328,7 +331,7 @@ export class ScheduledJob implements AsyncDisposable {
       this.#failures.end()
       if (!started) return null
       this.#alerts?.began(started.id)
-      registrar.misses.ownRuns.began(active)
+      registrar.misses.ownRuns.began(active, started.run.startedAt)
       this.#upkeep.yieldToStart(false)
       // The upkeep must now wake at the next planned time.
       if (skipWhileRunning) this.#upkeep.request(JUST_SEEN_MS)

@@ -36,11 +36,6 @@ export class Misses {
     if (!this.#hasWritten) this.#inGraceAt = this.#schedule.jobs.clock.wall()
   }
 
-  /** Returns whether `skipWhileRunning` applies to the time. `record` must have been read after its last try. */
-  isSkipped(time: number, record: HistoryRecord | undefined): boolean {
-    return this.ownRuns.skips(time, record, this.obstacles.get(time)?.holder)
-  }
-
   /** Examines the times later than `after`, up to `upTo`, and returns the last of them. */
   record(record: HistoryRecord, slots: SlotRecord, calendar: Calendar, after: number, upTo: number) {
     const wallMs = this.#schedule.jobs.clock.wall()
@@ -57,7 +52,7 @@ export class Misses {
       if (count++ === MAX_COUNTED) time = calendar.latest(upTo)
       through = time
       const hasStarted = slots.hasRun(time, wallMs) || record.attemptsAt(time) > 0 || record.runsOf(time).length > 0
-      if (!hasStarted && !isExcused(this.#schedule, time) && !this.isSkipped(time, record)) missed.push(time)
+      if (!hasStarted && !isExcused(this.#schedule, time) && !this.ownRuns.skips(time, record)) missed.push(time)
       else {
         flush()
         addUnrecordedStart(record, time, slots, wallMs)
@@ -92,9 +87,9 @@ export class Misses {
     const [from, to] = [unreported[0] ?? latest, latest].map((time) => new Date(time).toISOString())
     const count = `${unreported.length >= MAX_COUNTED ? 'at least ' : ''}${unreported.length}`
     const runs = from === to ? `its run at ${to}` : `${count} runs, from ${from} to ${to}`
-    const { error: cause, holder } = this.obstacles.get(latest) ?? {}
+    const cause = this.obstacles.get(latest)?.error
     const advice =
-      !skipWhileRunning && this.ownRuns.wasRunning(latest, record, holder)
+      !skipWhileRunning && this.ownRuns.wasRunning(latest, record)
         ? `An earlier run had not ended. If that is expected, set ${optionName('skipWhileRunning')}. `
         : ''
     const message =

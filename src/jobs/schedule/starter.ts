@@ -71,7 +71,7 @@ function planIfDue(context: ScheduleContext, time: PlannedTime, slots: SlotRecor
     isPassed: registrar.isPassed(time.at),
     wasStopped: control.stop?.plannedAt === time.at,
     wasPaused: wasPaused(control, Math.min(time.aliveAt, wallMs), Number.POSITIVE_INFINITY),
-    isSkipped: registrar.misses.isSkipped(time.at, history.record),
+    isSkipped: registrar.misses.ownRuns.skips(time.at, history.record),
     isScheduleStopped: stopped.aborted,
   })
   if (decision.kind === 'finished') time.finish(decision.reason)

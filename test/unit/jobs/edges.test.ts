@@ -19,6 +19,11 @@ test("a job's work that tries the job's own key gets a warning", async () => {
     (leases) => leases.tryRun('job', nothing),
     (leases) => leases.acquire('job', { waitMs: SECOND }).catch(nothing),
     (leases) => leases.once('job', { slot: 'a' }, nothing),
+    (leases) => {
+      const cancel = new AbortController()
+      const waiting = leases.acquire('job', { signal: cancel.signal }).catch(nothing)
+      return leases.inspect('job').then(() => cancel.abort() ?? waiting)
+    },
   ]) {
     const { fleet } = setUp()
     fleet.replica().schedule({ cron: '* * * * *' }, (_lease, _run, { leases }) => tryKey(leases))
@@ -139,6 +144,18 @@ test('the records of a cleared job expire with its slots', async () => {
     [await wait(operator.clearHistory('job')), await records(DUE + 8 * DAY), fleet.warnings],
     [false, [], []],
   )
+})
+
+test('clearing a job again frees the record of an alert that was being delivered', async () => {
+  const { fleet, operator, wait } = setUp()
+  const replica = fleet.replica()
+  const job = replica.schedule({ ...MONTHLY, onAlert: () => replica.sleep(20 * SECOND) }, fail)
+  await fleet.until(DUE + 5 * SECOND)
+  await wait(Promise.all([job.stop(), operator.clearHistory('job')]))
+  assert.equal(await wait(operator.clearHistory('job')), false)
+  await fleet.until(DUE + 70 * DAY)
+  const key = { namespace: 'default', name: 'job#holdfast-alerts' }
+  assert.deepEqual(await fleet.server.connect().peekRecord(key, { signal: new AbortController().signal }), [])
 })
 
 test('they stay while the job is paused, and expire if it is cleared again afterwards', async () => {

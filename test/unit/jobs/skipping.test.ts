@@ -75,6 +75,50 @@ test('the skips end with the lease of a run that dies', async () => {
   )
 })
 
+test('the skips of a frozen run end when its lease expires, not when it notices', async () => {
+  const freeze = (self) =>
+    self
+      .sleep(MINUTE)
+      .then(() => self.clock.pause(25 * MINUTE))
+      .then(() => self.sleep(SECOND))
+  const { fleet, alerts } = setUp({}, freeze, [0])
+  await fleet.until(FIRST + 29 * MINUTE)
+  assert.deepEqual(
+    [minutesOf(fleet), alerts.sort()],
+    [
+      [0, 25],
+      ['lost 0', 'missed 20'],
+    ],
+  )
+})
+
+test('a run that has died does not excuse a later holder with the same label', async () => {
+  const { fleet, alerts } = setUp({ label: 'app' }, (self) => self.sleep(MINUTE).then(self.kill))
+  await fleet.until(FIRST + 4 * MINUTE)
+  const { leases, sleep } = fleet.replica({ label: 'app' })
+  void leases.run('job', () => sleep(8 * MINUTE))
+  await fleet.until(FIRST + 14 * MINUTE)
+  assert.deepEqual(
+    [minutesOf(fleet), alerts],
+    [
+      [0, 10],
+      ['unknown 0', 'missed 5'],
+    ],
+  )
+})
+
+test('a time that comes while a run is starting on a distant store is skipped too', async () => {
+  const fleet = createFleet('2030-01-01T00:04Z', { roundTripMs: 200 })
+  const options = { cron: '@every 1s', skipWhileRunning: true, maxHoldMs: MINUTE }
+  fleet.replica().schedule(options, (_lease, _run, self) => self.sleep(2_500 * fleet.env.random.next()))
+  await fleet.env.advance(3 * MINUTE)
+  assert.ok(fleet.starts.length > 40, `${fleet.starts.length} runs`)
+  assert.deepEqual(
+    fleet.events.filter(({ outcome }) => outcome !== 'succeeded'),
+    [],
+  )
+})
+
 test('a triggered run causes skips, but another holder of the key causes misses', async () => {
   const { fleet, alerts } = setUp({}, (self) => self.sleep(7 * MINUTE))
   const { leases } = fleet.replica()

@@ -260,7 +260,9 @@ export class AlertMonitor {
   #isExcused(plannedAt: number): boolean {
     const { history, registrar } = this.#context
     const isRecorded = history.record?.runs.some(({ slot, outcome }) => slot === plannedAt && outcome === 'missed')
-    return isExcused(this.#context, plannedAt) || (!isRecorded && registrar.misses.isSkipped(plannedAt, history.record))
+    return (
+      isExcused(this.#context, plannedAt) || (!isRecorded && registrar.misses.ownRuns.skips(plannedAt, history.record))
+    )
   }
 
   #isClosed(plannedAt: number): boolean {
