@@ -365,12 +365,13 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
   }
 
   /** Warns if a job's work may be taking the job's own key. A job that finds its own earlier run there is ordinary. */
-  #checkForOwnJob(): void {
+  #checkForOwnJob(): boolean {
     const { holder, name } = this.localKey
     const { slot, isOnce } = this.#request
-    if (!holder?.job || !holder.isHeld || (slot !== undefined && !(isOnce && holder.job === 'schedule'))) return
+    if (!holder?.job || !holder.isHeld || (slot !== undefined && !(isOnce && holder.job === 'schedule'))) return false
     // `once()` can have a key for each entity.
     this.options.warn('HOLDFAST_SELF_DEADLOCK', describeOwnJob(name), holder.job === 'once' ? 'once' : `job ${name}`)
+    return true
   }
 
   /** Warns after waiting for one TTL on the same lease of this `Leases` instance. */
@@ -380,7 +381,8 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
     const { environment, ttlMs, warn } = this.options
     this.#deadlockCheck?.timer.cancel()
     const timer = environment.clock.timer(ttlMs, () => {
-      if (holder.isHeld) warn('HOLDFAST_SELF_DEADLOCK', describeSelfDeadlock(this.#key.name, ttlMs))
+      if (!holder.isHeld || this.#checkForOwnJob()) return
+      warn('HOLDFAST_SELF_DEADLOCK', describeSelfDeadlock(this.#key.name, ttlMs))
     })
     this.#deadlockCheck = { holder, timer }
   }

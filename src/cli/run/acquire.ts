@@ -13,7 +13,7 @@ import { describeHolding } from '../output/holdings.js'
 import { InterruptedError } from '../process/signals.js'
 import { forceRevokeAdvice, revokeAdvice } from '../stores/target.js'
 import { type Grant, releaseUnstarted } from './grant.js'
-import { formatStore } from './progress.js'
+import { formatStore, nestedCallHint } from './progress.js'
 import { JobPausedError, SlotDoneError } from './report.js'
 import type { Request } from './request.js'
 import type { CommandSession } from './session.js'
@@ -131,6 +131,8 @@ async function describeConflict(error: AcquireTimeoutError, { leases, request }:
   // The key may have changed hands since the last attempt. Report the holder that the attempt saw.
   const status =
     holding && holding.label === error.holder ? describeHolding(holding) : `${JSON.stringify(key)} was held${by}`
+  const nested = nestedCallHint(key)
+  if (nested) return `${status}${waited} (${formatStore(target)})${nested}`
   const needsForce = holding?.state === 'kept' || holding?.isForeign
   const revokeHint = needsForce ? forceRevokeAdvice(target, key) : revokeAdvice(target, key)
   return `${status}${advice}, or ${revokeHint}`

@@ -127,7 +127,7 @@ export class Progress {
     if (side)
       return say(
         `${this.#name} is held${by}; ${waiting}${this.#upTo} to ${side} (${formatStore(this.#target)})` +
-          this.#reentrancyHint(),
+          (nestedCallHint(this.#key) ?? ''),
       )
     const holding = await this.#inspect().catch(() => null)
     // Skip the message if the wait ended or the holder changed during the lookup.
@@ -135,12 +135,7 @@ export class Progress {
     const status = holding ? describeHolding(holding) : `${this.#name} is held${by}`
     const isRevocable = holding === null || (holding.state === 'held' && !holding.isForeign)
     const revokeHint = isRevocable ? `; ${revokeAdvice(this.#target, this.#key)}` : ''
-    say(`${status}; ${waiting}${this.#upTo} (${formatStore(this.#target)})${revokeHint}${this.#reentrancyHint()}`)
-  }
-
-  #reentrancyHint(): string {
-    if (process.env.HOLDFAST_KEY !== this.#key) return ''
-    return '; an enclosing holdfast run holds a key with this name, and leases are not reentrant'
+    say(`${status}; ${waiting}${this.#upTo} (${formatStore(this.#target)})${nestedCallHint(this.#key) ?? revokeHint}`)
   }
 
   #onAcquired(waitedMs: number): void {
@@ -179,3 +174,10 @@ export class Progress {
 const MIN_REPORTED_DELAY_MS = 1_000
 
 const formatDelay = (ms: number): string => (ms < MIN_REPORTED_DELAY_MS ? '' : ` for another ${formatDuration(ms)}`)
+
+/** Waiting for the key or revoking it is the wrong advice for a command under that key. A hook has no lease. */
+export const nestedCallHint = (key: string): string | undefined =>
+  process.env.HOLDFAST_KEY === key && !process.env.HOLDFAST_OUTCOME
+    ? '; the holdfast that started this command holds a key with this name, and leases are not reentrant, ' +
+      'so remove the inner call'
+    : undefined

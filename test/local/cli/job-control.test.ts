@@ -5,7 +5,7 @@ import { hostname, userInfo } from 'node:os'
 import { describe } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
-import { isolatedTest } from '../../support/cli/fixture.js'
+import { isolatedTest, MAIN } from '../../support/cli/fixture.js'
 import { registerEarlier, waitForStatus } from '../../support/cli/jobs.js'
 
 const codes = (results) => results.map(({ code }) => code)
@@ -172,4 +172,10 @@ describe('stop, recorded output and replicas', { concurrency: 2 }, () => {
       assert.equal(/ 5000\n +no space\\x1b\[2J$/m.test(stdout), flags.length > 0, stdout)
     }
   })
+})
+
+isolatedTest('a command that asks for the key under which it runs is told so', async (cli) => {
+  const { stderr } = await cli.run(['run', 'k', '--', process.execPath, MAIN, 'run', '-n', 'k', '--', 'true'])
+  assert.match(stderr, /started this command holds a key with this name.*remove the inner call/)
+  assert.doesNotMatch(stderr, /revoke|--wait/)
 })

@@ -18,6 +18,7 @@ test("a job's work that tries the job's own key gets a warning", async () => {
     (leases) => leases.tryAcquire('job'),
     (leases) => leases.tryRun('job', nothing),
     (leases) => leases.acquire('job', { waitMs: SECOND }).catch(nothing),
+    (leases) => leases.run('job', { waitMs: 30 * SECOND }, nothing).catch(nothing),
     (leases) => leases.once('job', { slot: 'a' }, nothing),
     (leases) => {
       const cancel = new AbortController()
