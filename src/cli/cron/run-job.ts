@@ -2,6 +2,7 @@
 import { statSync } from 'node:fs'
 import { Calendar } from '../../jobs/schedule/calendar.js'
 import { DEFAULT_CATCH_UP_MS, type ScheduledRun } from '../../jobs/schedule/options.js'
+import { systemEnvironment } from '../../runtime/environment.js'
 import { formatDuration } from '../../util/format-duration.js'
 import { EXIT } from '../exit.js'
 import { say } from '../output/output.js'
@@ -43,13 +44,14 @@ export async function runJob(
 
 function leftoverPolicy({ request }: CommandSession, job: Job, tell: (message: string) => void): LeftoverPolicy {
   const { catchUpMs = DEFAULT_CATCH_UP_MS, skipWhileRunning } = job.schedule ?? {}
+  const startedAt = systemEnvironment().clock.wall()
   return {
     action: job.leftovers ?? request.leftovers ?? (request.isCrontab ? 'wait' : 'kill'),
     // No run waits for the key if its time is skipped, and max-hold is the limit.
     deadline: (wall, graceMs) =>
       skipWhileRunning
         ? Number.POSITIVE_INFINITY
-        : backgroundDeadline(new Calendar(job.cron, job.timeZone, wall), wall, { catchUpMs, graceMs }),
+        : backgroundDeadline(new Calendar(job.cron, job.timeZone, wall), wall, { startedAt, catchUpMs, graceMs }),
     onWait(limitMs) {
       if (request.quiet) return
       tell(`the command has exited; waiting up to ${formatDuration(limitMs)} for its background work (leftovers=wait)`)
