@@ -3,6 +3,7 @@ import {
   type InvalidSetting,
   ignoreSettings,
   type JobSettings,
+  mergeSettings,
   NOT_SETTINGS,
   type ParsedSettings,
   parseSettings,
@@ -95,10 +96,10 @@ export class PendingComments {
       const misspelt = MISSPELT_SETTINGS.exec(text)?.[1]
       const problem = 'this comment is ignored. Begin it with "# holdfast:", with a plain space'
       if (misspelt === undefined) return undefined
-      if (!misspelt.startsWith('-')) return ignoreSettings(misspelt, problem)
       // A comment such as "# holdfast --chdir=/srv runs this" describes the service.
-      this.#warn(line, problem)
-      return undefined
+      const ignored = misspelt.startsWith('-') ? undefined : ignoreSettings(misspelt, problem)
+      if (!ignored) this.#warn(line, problem)
+      return ignored
     }
     const settings = parseSettings(written)
     if (!settings) this.#warn(line, NOT_SETTINGS)
@@ -135,11 +136,10 @@ export class PendingComments {
     this.#name = undefined
     this.#settings = []
     this.#intervalLine = undefined
-    return {
-      name,
-      settings: all.length > 0 ? Object.assign({}, ...all.map(({ values }) => values)) : undefined,
-      invalid: all.flatMap(({ invalid, line }) => invalid.map((setting) => ({ ...setting, line }))),
-    }
+    const { values, invalid } = mergeSettings(
+      all.map(({ values, invalid, line }) => ({ values, invalid: invalid.map((setting) => ({ ...setting, line })) })),
+    )
+    return { name, settings: all.length > 0 ? values : undefined, invalid }
   }
 
   #dropName(): void {

@@ -46,20 +46,30 @@ export function parseSettings(text: string): ParsedSettings | undefined {
   const groups = splitSettings(text)
   const [first] = groups[0] ?? []
   // A sentence such as "never set retries=3" must not take effect.
-  if (first !== undefined && !first.includes('=') && !NAMES.includes(nameIn(first))) {
-    const words = groups.flat()
-    return words.some((word) => word.includes('=')) ? ignoreWords(words, NOT_SETTINGS) : undefined
-  }
-  const parts = groups.map(parseSetting)
-  return {
-    values: Object.assign({}, ...parts.map(({ values }) => values)),
-    invalid: parts.flatMap(({ invalid }) => invalid),
-  }
+  if (first !== undefined && !first.includes('=') && !NAMES.includes(nameIn(first)))
+    return ignoreSettings(text, NOT_SETTINGS)
+  return mergeSettings(groups.map(parseSetting))
 }
 
-/** For a comment that was meant to have settings, but does not begin as it must. */
-export const ignoreSettings = (text: string, problem: string): ParsedSettings =>
-  ignoreWords(splitSettings(text).flat(), problem)
+/** For a comment that does not begin as it must. Returns `undefined` unless it seems to have settings. */
+export function ignoreSettings(text: string, problem: string): ParsedSettings | undefined {
+  const words = splitSettings(text).flat()
+  const hasSetting = words.some((word) => !word.startsWith('-') && assignedSetting(word) !== null)
+  return hasSetting || namesDirectory(words) ? ignoreWords(words, problem) : undefined
+}
+
+/** Later values override earlier ones, so a valid `chdir` also settles the doubt about those before it. */
+export function mergeSettings<T extends InvalidSetting>(
+  parts: readonly { readonly values: JobSettings; readonly invalid: readonly T[] }[],
+): { values: JobSettings; invalid: T[] } {
+  const settledAt = parts.findLastIndex(({ values }) => values.directory !== undefined)
+  return {
+    values: Object.assign({}, ...parts.map(({ values }) => values)),
+    invalid: parts.flatMap(({ invalid }, index) =>
+      index < settledAt ? invalid.map((setting) => ({ ...setting, isDirectory: false })) : invalid,
+    ),
+  }
+}
 
 /** Returns the words of each setting. A stray word belongs to the setting before it, whose value it may continue. */
 function splitSettings(text: string): string[][] {
@@ -90,14 +100,31 @@ function parseSetting(words: readonly string[]): ParsedSettings {
 }
 
 function ignoreWords(words: readonly string[], problem: string): ParsedSettings {
-  return { values: {}, invalid: [{ text: words.join(' '), problem, isDirectory: words.some(namesDirectory) }] }
+  return { values: {}, invalid: [{ text: words.join(' '), problem, isDirectory: namesDirectory(words) }] }
 }
 
 const nameIn = (word: string): string => /^-*([\w-]*)/.exec(word)?.[1]?.toLowerCase() ?? ''
 
-/** Also finds `retries=2,chdir=/srv`, `chdir /srv` and `chdri=/srv`. */
-const namesDirectory = (word: string): boolean =>
-  /\bchdir\b/i.test(word) || (word.includes('=') && nearest(nameIn(word), NAMES) === directory.name)
+/** Returns the setting that a word such as `chdri=/srv` seems to assign. */
+function assignedSetting(word: string): string | null {
+  const name = /^["'(]?-*([\w-]+)=/.exec(word)?.[1]?.toLowerCase()
+  return name === undefined ? null : (nearest(name, NAMES) ?? NAMES.find((each) => name.startsWith(each)) ?? null)
+}
+
+/**
+ * Whether the words try to choose a directory, as `retries=2,chdir=/srv`, `chdir /srv` and `chdri=/srv` do. A mere
+ * mention, as in "no chdir is needed" or "the unit passes --chdir=/srv", must not fail a job that works.
+ */
+function namesDirectory(words: readonly string[]): boolean {
+  return words.some((word, index) => {
+    const isInSentence = /^\(?[a-z]+[,.:;]?$/i.test(words[index - 1] ?? '') && !words[0]?.startsWith('-')
+    if (isInSentence && word.startsWith('-')) return false
+    if (assignedSetting(word) === directory.name || /(?:^|[,;"'(])-*chdir[=:/"']/i.test(word)) return true
+    if (!/(?:^|[,;])-*chdir$/i.test(word)) return false
+    const [next = '', ...rest] = words.slice(index + 1)
+    return /^[=:"'.~$]|\//.test(next) || (!isInSentence && next !== 'is' && rest.length <= 1)
+  })
+}
 
 /** The flag's own error would quote the value. */
 function adviceOn(flag: OptionSpec): string {

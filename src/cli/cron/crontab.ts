@@ -57,6 +57,7 @@ const TIME_FIELD = new RegExp(`^(?:[\\d*?,/#+LW~-]|${NAMED}(?![a-z]))+$`, 'i')
 /** A single name, such as `mon`, could also be a program. */
 const SIXTH_FIELD = /^(?:[\d*?][\d*,/#L-]*|(?:sun|mon|tue|wed|thu|fri|sat)(?:[,-](?:sun|mon|tue|wed|thu|fri|sat))+)$/i
 const INTERVAL = /^(@every)[ \t]+(\d[\w.]*)(?:[ \t]+(.*))?$/is
+const SECOND_DURATION = /^(?=\d)(?:[\d.]+(?:ms|[smhd]|(?:sec|second|min|minute|hr|hour|day)s?))*\d*(?:\s|$)/i
 const WEEKDAY = /^(?:sun|mon|tue|wed|thu|fri|sat)$/i
 
 const MAIL = 'holdfast sends no mail. Output goes to its own stdout and stderr; to be told of failures, pass'
@@ -215,7 +216,7 @@ class Parser {
   #readInterval(text: string, line: number): { cron: string | undefined; year: string; rest: string } {
     const [, word = '', length = '', rest = ''] = INTERVAL.exec(text) ?? []
     // A second duration, as in "@every 1h 30m", would be taken for the program.
-    if (length === '' || /^(?:\d+[smhd])+(?:\s|$)/.test(rest))
+    if (length === '' || SECOND_DURATION.test(rest))
       throw new Error('expected a duration without blanks and a command, as in "@every 1h30m backup"')
     return { cron: this.#toCron([word, length], line), year: '', rest }
   }

@@ -147,6 +147,39 @@ test('valid settings apply beside an invalid one, and a stray word invalidates t
     assert.equal(parse(`${prose}\n@daily a`).entries[0].invalidSettings, undefined)
 })
 
+test('a comment that only mentions chdir, or that a valid chdir overrides, does not fail the job', () => {
+  for (const [comment, directory, isAstray] of [
+    ['chdir=/a\n# holdfast: chdir is needed for the relative paths', '/a', false],
+    ['chdir is not needed', undefined, false],
+    ['retries=2 (no chdir needed)', undefined, false],
+    ['the unit passes --chdir=/srv to every job', undefined, false],
+    ['chdir=/a log=/var/log/chdir.log', '/a', false],
+    ['chdri=/b chdir=/a', '/a', false],
+    ['chdir=\n# holdfast: chdir=/a', '/a', false],
+    ['chdir=/a\n# holdfast: chdir=/my app', '/a', true],
+    ['chdir=/a chdri=/b', '/a', true],
+    ['chdir app', undefined, true],
+    ['chdir to /srv', undefined, true],
+    ['retries 2 chdir my app', undefined, true],
+    ['please chdir /srv first', undefined, true],
+    ['--leftovers kill --chdir /srv', undefined, true],
+    ['"chdir=/my app"', undefined, true],
+  ] as const) {
+    const { entries, warnings } = parse(`# name: a\n# holdfast: ${comment}\n@daily a`)
+    const [{ settings, invalidSettings = [] }] = entries
+    const actual = [settings?.directory, invalidSettings.some(({ isDirectory }) => isDirectory), warnings.length]
+    assert.deepEqual(actual, [directory, isAstray, 1], comment)
+  }
+})
+
+test('prose with = but without a setting is no reason to refuse a reload', () => {
+  for (const prose of ['# holdfast: see https://wiki/?page=chdir', '# holdfast version=0.5 runs with --chdir /srv']) {
+    const { entries, warnings } = parse(`# name: a\n${prose}\n@daily a`)
+    assert.deepEqual([entries[0].invalidSettings, warnings.length], [undefined, 1], prose)
+  }
+  assert.equal(parse('# holdfast: use max_hold=1h\n@daily a').entries[0].invalidSettings?.length, 1)
+})
+
 test('what cron accepts is read as cron reads it, with a warning', () => {
   for (const [line, cron, pattern] of [
     ['0 0 */1 * 1-5 x', '0 0 */1 * +1-5', /both day fields/],
@@ -282,6 +315,8 @@ test('an error names the line and the remedy, and quotes no command', () => {
     ['0 0 3 */2 * 1 x secret', /both in Debian's cron.* put \+/],
     ['@every secret x', /duration without blanks/],
     ['@every 1h 30m secret', /duration without blanks/],
+    ['@every 1h 30min secret', /duration without blanks/],
+    ['@every 1h 30 secret', /duration without blanks/],
     ['@every 45 secret', /units s, m, h and d/],
     ['@every 500ms secret', /units s, m, h and d/],
     ['@every 45m', /command is missing/],
