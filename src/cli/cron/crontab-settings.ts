@@ -45,8 +45,8 @@ const ASSIGNMENT = /^([\w-]+)=(["']?)(.*)\2$/s
 export function parseSettings(text: string): ParsedSettings | undefined {
   const groups = splitSettings(text)
   const [first] = groups[0] ?? []
-  // A sentence such as "never set retries=3" must not take effect.
-  if (first !== undefined && !first.includes('=') && !NAMES.includes(nameIn(first)))
+  // A sentence such as "never set retries=3" must not take effect. A misspelt skip-while-running is no sentence.
+  if (first !== undefined && !/=|^skip[-_]?w/i.test(first) && !NAMES.includes(nameIn(first)))
     return ignoreSettings(text, NOT_SETTINGS)
   return mergeSettings(groups.map(parseSetting))
 }

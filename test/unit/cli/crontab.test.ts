@@ -116,6 +116,7 @@ test('settings go to the next job, and a wrong one is only a warning', () => {
 test('valid settings apply beside an invalid one, and a stray word invalidates the one before it', () => {
   for (const [comment, settings, isAstray] of [
     ['# holdfast: chdir=/srv/cache max-hold=2 h', { directory: '/srv/cache' }, false],
+    ['# holdfast: skip-while-runing max-hold=1h', { maxHoldMs: 3_600_000 }, false],
     ['# holdfast: chdir=/srv/cache max_hold=2s', { directory: '/srv/cache' }, false],
     ['# holdfast: retries=1 0 max-hold=1h', { maxHoldMs: 3_600_000 }, false],
     ['# holdfast: max-hold=1h 30m retries=1', { retries: 1 }, false],
