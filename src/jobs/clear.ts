@@ -95,7 +95,7 @@ async function shorten(
     if ((await jobs.sideRecords.peek(record)).length > 0) await jobs.sideRecords.rewrite(record, change)
     return true
   } catch (error) {
-    const message = `The store will keep ${record.title} for years, unless you clear the job again: ${errorMessage(error)}`
+    const message = `The store keeps ${record.title} for years, unless you clear the job again: ${errorMessage(error)}`
     jobs.host.settings.warn('HOLDFAST_HISTORY', message, 'retention')
     return false
   }

@@ -122,10 +122,9 @@ const STATES: Record<string, State> = {
   },
 }
 
-const record = (kind: string, more = '') =>
-  `echo "$HOLDFAST_KEY ${kind} $HOLDFAST_PLANNED_AT $HOLDFAST_ATTEMPT${more}" >>"$HOME/events"`
+const ALERT = 'echo "$HOLDFAST_KEY alert $HOLDFAST_PLANNED_AT $HOLDFAST_ATTEMPT $HOLDFAST_OUTCOME" >>"$HOME/alerts"'
 /** Hangs unless the test lets it fail. */
-const COMMAND = `${record('start')}; echo pid $$; echo up $HOLDFAST_KEY; until [ -e go ]; do sleep 0.5; done; exit 3`
+const COMMAND = 'echo pid $$; echo up $HOLDFAST_KEY; until [ -e go ]; do sleep 0.5; done; exit 3'
 
 const format = (key: string, { cron, settings, command, zone = '', variable = '' }: Line) =>
   `CRON_TZ=${zone}\nA=${variable}\n# name: ${key}\n# holdfast: ${settings}\n${cron} ${command}\n`
@@ -156,20 +155,29 @@ describe('a reload repeats no time, and loses no limit or alert', { concurrency:
       const proceed = await state.prepare({ cli, leases, cron })
       const original = { cron, settings: `retries=${state.retries} max-hold=${state.maxHold}`, command: COMMAND }
       writeFileSync(join(cli.directory, 'tab'), KEYS.map((key) => format(key, original)).join(''))
-      const hook = `--on-failure=${record('alert', ' $HOLDFAST_OUTCOME')}`
-      const replica = cli.start(['cron', '--file=tab', '--ttl=30s', '--idle-poll=1s', hook])
+      const flags = ['--ttl=30s', '--idle-poll=1s', '--json-log=log', `--on-failure=${ALERT}`]
+      const replica = cli.start(['cron', '--file=tab', ...flags])
       for (const key of KEYS) await replica.waitForOutput(new RegExp(state.reached(key), 'm'))
       await reloadEveryWay(cli, replica, original, state)
       await proceed()
 
-      const file = join(cli.directory, 'events')
+      const linesOf = (name: string) => {
+        const file = join(cli.directory, name)
+        return existsSync(file) ? readFileSync(file, 'utf8').split('\n').slice(0, -1) : []
+      }
+      // On a busy machine, a short max-hold can end a command before it has written anything.
+      const starts = () =>
+        linesOf('log')
+          .map((line) => JSON.parse(line))
+          .flatMap(({ event, key, plannedAt, attempt }) =>
+            event === 'due' ? `${key} start ${plannedAt} ${attempt}` : [],
+          )
       const eventsOf = (key: string) =>
-        (existsSync(file) ? readFileSync(file, 'utf8') : '')
-          .split('\n')
+        [...starts(), ...linesOf('alerts')]
           .filter((line) => line.startsWith(`${key} `))
           .map((line) => line.slice(key.length + 1).replace(plannedAt.toISOString(), 'planned'))
           .map((line) => line.replace(/\S+Z/, 'triggered'))
-      const hasAlert = (key: string) => eventsOf(key).some((event) => event.startsWith('alert'))
+      const hasAlert = (key: string) => linesOf('alerts').some((line) => line.startsWith(`${key} `))
       // The comparison below says which alerts are missing.
       await eventually('every job has alerted', () => KEYS.every(hasAlert), 60_000, 100).catch(() => {})
       // The new schedules have had their chance to repeat a time once a later job has run twice.
