@@ -54,10 +54,12 @@ export async function probeCluster(
   const work = [...replies, mismatch.refresh()]
   const awaitPromptReplies = async () => {
     await Promise.any(replies).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
-    const slowestMs = Math.max(...masters.map(({ node }) => replyTimes.get(node) ?? 0))
-    const graceMs = STRAGGLER_GRACE.ms + STRAGGLER_GRACE.times * slowestMs
+    const knownMs = masters.map(({ node }) => replyTimes.get(node) ?? 0)
+    const graceMs = STRAGGLER_GRACE.ms + STRAGGLER_GRACE.times * Math.max(...knownMs)
     await resultWithin(clock, graceMs, Promise.allSettled(work))
-    for (const { node, server } of masters) if (!server) replyTimes.delete(node)
+    // A master that has meanwhile answered an earlier probe is slow, not silent, so the next probe must wait for it.
+    for (const [index, { node, server }] of masters.entries())
+      if (!server && replyTimes.get(node) === knownMs[index]) replyTimes.delete(node)
   }
   await unlessAborted<unknown>(call.asMember || call.brief ? awaitPromptReplies() : Promise.all(work), signal)
   const foreignSeeds = call.brief ? [] : await unlessAborted(topology.describeForeignSeeds(), signal)
