@@ -1,6 +1,8 @@
 /** Structural types for `@opentelemetry/api`. It is an optional peer, so the declarations must not import it. */
+
 import { LeaseError } from '../errors.js'
 import { loadOptionalModule } from '../runtime/optional-module.js'
+import type { ContextApi } from '../runtime/untraced.js'
 import requireApi from './require-api.cjs'
 
 /** The name of the instrumentation scope. */
@@ -40,17 +42,25 @@ export interface Meter {
 
 export interface Api {
   readonly SpanStatusCode: { readonly ERROR: number }
-  readonly context: { active(): unknown; with<T>(context: unknown, work: () => T): T }
-  readonly trace: { getTracer(name: string): Tracer; setSpan(context: unknown, span: Span): unknown }
+  readonly context: ContextApi
+  readonly INVALID_SPAN_CONTEXT: unknown
+  readonly trace: {
+    getTracer(name: string): Tracer
+    setSpan(context: unknown, span: Span): unknown
+    setSpanContext(context: unknown, spanContext: unknown): unknown
+  }
   readonly metrics: { getMeterProvider(): { getMeter(name: string): Meter } }
 }
 
 export function loadApi(): Api {
   // An ESM bundle that leaves the package external may have no `require`.
   const api = (requireApi as () => unknown)() ?? loadOptionalModule('@opentelemetry/api')
-  if (api !== undefined) return api as Api
+  // Version 1.3 added metrics.
+  if ((api as Api | undefined)?.metrics) return api as Api
   throw new LeaseError(
     'ERR_LEASE_UNSUPPORTED',
-    'openTelemetry() needs @opentelemetry/api: npm install @opentelemetry/api',
+    api === undefined
+      ? 'openTelemetry() needs @opentelemetry/api: npm install @opentelemetry/api'
+      : 'openTelemetry() needs @opentelemetry/api 1.3 or later: npm install @opentelemetry/api@1',
   )
 }

@@ -2,6 +2,7 @@
 
 import { SET_TRACER } from '../core/tracing.js'
 import type { Leases } from '../leases.js'
+import { suppressStoreTraces } from '../runtime/untraced.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import * as check from '../util/validate.js'
 import { loadApi, type Meter, type Tracer } from './api.js'
@@ -21,9 +22,10 @@ const stops = new WeakMap<Leases, () => void>()
 
 /**
  * Reports lease metrics, and spans for waiting and holding, to OpenTelemetry. Spans that the work of `run()` starts are
- * children of the hold span. A second call for the same instance replaces the first.
+ * children of the hold span, and the stores' own requests are no longer traced. A second call for the same instance
+ * replaces the first.
  * @returns A function that stops reporting. Spans that have started still end.
- * @throws {LeaseError} `ERR_LEASE_UNSUPPORTED` if `@opentelemetry/api` is not installed.
+ * @throws {LeaseError} `ERR_LEASE_UNSUPPORTED` if `@opentelemetry/api` is not installed, or is older than 1.3.
  * @example
  * ```ts
  * import { createLeases } from 'holdfast'
@@ -41,10 +43,16 @@ export function openTelemetry(leases: Leases, options: AllowUndefined<OpenTeleme
   const stopMetrics = reportMetrics(api, leases, options.meter, options.keyLabel)
   stops.get(leases)?.()
   leases[SET_TRACER](createTracer(api, options.tracer))
+  const stopSuppressing = suppressStoreTraces({
+    // An instrumentation carries the context through a pool's queue only if the context has a span.
+    active: () => api.trace.setSpanContext(api.context.active(), api.INVALID_SPAN_CONTEXT),
+    with: (context, work) => api.context.with(context, work),
+  })
   const stop = () => {
     if (stops.get(leases) !== stop) return
     stops.delete(leases)
     stopMetrics()
+    stopSuppressing()
     leases[SET_TRACER](undefined)
   }
   stops.set(leases, stop)

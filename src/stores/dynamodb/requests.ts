@@ -1,5 +1,7 @@
 /** Sends commands through the application's client, and repeats those that get no response. */
+
 import type { Clock, Timer } from '../../runtime/environment.js'
+import { untraced } from '../../runtime/untraced.js'
 import { deferred } from '../../util/async.js'
 import { errorMessage } from '../../util/error-message.js'
 import { StoreWarnings } from '../../util/warnings.js'
@@ -99,7 +101,7 @@ export class Requests {
       const run = async () => {
         const command = new SdkCommand({ TableName: this.#table, ...input })
         command.middlewareStack.add(observer, { step: 'deserialize', priority: 'high' })
-        return this.#client.send(command as never, { abortSignal: copy.signal } as never)
+        return untraced(() => this.#client.send(command as never, { abortSignal: copy.signal } as never))
       }
       const onError = async (error: SdkError) => {
         if (!copies.delete(copy)) return

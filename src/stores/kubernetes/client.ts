@@ -8,6 +8,7 @@ import { json } from 'node:stream/consumers'
 import tls from 'node:tls'
 import { StoreError } from '../../errors.js'
 import { type Clock, sleep, type Timer } from '../../runtime/environment.js'
+import { untraced } from '../../runtime/untraced.js'
 import { onAbort } from '../../util/cancellation.js'
 import { pemProblem } from '../../util/pem.js'
 import { markPermanent } from '../../util/permanent-error.js'
@@ -150,7 +151,7 @@ export class ApiClient {
     const sentAt = this.#clock.now()
     // The agent's own timeout has not yet fired if the process was frozen.
     this.#dropConnectionsIdleSince(sentAt - IDLE_MS)
-    const sent = request(url, options)
+    const sent = untraced(() => request(url, options))
     let linger: Timer | undefined
     const stopListening = onAbort(signal, () => {
       if (!sent.socket) return void sent.destroy()

@@ -2,8 +2,10 @@
  * Sends commands with `Db.command`. Unlike the methods of a collection, it inherits no read preference, read concern,
  * write concern or BSON option from the application's client, and it can abort a write.
  */
+
 import { StoreError } from '../../errors.js'
 import { type Clock, sleep } from '../../runtime/environment.js'
+import { untraced } from '../../runtime/untraced.js'
 import { unlessAborted } from '../../util/cancellation.js'
 import { errorMessage } from '../../util/error-message.js'
 import { isPermanent, markPermanent } from '../../util/permanent-error.js'
@@ -72,7 +74,7 @@ export class Commands {
   }
 
   #attempt(command: object, signal: AbortSignal, time?: ClusterTime): Promise<unknown> {
-    return this.#linger(signal, (signal) => runCommand(this.#db, command, signal, time))
+    return this.#linger(signal, (signal) => untraced(() => runCommand(this.#db, command, signal, time)))
   }
 
   /**

@@ -2,6 +2,7 @@
 
 import { StoreUnsafeError } from '../../errors.js'
 import { type SocketLike, socketDescriptor } from '../../runtime/socket-descriptor.js'
+import { untraced } from '../../runtime/untraced.js'
 import { formatAddress } from '../../util/address.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { type ConnectionEvents, type DriverConnection, type QueryResult, rowsAsText } from '../sql-session/driver.js'
@@ -62,7 +63,7 @@ export function validateConnect(connect: unknown): MysqlConnect {
 
 /** @throws StoreUnsafeError if `connect` does not return a new connection. */
 export async function open(connect: MysqlConnect, events: ConnectionEvents): Promise<DriverConnection> {
-  const connection = requireUnused(await connect())
+  const connection = requireUnused(await untraced(connect))
   connection.on('error', (error) => events.ended(error))
   connection.on('end', () => events.ended(new Error('the connection was closed')))
   return {

@@ -2,6 +2,7 @@
 
 import { StoreUnsafeError } from '../../errors.js'
 import { type SocketLike, socketDescriptor } from '../../runtime/socket-descriptor.js'
+import { untraced } from '../../runtime/untraced.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { type ConnectionEvents, type DriverConnection, type QueryResult, rowsAsText } from '../sql-session/driver.js'
 import { useTableStore } from '../sql-session/remedies.js'
@@ -69,7 +70,7 @@ export function validateConnect(connect: unknown): Connect {
 
 /** @throws StoreUnsafeError if `connect` does not return a new client. */
 export async function open(connect: Connect, events: ConnectionEvents): Promise<DriverConnection> {
-  const client = requireUnused(await connect())
+  const client = requireUnused(await untraced(connect))
   client.on('error', (error) => events.ended(error))
   client.on('end', () => events.ended(new Error('the connection was closed')))
   client.on('notification', ({ payload }: { payload?: string }) => events.notified(payload ?? ''))
@@ -94,7 +95,7 @@ export async function open(connect: Connect, events: ConnectionEvents): Promise<
     get pid() {
       return client.processID ?? undefined
     },
-    connect: async () => client.connect(),
+    connect: async () => untraced(() => client.connect()),
     query: ({ text, values, name }) =>
       new Promise((resolve, reject) => {
         const settle = (error: unknown, result?: unknown): void => {

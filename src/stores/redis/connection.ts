@@ -1,5 +1,6 @@
 import { StoreError } from '../../errors.js'
 import type { Clock, Timer } from '../../runtime/environment.js'
+import { untraced } from '../../runtime/untraced.js'
 import type { CallOptions } from '../../store.js'
 import { shareWhilePending } from '../../util/async.js'
 import { NEVER_CANCELLED } from '../../util/cancellation.js'
@@ -216,11 +217,11 @@ export class Connection {
   }
 
   subscribe(channel: string, stallMs: number): Promise<unknown> {
-    return this.#track(() => this.#driver.subscribe(channel), stallMs)
+    return this.#track(() => untraced(() => this.#driver.subscribe(channel)), stallMs)
   }
 
   unsubscribe(channel: string, stallMs: number): Promise<unknown> {
-    return this.#track(() => this.#driver.unsubscribe(channel), stallMs)
+    return this.#track(() => untraced(() => this.#driver.unsubscribe(channel)), stallMs)
   }
 
   /** Whether no commands are pending. */

@@ -1,5 +1,6 @@
 import { StoreError } from '../../errors.js'
 import { type Clock, nextLoopIteration, type Timer } from '../../runtime/environment.js'
+import { untraced } from '../../runtime/untraced.js'
 import type { Cancellation } from '../../store.js'
 import { Batcher } from './batcher.js'
 import type { Dialect, DriverConnection, QueryResult, Statement } from './driver.js'
@@ -209,7 +210,7 @@ export class Channel implements Executor {
     if (this.#inFlight.push(sent) === 1) this.#watchOldest()
     this.#connection.keepProcessAlive(this.isAwaited)
     const statement = first.expression ? this.#dialect.combine(parts.map((part) => part.statement)) : first
-    this.#connection.query(statement).then(
+    untraced(() => this.#connection.query(statement)).then(
       (result) => {
         if (!this.#onReply(sent)) return
         if (!first.expression) return parts[0]?.resolve(result)

@@ -1,7 +1,9 @@
 /** The entry point of the heartbeat thread. It owns the store, because a session lock renews on its own connection. */
+
 import { receiveMessageOnPort, workerData } from 'node:worker_threads'
 import { openMembers } from '../../connect/open.js'
 import { nextLoopIteration, systemEnvironment } from '../../runtime/environment.js'
+import { preloadedContextApi, suppressStoreTraces } from '../../runtime/untraced.js'
 import type { Store } from '../../store.js'
 import { DATA_MEMBERS, FORWARDED_METHODS } from '../../util/store-members.js'
 import { encodeError } from '../errors.js'
@@ -15,6 +17,10 @@ const { members, quorum, maxBlockedMs, port, memory } = workerData as WorkerData
 const shared = new SharedState(memory)
 // This runs before the connections close, which frees session locks.
 process.on('exit', () => shared.markDead())
+
+// `NODE_OPTIONS` loads an OpenTelemetry SDK into this thread too, where `openTelemetry()` cannot reach it.
+const contextApi = preloadedContextApi()
+if (contextApi) suppressStoreTraces(contextApi)
 
 let outbox: Report[] = []
 

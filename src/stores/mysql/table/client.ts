@@ -2,6 +2,7 @@
 
 import type { EventEmitter } from 'node:events'
 import { StoreUnsafeError } from '../../../errors.js'
+import { untraced } from '../../../runtime/untraced.js'
 import { markPermanent } from '../../../util/permanent-error.js'
 import {
   abortSocket,
@@ -83,7 +84,7 @@ export function adaptClient(given: unknown): TableClient<TableReply> {
   return {
     location: typeof config?.host === 'string' ? formatLocation({ config }) : 'mysql',
     query: async (text) =>
-      toReply(text, await (isPrisma ? client.$queryRawUnsafe?.(text) : promised.query?.(text, []))),
+      toReply(text, await untraced(() => (isPrisma ? client.$queryRawUnsafe?.(text) : promised.query?.(text, [])))),
     pool: hasOriginalQuery(client, 'getConnection', isExported) ? adaptPool(promised, inner, !whyNoExtra) : undefined,
     whyNoExtra,
     isPoolHeld: () =>
@@ -120,7 +121,7 @@ function adaptPool(promised: Client, inner: Client, canCopy = false): Connection
     hasEnded: () => inner._closed === true,
     ...(canCopy && { createExtra: (timeoutMs) => createExtra(inner as CorePool, timeoutMs) }),
     async checkOut() {
-      const lent = await getConnection()
+      const lent = await untraced(getConnection)
       const discard = () => {
         abortSocket(lent.connection.stream)
         // destroy() drops pending commands without an error, so a pool.end() in progress would never settle.
@@ -133,7 +134,7 @@ function adaptPool(promised: Client, inner: Client, canCopy = false): Connection
       }
       return {
         id: lent.connection,
-        query: (text) => lent.query(text, []).then((result) => toReply(text, result), onError),
+        query: (text) => untraced(() => lent.query(text, [])).then((result) => toReply(text, result), onError),
         release: () => (isBroken ? discard() : lent.release()),
         discard,
       }

@@ -1,5 +1,6 @@
 /** Adapts the application's database client. */
 
+import { untraced } from '../../../runtime/untraced.js'
 import { formatAddress } from '../../../util/address.js'
 import type { TableClient } from '../../sql-table/client.js'
 import { preparingSender, sendUnprepared } from './messages.js'
@@ -33,7 +34,7 @@ export function adaptClient(pool: PostgresQueryable, prepare = false): TableClie
         'pass such a pool, or remove the option',
     )
   return {
-    query: async (text, values) => ({ response: await query(text, values), isCommitted: false }),
+    query: async (text, values) => ({ response: await untraced(() => query(text, values)), isCommitted: false }),
     pool: connections,
     whyNoExtra: whyNoExtra(members),
     location: locationOf(members),

@@ -1,6 +1,7 @@
 /** Borrows single connections from a `pg` pool. */
 
 import type { EventEmitter } from 'node:events'
+import { untraced } from '../../../runtime/untraced.js'
 import {
   abortSocket,
   type ConnectionPool,
@@ -90,7 +91,7 @@ function lender(pool: PgPool, send: Send): ConnectionPool<TableReply> {
     idleCount: () => pool.idleCount,
     isFull: () => !pool.ending && pool.totalCount - pool.idleCount + pool.waitingCount >= size,
     hasEnded: () => pool.ending === true,
-    checkOut: () => checkOut(pool, send),
+    checkOut: () => untraced(() => checkOut(pool, send)),
   }
 }
 
@@ -177,7 +178,7 @@ function adaptConnection(client: PgPoolClient, send: Send): PooledConnection<Tab
       try {
         status = undefined
         unconfirmed = null
-        const response = await send(client, text, values)
+        const response = await untraced(() => send(client, text, values))
         if (unconfirmed) throw unconfirmed
         return { response, isCommitted: (client.getTransactionStatus?.() ?? status) === 'I' }
       } catch (error) {

@@ -1,3 +1,4 @@
+import { untraced } from '../../../runtime/untraced.js'
 import { formatAddress } from '../../../util/address.js'
 import { isSharded } from '../keys.js'
 import {
@@ -125,7 +126,7 @@ export function openIoredis(redis: Ioredis, events: DriverEvents): OpeningConnec
   const driver: DriverConnection = {
     send(args, handler) {
       if (direct) return direct.send(args, handler)
-      redis.call(...(args as [string])).then(
+      untraced(() => redis.call(...(args as [string]))).then(
         (reply) => handler.onReply(reply),
         (error) => handler.onError(error),
       )
@@ -151,7 +152,7 @@ export function openIoredis(redis: Ioredis, events: DriverEvents): OpeningConnec
       stream?.destroy?.()
     },
   }
-  const ready = redis.connect().catch((error: unknown) => {
+  const ready = untraced(() => redis.connect()).catch((error: unknown) => {
     throw failure ?? error
   })
   return { driver, ready }

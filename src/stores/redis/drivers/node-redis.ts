@@ -1,3 +1,4 @@
+import { untraced } from '../../../runtime/untraced.js'
 import { formatAddress } from '../../../util/address.js'
 import { serverErrorCode } from '../errors.js'
 import { isSharded } from '../keys.js'
@@ -87,7 +88,7 @@ function selectedDatabaseReader(source: NodeRedis): ReadSelectedDatabase {
     nextCheckAt = Number.POSITIVE_INFINITY
     try {
       const client = (source.options?.legacyMode && source.v4) || source
-      const selected = / db=(\d+)/.exec(String(await client.sendCommand(['CLIENT', 'INFO'])))?.[1]
+      const selected = / db=(\d+)/.exec(String(await untraced(() => client.sendCommand(['CLIENT', 'INFO']))))?.[1]
       if (selected !== undefined) report(Number(selected))
     } catch (error) {
       // Do not repeat a command that the server forbids or does not implement.
@@ -133,7 +134,7 @@ export function openNodeRedis(
   }
   const driver: DriverConnection = {
     send: (args, handler) =>
-      void redis.sendCommand(args).then(
+      void untraced(() => redis.sendCommand(args)).then(
         (reply) => handler.onReply(reply),
         (error) => handler.onError(error),
       ),
@@ -157,5 +158,5 @@ export function openNodeRedis(
       redis.on('connect', () => queueMicrotask(kill))
     },
   }
-  return { driver, ready: redis.connect() }
+  return { driver, ready: untraced(() => redis.connect()) }
 }
