@@ -71,8 +71,13 @@ export function DistributedCron(cron: string, options: DistributedCronOptions): 
 }
 
 function checkArguments(subject: string, cron: unknown, options: DistributedCronOptions): void {
-  if (typeof cron !== 'string')
+  if (typeof cron === 'object' && cron !== null)
     throw new TypeError(`${subject}: pass a cron expression; for one date, keep @Cron and call leases.once() in it`)
+  if (typeof cron !== 'string')
+    throw new TypeError(
+      `${subject}: the cron expression is ${check.describeValue(cron)}. A decorator runs before .env is loaded; ` +
+        'for a configured expression, call schedule() with the injected Leases',
+    )
   // A key derived from the class would change with a rename, and collide with another application's.
   if (typeof options?.name !== 'string' || options.name === '')
     throw new TypeError(`${subject}: pass a name that no other job in the store has, as in { name: 'invoices' }`)

@@ -1,4 +1,5 @@
 /** Starts the jobs, drains them and closes the `Leases`. NestJS calls each shutdown method twice. */
+import { MAX_MS } from '../core/options.js'
 import type { Leases } from '../leases.js'
 import { sleep, systemEnvironment } from '../runtime/environment.js'
 import { findJobs, isCronTurnedOff } from './discovery.js'
@@ -8,6 +9,8 @@ import { type HoldfastModuleOptions, isOwnedByModule } from './options.js'
 
 /** Kubernetes and Amazon ECS kill a container 30 s after SIGTERM by default. */
 const DEFAULT_DRAIN_MS = 25_000
+/** How long a hook waits beyond `drainMs`, for aborted work to end and its key to be released. */
+const ABORT_WAIT_MS = 1_000
 
 export class Lifecycle {
   readonly #leases: Leases
@@ -17,7 +20,8 @@ export class Lifecycle {
   readonly #clock = systemEnvironment().clock
   #drainsUntil: number | undefined
   #drained: Promise<void> | undefined
-  #closed: Promise<void> | undefined
+  #closing: Promise<void> | undefined
+  #lastWait: Promise<void> | undefined
 
   constructor(leases: Leases, options: HoldfastModuleOptions, modules: readonly ModuleRef[]) {
     this.#leases = leases
@@ -44,23 +48,41 @@ export class Lifecycle {
   }
 
   /** Never rejects, because NestJS would skip the hooks of other modules. */
-  async close(): Promise<void> {
-    if (!isOwnedByModule(this.#leases)) return
-    this.#closed ??= this.#leases.close({ drainMs: this.#remainingMs() }).catch((error) => logger.error(error))
-    return this.#closed
+  close(): Promise<void> {
+    this.#lastWait ??= this.#closeInTime().then((isClosed) => {
+      if (!isClosed) logger.warn('The shutdown no longer waits for the leases. Their keys expire within one TTL.')
+    })
+    return this.#lastWait
+  }
+
+  /**
+   * `Leases.close()` waits up to a TTL for work that ignores its signal, and the platform would kill the process before
+   * the application's hooks run. So it continues in the background, and keeps the key and the store for that work.
+   */
+  async #closeInTime(): Promise<boolean> {
+    if (!isOwnedByModule(this.#leases)) return true
+    const drainMs = this.#remainingMs()
+    this.#closing ??= this.#leases.close({ drainMs }).catch((error) => logger.error(error))
+    return this.#endsWithin(drainMs + ABORT_WAIT_MS, this.#closing)
+  }
+
+  async #endsWithin(ms: number, work: Promise<void>): Promise<boolean> {
+    const ended = new AbortController()
+    void work.then(() => ended.abort())
+    await sleep(this.#clock, Math.min(ms, MAX_MS), { signal: ended.signal, keepAlive: true })
+    return ended.signal.aborted
   }
 
   async #drain(): Promise<void> {
-    const stopped = new AbortController()
-    void this.#jobs.stop().then(() => stopped.abort())
+    const stopped = this.#jobs.stop()
     // On a test's manual clock, a schedule may not end until the test advances it.
     const isOwner = isOwnedByModule(this.#leases)
     if (!isOwner && this.#jobs.running.size === 0) return
-    await sleep(this.#clock, this.#remainingMs(), { signal: stopped.signal, keepAlive: true })
+    if (await this.#endsWithin(this.#remainingMs(), stopped)) return
     const titles = [...this.#jobs.running].map(({ title }) => title)
-    if (stopped.signal.aborted || titles.length === 0) return
+    if (titles.length === 0) return
     logger.warn(`${titles.join(', ')} did not finish within drainMs${isOwner ? ', so all leases are aborted' : ''}.`)
-    await this.close()
+    await this.#closeInTime()
   }
 
   #remainingMs(): number {

@@ -11,7 +11,7 @@ export interface HoldfastModuleOptions extends NonNullable<Parameters<typeof con
   readonly url?: Parameters<typeof connect>[0]
   /** A store on the application's own client, which must stay open until `onApplicationShutdown()`. */
   readonly store?: Store | undefined
-  /** How long the shutdown waits for running jobs and held leases, in total. Default 25,000. */
+  /** How long the shutdown waits for running jobs and held leases, before it aborts them. Default 25,000. */
   readonly drainMs?: number | undefined
   /** With `false`, this process schedules no method. Default `true`. */
   readonly cronJobs?: boolean | undefined

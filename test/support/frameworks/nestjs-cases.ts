@@ -4,9 +4,11 @@ import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { afterEach, beforeEach, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { connect } from '../../../src/connect/index.js'
 import { Calendar } from '../../../src/jobs/schedule/calendar.js'
 import { deferred } from '../../../src/util/async.js'
 import { eventually } from '../cli/fixture.js'
+import { establishedPostgres } from '../servers/postgres.js'
 
 const EVERY_SECOND = '* * * * * *'
 const PACKAGES = '@nestjs/common @nestjs/core @nestjs/schedule holdfast holdfast/memory holdfast/nestjs'.split(' ')
@@ -142,6 +144,7 @@ export function nestjsCases(project: string): void {
     ])
       assert.throws(() => idle(job(options)), message)
     assert.throws(() => idle(job({}, new Date())), /for one date/)
+    assert.throws(() => idle(nest.DistributedCron(undefined, { name: 'job' })), /is undefined.*\.env.*schedule\(\)/)
     assert.throws(() => idle(job(), job({ name: 'other' })), /has a schedule already/)
     assert.throws(() => job()(class {}, 'run', { value() {} }), /instance method/)
 
@@ -259,5 +262,59 @@ export function nestjsCases(project: string): void {
     await apps.pop().close()
     assert.deepEqual(events, [undefined, 1, 'aborted', 'destroyed'])
     assert.equal(logged('warn', /Tasks\.run\(\) did not finish within drainMs/).length, 1)
+  })
+
+  for (const locks of ['table', 'session']) {
+    test(`with a job that ignores its signal, the hooks run while its key is held (${locks})`, async (t) => {
+      const postgres = await establishedPostgres()
+      const url = `${postgres.url()}?locks=${locks}`
+      const [rival, finish] = [await connect(url), deferred()]
+      t.after(() => rival.close().finally(() => postgres.end()))
+      const seen = []
+      let signal: AbortSignal
+      const look = (hook) => async () => {
+        const lease = await rival.tryAcquire('job')
+        seen.push([hook, signal.aborted, lease ? 'free' : 'held'])
+      }
+      class Tasks {
+        onModuleDestroy = look('destroy')
+        onApplicationShutdown = look('shutdown')
+        async run({ lease }) {
+          signal = lease.signal
+          await finish.promise
+        }
+      }
+      nest.CurrentRun()(Tasks.prototype, 'run', 0)
+      await start(
+        [decorate(Tasks, 'run', job({ ttlMs: 30_000 }))],
+        [nest.HoldfastModule.forRoot({ url, drainMs: 200 })],
+      )
+      await eventually('the run', () => signal)
+      await apps.pop().close()
+      await look('closed')()
+      assert.deepEqual(
+        seen,
+        ['destroy', 'shutdown', 'closed'].map((hook) => [hook, true, 'held']),
+      )
+      assert.equal(logged('warn', /no longer waits for the leases/).length, 1)
+      // The store is still open, so the key is released well before it would expire.
+      finish.resolve()
+      await rival.run('job', { waitMs: 8_000 }, () => {})
+      assert.deepEqual(
+        logged('error', /./).map(({ message }) => message.code),
+        ['ERR_LEASE_LOST'],
+      )
+    })
+  }
+
+  test('a lease that nobody releases does not delay the last hook until it expires', async () => {
+    const store = nest.memoryStore()
+    await using rival = nest.createLeases(store)
+    const app = await start([], [holdfast({ store, drainMs: 50 })])
+    const lease = await app.get(nest.Leases).acquire('cooldown', { ttlMs: 30_000 })
+    await apps.pop().close()
+    assert.equal(lease.signal.aborted, true)
+    assert.equal(await rival.tryAcquire('cooldown'), null)
+    await lease.release()
   })
 }
