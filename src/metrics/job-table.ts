@@ -50,7 +50,8 @@ export const JOB_METRICS = {
 export const JOB_GAUGES = ['lastSuccess', 'overdue', 'paused'] as const
 
 /** This layer imports only types from the core. A `Leases` of an older copy of holdfast has no jobs. */
-const jobsOf = (leases: Leases | undefined): Jobs | undefined => leases?.[Symbol.for('holdfast.jobs') as typeof JOBS]
+export const jobsOf = (leases: Leases | undefined): Jobs | undefined =>
+  leases?.[Symbol.for('holdfast.jobs') as typeof JOBS]
 const healthOf = (leases: Leases | undefined): JobHealth[] => jobsOf(leases)?.health() ?? []
 
 /** Returns a function that stops. */

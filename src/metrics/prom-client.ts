@@ -30,6 +30,7 @@ interface Settings extends Pick<Metric, 'name' | 'help' | 'buckets'> {
 
 export interface PromClient {
   readonly register: PrometheusRegistry
+  readonly Registry: new () => { getMetricsAsJSON(): unknown }
   readonly Counter: new (settings: Settings) => Counter
   readonly Gauge: new (settings: Settings) => Gauge
   readonly Histogram: new (settings: Settings) => Histogram
@@ -48,6 +49,9 @@ export function loadPromClient(): PromClient {
   if (client === undefined) throw new LeaseError('ERR_LEASE_UNSUPPORTED', message)
   return client as PromClient
 }
+
+/** Version 13 made collection asynchronous, and added the `collect` callback that sets the gauges. */
+export const ignoresCollect = ({ Registry }: PromClient): boolean => Array.isArray(new Registry().getMetricsAsJSON())
 
 export const isRegistry = (value: unknown): value is PrometheusRegistry =>
   typeof value === 'object' &&

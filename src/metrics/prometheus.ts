@@ -1,7 +1,8 @@
 import type { Leases } from '../leases.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import * as check from '../util/validate.js'
-import { isRegistry, loadPromClient, type PrometheusRegistry } from './prom-client.js'
+import { jobsOf } from './job-table.js'
+import { ignoresCollect, isRegistry, loadPromClient, type PrometheusRegistry } from './prom-client.js'
 import { RegistryMetrics } from './registry-metrics.js'
 
 export interface PrometheusOptions {
@@ -40,6 +41,11 @@ export function prometheus(
   const { keyLabel } = options
   validateArguments(leases, register, keyLabel)
   const client = loadPromClient()
+  if (ignoresCollect(client))
+    jobsOf(leases)?.host.settings.warn(
+      'HOLDFAST_OLD_PROM_CLIENT',
+      "prom-client is older than version 13, so holdfast's gauges are never set: npm install prom-client@15",
+    )
   const registry = register ?? client.register
   let metrics = metricsByRegistry.get(registry)
   if (!metrics?.isRegisteredIn(registry)) {
