@@ -6,7 +6,7 @@ const schema = { params: { type: 'object', properties: { user: { type: 'string',
 
 export function buildApp(leases: Leases, checkout: (user: string, lease: Lease) => Promise<object>) {
   const app = Fastify()
-  app.addHook('onClose', () => leases.close({ drainMs: 25_000 }))
+  app.addHook('onClose', () => leases.close({ drainMs: 15_000 }))
 
   app.post<{ Params: { user: string } }>('/checkout/:user', { schema }, async ({ params: { user }, log }, reply) => {
     try {

@@ -14,6 +14,6 @@ export function scheduleReport(leases: Leases, schedule: string, report: (time: 
   task.on('execution:failed', coordinator.onFailure)
   return async () => {
     await task.stop()
-    await leases.close({ drainMs: 25_000 })
+    await leases.close({ drainMs: 15_000 })
   }
 }

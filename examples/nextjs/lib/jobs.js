@@ -2,8 +2,8 @@ import { setTimeout } from 'node:timers/promises'
 import { schedule } from 'holdfast/cron'
 import { getLeases } from './leases.js'
 
-/** Leaves time for the requests in flight within a grace period of 30 s. */
-const DRAIN_MS = Number(process.env.DRAIN_MS ?? 20_000)
+/** A grace period of 30 s must also cover one TTL for a job that ignores its signal, and the requests in flight. */
+const DRAIN_MS = Number(process.env.DRAIN_MS ?? 15_000)
 
 export async function startJobs() {
   const leases = await getLeases()

@@ -1,0 +1,214 @@
+/** Runs three replicas of `examples/production` from the tarball, under OpenTelemetry, through deploys and faults. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { cpSync, mkdirSync, readFileSync, symlinkSync } from 'node:fs'
+import { createServer } from 'node:http'
+import { dirname, join } from 'node:path'
+import { json } from 'node:stream/consumers'
+import { after, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { cliFixture, eventually } from '../support/cli/fixture.js'
+import { unpack } from '../support/frameworks/project.js'
+import { readSpans, tracedEnv } from '../support/frameworks/spans.js'
+import { consumerTool, pack, ROOT } from '../support/host/packaging.js'
+import { relay } from '../support/network/relay.js'
+import { codeBlocks } from '../support/repository/markdown.js'
+import { postgresServer } from '../support/servers/postgres.js'
+
+const PERIOD_MS = 2_000
+const PATIENCE_MS = 90_000
+
+const cli = cliFixture()
+const cwd = join(cli.directory, 'orders')
+const spansFile = join(cli.directory, 'spans.jsonl')
+const [{ tarball }, postgres] = await Promise.all([pack(cli.directory), postgresServer()])
+after(() => postgres.end())
+await unpack(tarball, cwd)
+cpSync(join(cwd, 'node_modules/holdfast/examples/production'), cwd, { recursive: true })
+for (const name of Object.keys(JSON.parse(readFileSync(join(cwd, 'package.json'), 'utf8')).dependencies)) {
+  const link = join(cwd, 'node_modules', name)
+  mkdirSync(dirname(link), { recursive: true })
+  symlinkSync(name === 'pino' ? consumerTool(name) : join(ROOT, 'node_modules', name), link)
+}
+
+const alerts = []
+const receiver = createServer(async (request, response) => {
+  alerts.push(await json(request))
+  response.end()
+}).listen(0, '127.0.0.1')
+await once(receiver, 'listening')
+after(() => receiver.close())
+
+/** Gives one replica a round trip of 60 ms. */
+const distant = await relay(postgres.port, (chunk, client) => setTimeout(() => client.write(chunk), 60))
+after(() => distant.close())
+
+async function startReplica(port = postgres.port) {
+  const env = {
+    DATABASE_URL: `postgres://postgres@127.0.0.1:${port}/postgres`,
+    ADMIN_PASSWORD: 'sesame',
+    ALERT_URL: `http://127.0.0.1:${receiver.address().port}/`,
+    REPORT_CRON: '*/2 * * * * *',
+    PORT: '0',
+    ...tracedEnv(spansFile),
+  }
+  const replica = cli.spawn(process.execPath, ['server.js'], { cwd, env })
+  const [, listening] = await replica.waitForOutput(/"port":(\d+),"msg":"listening"/)
+  return { ...replica, url: `http://127.0.0.1:${listening}` }
+}
+
+async function terminate(replica, signal = 'SIGTERM') {
+  replica.process.kill(signal)
+  const { code, stdout, stderr } = await replica.ended
+  assert.equal(code, 0, stdout + stderr)
+  assert.match(stdout, /"msg":"stopped"\}\n$/)
+  assert.equal(stderr, '')
+}
+
+/** Sends each order's confirmation to every replica at once, and repeats it until one says that it is done. */
+function startCustomers(replicas, signal) {
+  /** For each order, the replicas that claim to have confirmed it. */
+  const claims = new Map()
+  const confirmedBy = new Set()
+  const statuses = new Set()
+  let isRunning = true
+  async function post({ url }, path) {
+    const response = await fetch(url + path, { method: 'POST' }).catch(() => null)
+    if (response) statuses.add(response.status)
+    return (await response?.json().catch(() => null)) ?? {}
+  }
+  async function confirm(replica, id) {
+    const { result } = await post(replica, `/orders/${id}/confirm`)
+    if (result === 'confirmed') {
+      claims.get(id).push(replica.pid)
+      confirmedBy.add(replica)
+    }
+    return /confirmed/.test(result)
+  }
+  async function customer(index) {
+    while (isRunning && !signal.aborted) {
+      const own = replicas[index % replicas.length]
+      const { id } = await post(own, '/orders')
+      if (id) claims.set(id, [])
+      // Most customers give their replica a head start, or the distant one would never win.
+      const send = (replica) => sleep(replica === own ? 0 : index * 60).then(() => confirm(replica, id))
+      while (id && !(await Promise.all(replicas.map(send))).includes(true) && !signal.aborted) await sleep(100)
+      await sleep(100)
+    }
+  }
+  const ended = Promise.all([0, 1, 2, 3, 4, 5].map(customer))
+  return {
+    statuses,
+    claims,
+    async servedByAll() {
+      confirmedBy.clear()
+      const isServed = () => replicas.every((replica) => confirmedBy.has(replica))
+      await eventually('every replica has confirmed an order', isServed, PATIENCE_MS)
+    },
+    stop() {
+      isRunning = false
+      return ended
+    },
+  }
+}
+
+test('three replicas serve orders and run their job through a deploy, a crash and a restart', async (t) => {
+  const replicas = await Promise.all([startReplica(), startReplica(), startReplica(distant.port)])
+  const everyReplica = [...replicas]
+  const replace = async (index) => {
+    replicas[index] = await startReplica(index === 2 ? distant.port : postgres.port)
+    everyReplica.push(replicas[index])
+  }
+  const reported = () =>
+    everyReplica.flatMap((replica) =>
+      [...replica.stdout().matchAll(/"plannedAt":"([^"]+)","msg":"wrote/g)].map(([, time]) => Date.parse(time)),
+    )
+  const reportAfter = (time) => eventually('a report', () => reported().some((each) => each > time), PATIENCE_MS)
+  await postgres.sql(`
+    CREATE TABLE writes (id uuid);
+    CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
+      AS 'BEGIN INSERT INTO writes VALUES (NEW.id); RETURN NEW; END';
+    CREATE TRIGGER note AFTER UPDATE OF confirmed_at ON orders FOR EACH ROW EXECUTE FUNCTION note()`)
+  const customers = startCustomers(replicas, t.signal)
+  await Promise.all([customers.servedByAll(), reportAfter(0)])
+
+  for (const [index, old] of [...replicas].entries()) {
+    await replace(index)
+    // The old replica still gets requests while it shuts down, as behind a load balancer.
+    replicas.push(old)
+    await terminate(old, index === 0 ? 'SIGINT' : 'SIGTERM')
+    replicas.pop()
+  }
+  await customers.servedByAll()
+
+  replicas[0].process.kill('SIGKILL')
+  await replace(0)
+  await Promise.all([customers.servedByAll(), reportAfter(Date.now())])
+
+  await postgres.stopNow()
+  await sleep(2.5 * PERIOD_MS)
+  await postgres.start()
+  const restartedAt = Date.now()
+  await Promise.all([customers.servedByAll(), reportAfter(restartedAt)])
+  await customers.stop()
+
+  const [first, last] = [Math.min(...reported()), Math.max(...reported())]
+  const planned = Array.from({ length: (last - first) / PERIOD_MS + 1 }, (_, index) => first + index * PERIOD_MS)
+  const written = (await postgres.sql('SELECT extract(epoch FROM planned_at) * 1000 FROM reports')).map(Number)
+  const isAlerted = (time) =>
+    alerts.some(({ plannedAt, count = 1 }) => {
+      const latest = Date.parse(plannedAt)
+      return time <= latest && time > latest - count * PERIOD_MS
+    })
+  const unexplained = () => planned.filter((time) => !written.includes(time) && !isAlerted(time))
+  await eventually('every time has run or is reported', () => unexplained().length === 0, PATIENCE_MS).catch(() =>
+    assert.fail(
+      `no run and no alert for ${unexplained().map((time) => new Date(time).toISOString())}: ${JSON.stringify(alerts)}`,
+    ),
+  )
+  assert.ok(
+    planned.some((time) => !written.includes(time)),
+    'the outage must cost a planned time',
+  )
+  // Only a retry may repeat a time, after a fault that came between the write and its record.
+  const attempts = everyReplica.flatMap((replica) => replica.stdout().match(/"attempt":.*"msg":"wrote/g) ?? [])
+  assert.deepEqual(attempts, [...new Set(attempts)])
+
+  assert.deepEqual(await postgres.sql('SELECT id FROM writes GROUP BY id HAVING count(*) > 1'), [])
+  assert.deepEqual(await postgres.sql('SELECT count(*) FROM writes'), [String(customers.claims.size)])
+  assert.deepEqual(
+    [...customers.claims.values()].filter(({ length }) => length > 1),
+    [],
+  )
+  assert.deepEqual(
+    [...customers.statuses].filter((status) => ![200, 201, 409, 500, 503].includes(status)),
+    [],
+  )
+
+  const get = (path, password) =>
+    fetch(`${replicas[0].url}/admin/${path}`, {
+      headers: password && { authorization: `Basic ${btoa(`admin:${password}`)}` },
+    })
+  for (const path of ['jobs', 'metrics'])
+    for (const password of [undefined, 'wrong']) assert.equal((await get(path, password)).status, 401)
+  assert.match(await (await get('jobs', 'sesame')).text(), /Orders[\s\S]*report/)
+  assert.match(await (await get('metrics', 'sesame')).text(), /^holdfast_lease_acquired_total [1-9]/m)
+
+  await Promise.all(replicas.map((replica) => terminate(replica)))
+  const statements = readSpans(spansFile).filter(({ statement }) => statement)
+  assert.deepEqual(
+    statements.filter(({ statement }) => !/\b(?:orders|reports)\b/.test(statement)),
+    [],
+  )
+  const pathsOf = (pattern) => [
+    ...new Set(statements.filter(({ statement }) => pattern.test(statement)).map(({ path }) => path.join())),
+  ]
+  assert.deepEqual(pathsOf(/^UPDATE/i), ['POST,holdfast.hold'])
+  assert.deepEqual(pathsOf(/^INSERT INTO reports/), ['holdfast.hold'])
+})
+
+test('the guide quotes the shutdown that the example has', () => {
+  const blocks = codeBlocks('', readFileSync(join(ROOT, 'docs/guides/production.md'), 'utf8'))
+  const { code } = blocks.find((block) => block.code.includes('shutDown'))
+  assert.ok(readFileSync(join(cwd, 'server.js'), 'utf8').includes(code))
+})
