@@ -6,7 +6,6 @@ import { readdirSync, writeFileSync } from 'node:fs'
 import { basename, join, relative, resolve, sep } from 'node:path'
 import { type BuildOptions, build, type Plugin } from 'esbuild'
 import { BUNDLED_DRIVERS } from '../src/connect/drivers.js'
-import { isInLibrary } from './commonjs.js'
 import { licenseNotices } from './licenses.js'
 
 /** Has the same depth as `dist/src/cli`, so that relative paths to package.json work in both. */
@@ -24,17 +23,28 @@ export const BUNDLE_OPTIONS = {
   logLevel: 'warning',
 } as const satisfies BuildOptions
 
-/** Makes a program load the package's CommonJS modules, instead of containing another copy of the library. */
-const shareLibrary = (root: string): Plugin => ({
+/** `file` is relative to `dist/src`. */
+const isInLibrary = (file: string): boolean => !['..', 'cli', 'torture'].includes(file.split(sep)[0] ?? '')
+
+/** Makes a program load the CommonJS build, instead of containing another copy. Adds its imports to `internals`. */
+const shareLibrary = (root: string, internals: Set<string>): Plugin => ({
   name: 'share-library',
-  setup: (plugin) =>
-    plugin.onResolve({ filter: /^\./ }, ({ path, resolveDir }) => {
+  setup(plugin) {
+    plugin.onResolve({ filter: /^\./ }, ({ path, resolveDir, namespace }) => {
+      if (namespace === 'library') return { path, external: true }
       const file = relative(join(root, 'dist/src'), resolve(resolveDir, path))
-      return isInLibrary(file) ? { path: `../../cjs/${file.replaceAll(sep, '/')}`, external: true } : undefined
-    }),
+      return isInLibrary(file) ? { path: file.replaceAll(sep, '/'), namespace: 'library' } : undefined
+    })
+    plugin.onLoad({ filter: /./, namespace: 'library' }, ({ path }) => {
+      internals.add(path)
+      return { contents: `module.exports = require('../cjs/internal.js')['${path}']` }
+    })
+  },
 })
 
-export async function bundle(root: string): Promise<void> {
+/** Returns the library's modules that the programs expect in `cjs/internal.js`. */
+export async function bundle(root: string): Promise<Set<string>> {
+  const internals = new Set<string>()
   const compiled = join(root, 'dist/src/cli')
   // The programs find each other with `new URL('./name-main.js', import.meta.url)`, so they share a directory.
   const programs = readdirSync(compiled).filter((file) => file.endsWith('-main.js'))
@@ -59,7 +69,7 @@ export async function bundle(root: string): Promise<void> {
     build({
       ...programOptions,
       entryPoints: torture,
-      plugins: [shareLibrary(root)],
+      plugins: [shareLibrary(root, internals)],
     }),
     // Each driver is a separate file, which is read only when its store is used.
     build({
@@ -87,4 +97,5 @@ export async function bundle(root: string): Promise<void> {
   writeFileSync(join(root, OUTPUT_DIRECTORY, 'THIRD-PARTY-LICENSES.txt'), licenseNotices(inputs))
   // Overrides the package's `"type": "module"`.
   writeFileSync(join(root, OUTPUT_DIRECTORY, 'package.json'), '{ "type": "commonjs" }\n')
+  return internals
 }

@@ -1,10 +1,10 @@
-/** Runs after compilation: removes stale output, then builds the bundles, CommonJS files and manual page. */
+/** Runs after compilation: removes stale output, then builds the CLI, the library and the manual page. */
 import { chmodSync, existsSync, readdirSync, readFileSync, rmdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { renderManualPage } from '../src/cli/parser/man.js'
 import { bundle } from './bundle.js'
-import { buildCommonJs } from './commonjs.js'
+import { copyDeclarations } from './declarations.js'
 import { buildLibrary } from './library.js'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
@@ -30,6 +30,7 @@ const { bin, man, version } = JSON.parse(readFileSync(join(root, 'package.json')
 }
 
 sweep('.')
-await Promise.all([bundle(root), buildLibrary(root), buildCommonJs(root)])
+await buildLibrary(root, await bundle(root))
+copyDeclarations(root)
 for (const file of Object.values(bin)) chmodSync(join(root, file), 0o755)
 writeFileSync(join(root, man), renderManualPage(version))

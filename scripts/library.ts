@@ -1,13 +1,13 @@
 /**
- * Merges the compiled library into a few shared files, which Node.js imports. Loading a module costs more than parsing
- * it (`npm run bench import`). Bundlers still get the separate modules, so that they can drop the unused ones.
+ * Merges the compiled library into a few shared files, because loading a module costs more than parsing it
+ * (`npm run bench import`). Node.js and bundlers get ES modules. The CommonJS build is for loaders that cannot require
+ * an ES module, such as Jest's.
  */
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { basename, join, relative, resolve, sep } from 'node:path'
-import { build, type Plugin } from 'esbuild'
-
-/** Has the same depth as `dist/src/runtime`, so that relative paths to package.json work in both. */
-const OUTPUT_DIRECTORY = 'dist/bundle/lib'
+import { copyFileSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import { basename, join, resolve } from 'node:path'
+import { build, type Plugin, transform } from 'esbuild'
+import { dropUnusedChunks, joinCore } from './chunks.js'
+import { publicModules } from './public-modules.js'
 
 const OPTIONS = {
   bundle: true,
@@ -19,33 +19,10 @@ const OPTIONS = {
   logLevel: 'warning',
 } as const
 
-/**
- * esbuild writes one chunk for each set of entry points. If all other modules import the whole core, it is not divided.
- * The core here includes the small helpers that Redis shares with other stores, which would each be a chunk.
- */
-async function joinCore(root: string): Promise<Plugin> {
-  const index = join(root, 'dist/src/index.js')
-  const redis = join(root, 'dist/src/stores/redis')
-  const entryPoints = [index, `${redis}.js`]
-  const { metafile } = await build({ ...OPTIONS, absWorkingDir: root, entryPoints, outdir: 'unused', metafile: true })
-  const core = Object.keys(metafile.inputs)
-    .map((path) => resolve(root, path))
-    .filter((path) => !path.startsWith(redis) && path !== index)
-  const importing = (paths: readonly string[]) => paths.map((path) => `import ${JSON.stringify(path)}\n`).join('')
-  return {
-    name: 'join-core',
-    setup: (plugin) =>
-      plugin.onLoad({ filter: /\.js$/ }, ({ path }) => {
-        if (core.includes(path)) return undefined
-        const code = readFileSync(path, 'utf8')
-        return { contents: path === index ? code + importing(core) : importing([index]) + code }
-      }),
-  }
-}
-
-/** Older versions of Bun and Deno lack `getBuiltinModule`. */
+/** Older versions of Bun and Deno lack `getBuiltinModule`. webpack rewrites direct calls of `createRequire`. */
 const LOAD_BUILTIN = `import __module from "node:module";
-var __builtin = (id) => globalThis.process?.getBuiltinModule?.(id) ?? __module.createRequire(import.meta.url)(id);
+var __builtin = (id) =>
+  globalThis.process?.getBuiltinModule?.(id) ?? Reflect.get(__module, "createRequire")(import.meta.url)(id);
 `
 
 /** Importing these modules runs all of their lazy getters, which load Web Crypto, file streams and more. */
@@ -57,33 +34,75 @@ function requireBuiltins(code: string): string {
   return changed === code ? code : LOAD_BUILTIN + changed
 }
 
-export async function buildLibrary(root: string): Promise<void> {
-  const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
-    exports: Record<string, string | { module: string; default: string }>
-  }
-  const outdir = join(root, OUTPUT_DIRECTORY)
-  // An ES module has no `require`, which these files call.
-  const keepCommonJs: Plugin = {
+/** esbuild can divide only ES modules into chunks, so each chunk is converted afterwards. */
+async function toCommonJs(code: string): Promise<string> {
+  const result = await transform(code, {
+    platform: 'node',
+    format: 'cjs',
+    target: OPTIONS.target,
+    banner: "'use strict';",
+    define: { 'import.meta.url': 'undefined' },
+    supported: { 'dynamic-import': false },
+    minifyWhitespace: true,
+    lineLimit: 120,
+    logLevel: OPTIONS.logLevel,
+  })
+  return result.code
+}
+
+/** Copies the `.cjs` files instead of merging them, because they call `require`, which an ES module lacks. */
+function keepCommonJs(outdir: string): Plugin {
+  const sources = new Map<string, string>()
+  return {
     name: 'keep-commonjs',
     setup: (plugin) =>
-      plugin.onResolve({ filter: /\.cjs$/ }, ({ path, resolveDir }) => ({
-        path: relative(outdir, resolve(resolveDir, path)).replaceAll(sep, '/'),
-        external: true,
-      })),
+      plugin.onResolve({ filter: /^\..*\.cjs$/ }, ({ path, resolveDir }) => {
+        const [source, name] = [resolve(resolveDir, path), basename(path)]
+        if ((sources.get(name) ?? source) !== source) throw new Error(`two files are named ${name}; rename one`)
+        sources.set(name, source)
+        copyFileSync(source, join(outdir, name))
+        return { path: `./${name}`, external: true }
+      }),
   }
-  const { outputFiles } = await build({
-    ...OPTIONS,
-    absWorkingDir: root,
-    entryPoints: Object.values(exports).flatMap((entry) =>
-      typeof entry === 'string' ? [] : { in: entry.module, out: basename(entry.default, '.js') },
-    ),
-    outdir,
-    splitting: true,
-    // Otherwise `"sideEffects": false` removes the imports that `joinCore` adds.
-    ignoreAnnotations: true,
-    plugins: [keepCommonJs, await joinCore(root)],
-  })
-  rmSync(outdir, { recursive: true, force: true })
-  mkdirSync(outdir, { recursive: true })
-  for (const { path, text } of outputFiles) writeFileSync(path, requireBuiltins(text))
+}
+
+/** `internals` are the modules that torture imports, relative to `dist/src`. It gets them from `cjs/internal.js`. */
+export async function buildLibrary(root: string, internals: ReadonlySet<string>): Promise<void> {
+  const compiled = join(root, 'dist/src')
+  const options = { ...OPTIONS, absWorkingDir: root }
+  const entries = publicModules(root).map(({ name, path }) => ({ in: join(compiled, `${path}.js`), out: name }))
+  const chunking = await joinCore(root, options)
+
+  /** The output has the same depth as `dist/src/runtime`, so that relative paths work in both. */
+  async function merge(
+    name: string,
+    privateEntry: { in: string; out: string },
+    convert: (code: string) => string | Promise<string>,
+  ): Promise<void> {
+    const outdir = join(root, 'dist/bundle', name)
+    mkdirSync(outdir, { recursive: true })
+    const { outputFiles } = await build({
+      ...options,
+      entryPoints: [...entries, privateEntry],
+      outdir,
+      splitting: true,
+      // Otherwise `"sideEffects": false` removes the imports that `joinCore` adds.
+      ignoreAnnotations: true,
+      plugins: [keepCommonJs(outdir), chunking],
+    })
+    await Promise.all(
+      outputFiles.map(async ({ path, text }) => writeFileSync(path, await convert(dropUnusedChunks(text)))),
+    )
+  }
+
+  const internal = join(compiled, 'internal.js')
+  const reexports = [...internals].toSorted().map((file) => `export * as '${file}' from './${file}'\n`)
+  writeFileSync(internal, reexports.join(''))
+  await Promise.all([
+    merge('lib', { in: join(compiled, 'thread/worker/main.js'), out: 'heartbeat-thread' }, requireBuiltins),
+    merge('cjs', { in: internal, out: 'internal' }, toCommonJs),
+  ])
+  rmSync(internal)
+  // Overrides the package's `"type": "module"`.
+  writeFileSync(join(root, 'dist/bundle/cjs/package.json'), '{ "type": "commonjs" }\n')
 }

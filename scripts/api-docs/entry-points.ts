@@ -24,13 +24,13 @@ export interface Api {
 export function readEntryPoints(root: string): Api {
   const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
     name: string
-    exports: Record<string, { module: string }>
+    exports: Record<string, { types: { default: string } }>
   }
   const files = Object.entries(manifest.exports)
     .filter(([subpath]) => subpath !== './package.json')
     .map(([subpath, target]) => ({
       name: manifest.name + subpath.slice(1),
-      file: join(root, target.module.replace(/\.js$/, '.d.ts')),
+      file: join(root, target.types.default),
     }))
   const program = ts.createProgram(
     files.map(({ file }) => file),

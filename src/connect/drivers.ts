@@ -41,7 +41,7 @@ export const orRegister = (name: string): string =>
     cli: '',
   })
 
-/** The path is valid from `dist/src/runtime`, `dist/cjs/runtime` and both directories in `dist/bundle`. */
+/** The path is valid from `dist/src/runtime` and from each directory in `dist/bundle`. */
 export function bundledDriver(name: (typeof BUNDLED_DRIVERS)[number]): unknown {
   const manifest = loadOptionalModule('../../../package.json') as { name?: string } | undefined
   // In an application's bundle, the same relative path would lead to an unrelated directory.

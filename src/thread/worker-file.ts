@@ -10,11 +10,11 @@ import { describeValue } from '../util/validate.js'
 
 export const SERVE_ADVICE = 'the workerFile must call serveHeartbeatThread(), and do nothing else if that returns true'
 
-/** Both builds run the ES module. The paths are valid from their `runtime` directories and from the CLI bundle. */
+/** Both builds run the ES module. The paths are valid from `dist/src/runtime` and each directory in `dist/bundle`. */
 export function installedWorkerFile(): string {
   const manifest = loadOptionalModule('../../../package.json') as { name?: string } | undefined
   // In an application's bundle, the same relative path would lead to an unrelated directory.
-  const file = manifest?.name === 'holdfast' && resolveOptionalModule('../../src/thread/worker/main.js')
+  const file = manifest?.name === 'holdfast' && resolveOptionalModule('../../bundle/lib/heartbeat-thread.js')
   if (file) return file
   throw new LeaseError(
     'ERR_LEASE_UNSUPPORTED',

@@ -23,7 +23,7 @@ test('a page defines the types that its signatures mention, and omits what calle
   writeFiles(root, {
     'package.json': JSON.stringify({
       name: 'p',
-      exports: { '.': { module: './a.js' }, './b': { module: './b.js' } },
+      exports: { '.': { types: { default: './a.d.ts' } }, './b': { types: { default: './b.d.ts' } } },
     }),
     'a.d.ts': "export { open, type Open, type Handle } from './inner.js'",
     'b.d.ts': "export declare const handle: import('./inner.js').Handle",

@@ -151,7 +151,7 @@ test('attaching a file that is not a database gives the usual result code', () =
 const ROUNDS = 30
 const WORKER = `
   const { appendFileSync } = require('node:fs')
-  const store = require('./cjs/stores/sqlite.js').sqliteStore({ path: 'shared.db' })
+  const store = require('./cjs/sqlite.js').sqliteStore({ path: 'shared.db' })
   const leases = require('./cjs/index.js').createLeases(store, { ttlMs: 60000 })
   const addons = () => Object.keys(require.cache).filter((file) => file.endsWith('.node'))
   leases.run('k\\0ey', async () => {}).then(() => process.send(addons()))
@@ -177,7 +177,7 @@ test('each installation picks its driver, and the three drivers share a file and
       { node: join(toolchainBin('node24'), 'node'), flags: [], packages: both, addon: /^$/ },
     ].map(async ({ node, flags, packages, addon }, index) => {
       const home = writeFiles(join(directory, `worker-${index}`), { 'main.cjs': WORKER })
-      cpSync(join(ROOT, 'dist/cjs'), join(home, 'cjs'), { recursive: true })
+      cpSync(join(ROOT, 'dist/bundle/cjs'), join(home, 'cjs'), { recursive: true })
       for (const name of packages) linkPackage(home, name)
       const child = spawn(node, [...flags, join(home, 'main.cjs')], { cwd: directory, stdio: ['ignore', 2, 2, 'ipc'] })
       t.after(() => child.kill('SIGKILL'))

@@ -1,7 +1,7 @@
 /** The contents of the tarball, and small projects that use it. */
 
 import assert from 'node:assert/strict'
-import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
@@ -79,9 +79,9 @@ describe('the tarball', () => {
     const allowed = [
       /^(?:package\.json|README\.md|CHANGELOG\.md|LICENSE|examples\/.+|results\/[\w-]+\.md)$/,
       /^docs\/(?!internals\/).+\.(?:md|png|svg)$/,
-      /^dist\/(?:src|cjs)\/(?!cli\/).+\.(?:c?js|d\.m?ts)$/,
-      /^dist\/(?:cjs|bundle\/cli)\/package\.json$/,
-      /^dist\/bundle\/lib\/[\w-]+\.js$/,
+      /^dist\/types\/(?!cli\/).+\.d\.m?ts$/,
+      /^dist\/(?:types|bundle\/cjs|bundle\/cli)\/package\.json$/,
+      /^dist\/bundle\/(?:lib|cjs)\/[\w-]+\.c?js$/,
       /^dist\/bundle\/cli\/report\/page\.(?:js|css)$/,
       /^dist\/bundle\/cli\/(?:[\w-]*main\.js|drivers\/\w+\.js|holdfast\.1|THIRD-PARTY-LICENSES\.txt)$/,
     ]
@@ -89,6 +89,12 @@ describe('the tarball', () => {
       packed.files.filter((file) => !allowed.some((pattern) => pattern.test(file))),
       [],
     )
+  })
+
+  test('unpacks to at most 10 MB in 600 files', () => {
+    const bytes = packed.files.reduce((sum, file) => sum + statSync(join(installed, file)).size, 0)
+    assert.ok(bytes <= 10_000_000, `${bytes} bytes`)
+    assert.ok(packed.files.length <= 600, `${packed.files.length} files`)
   })
 
   test('has every page that its manual links to, unless the paragraph refers to the repository', () => {
@@ -386,6 +392,25 @@ describe('bundles', () => {
     assert.equal(await node(['build.cjs', consumerTool('webpack')], cwd), 'webpack compiled successfully\n')
     for (const file of ['dist/esm.js', 'dist/cjs.js']) assert.equal(await node([file], cwd), `${EXPECTED}\n`)
   })
+
+  // The core would add about 180 kB.
+  for (const [name, specifier, maxBytes] of [
+    ['LeaseError', 'holdfast', 6_000],
+    ['checkFence', 'holdfast/fencing', 15_000],
+    ['httpGuard', 'holdfast/fencing', 15_000],
+    ['postgresGuard', 'holdfast/fencing', 30_000],
+  ] as const) {
+    test(`${name} alone is at most ${maxBytes / 1000} kB, and loads`, async () => {
+      const outfile = join(project({}), 'main.mjs')
+      const stdin = {
+        contents: `import { ${name} } from '${specifier}'; console.log(${name} instanceof Function)`,
+        resolveDir: app,
+      }
+      await build({ stdin, bundle: true, minify: true, platform: 'node', format: 'esm', outfile })
+      assert.ok(statSync(outfile).size <= maxBytes, `${statSync(outfile).size} bytes`)
+      assert.equal(await node([outfile], app), 'true\n')
+    })
+  }
 
   test('without a SQLite driver, the message mentions bundling and what to install', async () => {
     await esbuild('cjs', join(directory, 'alone.cjs'))

@@ -1,6 +1,6 @@
 /** A project that has holdfast installed, and runs its programs on Node.js, Bun or Deno. */
 import assert from 'node:assert/strict'
-import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after } from 'node:test'
@@ -46,7 +46,8 @@ export class Project {
     after(() => rmSync(this.#directory, { recursive: true, force: true }))
     mkdirSync(this.#installed, { recursive: true })
     writeFileSync(join(this.#directory, 'package.json'), '{"type":"module","dependencies":{"holdfast":"*"}}')
-    for (const path of ['package.json', 'dist/src', 'dist/bundle'])
+    const { files } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
+    for (const path of ['package.json', ...files.filter((each) => each.startsWith('dist/'))])
       cpSync(join(root, path), join(this.#installed, path), { recursive: true, filter: (file) => !/\.ts$/.test(file) })
     cpSync(join(ROOT, 'node_modules/croner'), join(this.#installed, '../croner'), { recursive: true })
     // The SQLite driver of Node.js 20.

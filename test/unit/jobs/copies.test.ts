@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { createFleet, MINUTE } from '../../support/simulation/fleet.js'
 
-const copy = createRequire(import.meta.url)('../../../cjs/jobs/schedule/index.js')
+const copy = createRequire(import.meta.url)('../../../bundle/cjs/cron.js')
 const NIGHTLY = { cron: '0 2 * * *' }
 
 test('schedules from two copies share the limit, the replica and the check for duplicates', async () => {

@@ -1,0 +1,44 @@
+/**
+ * Decides how the library is divided into files. Node.js loads a few large files fastest, but an application's bundler
+ * drops unused code reliably only by whole files.
+ */
+import { readFileSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import { type BuildOptions, build, type Plugin } from 'esbuild'
+
+const importing = (paths: readonly string[]): string => paths.map((path) => `import ${JSON.stringify(path)}\n`).join('')
+
+/**
+ * esbuild writes one chunk for each set of entry points that reach a module. This plugin adds imports, so that the
+ * modules that most programs need form only two chunks:
+ *
+ * - the base, which is the errors and whatever else the fencing guards share with the core;
+ * - the rest of the core, with the small helpers that Redis shares with other stores.
+ */
+export async function joinCore(root: string, options: BuildOptions): Promise<Plugin> {
+  const reachedFrom = async (...entryPoints: string[]): Promise<string[]> => {
+    const { metafile } = await build({ ...options, entryPoints, outdir: 'unused', metafile: true })
+    return Object.keys(metafile.inputs).map((path) => resolve(root, path))
+  }
+  const index = join(root, 'dist/src/index.js')
+  const redis = join(root, 'dist/src/stores/redis')
+  const [withRedis, guards] = await Promise.all([
+    reachedFrom(index, `${redis}.js`),
+    reachedFrom(join(root, 'dist/src/fencing/index.js')),
+  ])
+  const core = withRedis.filter((path) => !path.startsWith(redis) && path !== index)
+  const base = core.filter((path) => guards.includes(path))
+  return {
+    name: 'join-core',
+    setup: (plugin) =>
+      plugin.onLoad({ filter: /\.js$/ }, ({ path }) => {
+        if (core.includes(path)) return undefined
+        const code = readFileSync(path, 'utf8')
+        if (path === index) return { contents: code + importing(core) }
+        return { contents: importing(guards.includes(path) ? base : [index]) + code }
+      }),
+  }
+}
+
+/** Removes the imports of chunks of which a file uses nothing. Bundlers warn about them, and Node.js loads them. */
+export const dropUnusedChunks = (code: string): string => code.replace(/^import "\.\/chunk-\w+\.js";\n/gm, '')

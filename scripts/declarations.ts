@@ -1,0 +1,27 @@
+/**
+ * Copies the public declarations into a CommonJS directory. Both builds share them, because two declarations of a class
+ * with private members are incompatible types.
+ */
+import { cpSync, readFileSync, writeFileSync } from 'node:fs'
+import { basename, dirname, join } from 'node:path'
+import { publicModules } from './public-modules.js'
+
+/** Returns the given declaration files and all that they import. Paths are relative to `directory`. */
+function reachableDeclarations(directory: string, entries: readonly string[]): Set<string> {
+  const found = new Set(entries)
+  for (const file of found) {
+    const code = readFileSync(join(directory, file), 'utf8').replace(/\/\*\*.*?\*\//gs, '')
+    for (const [, path] of code.matchAll(/["'](\.\.?\/[^"']+)\.js["']/g)) found.add(join(dirname(file), `${path}.d.ts`))
+  }
+  return found
+}
+
+export function copyDeclarations(root: string): void {
+  const source = join(root, 'dist/src')
+  const target = join(root, 'dist/types')
+  const modules = publicModules(root).map(({ path }) => path)
+  const entries = modules.map((path) => `${path}.d.ts`)
+  for (const file of reachableDeclarations(source, entries)) cpSync(join(source, file), join(target, file))
+  for (const path of modules) writeFileSync(join(target, `${path}.d.mts`), `export * from './${basename(path)}.js'\n`)
+  writeFileSync(join(target, 'package.json'), '{ "type": "commonjs" }\n')
+}
