@@ -25,32 +25,18 @@ import { TUNE } from '../specs/tune.js'
 
 export type { CommandSpec, OptionSpec } from '../specs/spec.js'
 
-const MAIN_COMMANDS: readonly CommandSpec[] = [
-  RUN,
-  CRON,
-  JOBS,
-  HISTORY,
-  PAUSE,
-  RESUME,
-  TRIGGER,
-  STOP,
-  DASHBOARD,
-  ELECT,
-  LEADER,
-  ACQUIRE,
-  RENEW,
-  RELEASE,
-  LS,
-  SHOW,
-  REVOKE,
-  DOCTOR,
-  TUNE,
-  SCHEMA,
-  FENCE,
-  SIMULATE,
-  TORTURE,
-  COMPLETION,
-]
+/** The groups of `holdfast --help`. A test compares them with the table in docs/reference/cli.md. */
+export const COMMAND_GROUPS: Readonly<Record<string, readonly CommandSpec[]>> = {
+  'Hold a lease': [RUN, ACQUIRE, RENEW, RELEASE],
+  'Schedule and control jobs': [CRON, PAUSE, RESUME, TRIGGER, STOP],
+  'Monitor jobs': [JOBS, HISTORY, DASHBOARD],
+  'Elect a leader': [ELECT, LEADER],
+  'Inspect or free a key': [LS, SHOW, REVOKE],
+  'Check a store': [DOCTOR, TUNE, TORTURE],
+  'Print SQL': [SCHEMA, FENCE],
+}
+
+const MAIN_COMMANDS = [...Object.values(COMMAND_GROUPS).flat(), SIMULATE, COMPLETION]
 
 export const COMMANDS: readonly CommandSpec[] = [...MAIN_COMMANDS, helpSpec(MAIN_COMMANDS.map(({ name }) => name))]
 

@@ -1,27 +1,33 @@
 import { EXIT_CODES } from '../specs/exit-codes.js'
-import { COMMANDS, type CommandSpec, type OptionSpec } from './commands.js'
+import { COMMAND_GROUPS, COMMANDS, type CommandSpec, type OptionSpec } from './commands.js'
 
 const WIDTH = 100
 
-export const TAGLINE = 'distributed locks that handle crashes, pauses and partitions'
+type Row = readonly [name: string, text: string]
+
+export const TAGLINE = 'locks, scheduled jobs and leader election across hosts'
 
 const withoutOptions = (usage: string): string => usage.replace(/ \[options\]| \(--.*\)| \[args\u2026\]$/g, '')
 
 /** Returns the text of `holdfast --help`. */
 export function formatOverview(): string {
-  const rows = COMMANDS.map(({ usage, summary }): [string, string] => [withoutOptions(usage), summary])
+  const rowOf = ({ usage, summary }: CommandSpec): Row => [withoutOptions(usage), summary]
+  const grouped = Object.values(COMMAND_GROUPS).flat()
+  const others: Row[] = [
+    ...COMMANDS.filter((spec) => !grouped.includes(spec)).map(rowOf),
+    ['holdfast --version', 'print the version'],
+    ['holdfast --licenses', 'print the licences'],
+  ]
+  const left = leftWidth([...grouped.map(rowOf), ...others])
+  const section = (title: string, rows: readonly Row[]) => [`${title}:`, ...formatColumns(rows, left), '']
   return [
     `holdfast: ${TAGLINE}`,
     '',
-    'Usage:',
-    ...formatColumns([
-      ...rows,
-      ['holdfast --version', 'print the version'],
-      ['holdfast --licenses', 'print the licences'],
-    ]),
-    '',
-    'Example:',
+    ...Object.entries(COMMAND_GROUPS).flatMap(([title, specs]) => section(title, specs.map(rowOf))),
+    ...section('Other', others),
+    'Examples:',
     '  holdfast run nightly -- ./backup.sh',
+    "  holdfast cron nightly '30 2 * * *' -- ./backup.sh",
     '',
   ].join('\n')
 }
@@ -54,8 +60,9 @@ function formatFlags({ name, short, value, repeatable }: OptionSpec): string {
   return `${short ? `-${short}, ` : '    '}--${name}${value ? ` ${value}` : ''}${repeatable ? ' …' : ''}`
 }
 
-function formatColumns(rows: readonly (readonly [string, string])[]): string[] {
-  const left = Math.max(...rows.map(([each]) => each.length)) + 4
+const leftWidth = (rows: readonly Row[]): number => Math.max(...rows.map(([each]) => each.length)) + 4
+
+function formatColumns(rows: readonly Row[], left = leftWidth(rows)): string[] {
   return rows.flatMap(([name, text]) =>
     wrap(text, Math.max(WIDTH - left, 30)).map(
       (line, index) => `  ${index === 0 ? name.padEnd(left - 2) : ' '.repeat(left - 2)}${line}`,

@@ -4,6 +4,7 @@ import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { EXIT } from '../../../src/cli/exit.js'
 import { COMMANDS } from '../../../src/cli/parser/commands.js'
+import { formatOverview } from '../../../src/cli/parser/help.js'
 import { EXIT_CODES } from '../../../src/cli/specs/exit-codes.js'
 import { CHILD_VARIABLES, INPUT_VARIABLES } from '../../../src/cli/specs/variables.js'
 
@@ -19,6 +20,14 @@ describe('docs/reference/cli.md', () => {
       .filter((line) => line.startsWith('| ') || /^\|[^-]/.test(line))
       .slice(1)
   }
+  test('groups the commands as the help does', () => {
+    const table = [...page.split('\n## ')[0].matchAll(/^\| (.+?) \| (\[.+) \|$/gm)]
+    const documented = table.map(([, title, commands]) => [title, commands.match(/(?<=`)[a-z]+/g)])
+    const groups = [...formatOverview().matchAll(/^(.+):\n((?: {2}.*\n)+)/gm)]
+    const printed = groups.map(([, title, lines]) => [title, lines.match(/(?<=^ {2}holdfast )[a-z]+/gm)])
+    assert.deepEqual(printed.slice(0, -1), [...documented, ['Other', ['simulate', 'completion', 'help']]])
+    assert.match(formatOverview(), /^holdfast: .*\bjobs\b/)
+  })
   test('lists the same exit codes as the help', () => {
     const expected = EXIT_CODES.map(
       ({ code, commands, meaning }) =>
