@@ -149,3 +149,33 @@ test('wrong arguments get a remedy', async () => {
     assert.match(stderr, message)
   }
 })
+
+for (const locks of ['session', 'table'])
+  for (const lacking of ['tables', 'grants'])
+    test(`postgres, ${locks}: schedules without ${lacking} give one short warning, whose remedy works`, async (t) => {
+      const database = `no_${lacking}_${locks}`
+      const url = `postgres://${encodeURIComponent(ROLE)}@127.0.0.1:${postgres.port}/${database}?locks=${locks}`
+      const apply = async (...flags) =>
+        postgres.sql((await json('schema', '--store', url, ...flags)).join(';\n'), { database })
+      await postgres.sql(`create database ${database}`)
+      if (lacking === 'grants') await apply('--no-grants')
+
+      const warnings = []
+      const leases = await connect(url, { ttlMs: 3_000, onWarning: (warning) => warnings.push(warning) })
+      t.after(() => leases.close())
+      let runs = 0
+      for (const key of ['a', 'b']) schedule(leases, key, { cron: '* * * * * *', timeZone: 'UTC' }, () => runs++)
+      const isReminder = ({ code }) => code === 'HOLDFAST_STORE_FAILING'
+      await eventually('the reminder has come', () => warnings.some(isReminder), 30_000)
+      const denials = warnings.filter(({ message }) => message.includes('permission denied'))
+      assert.equal(denials.filter((warning) => !isReminder(warning)).length, 1, JSON.stringify(warnings))
+      for (const { message } of denials) {
+        assert.match(message, /"holdfast schema --store URL"/)
+        assert.doesNotMatch(message, /grant usage/)
+      }
+      // An error still has the statements.
+      await assert.rejects(leases.tryAcquire('key'), /to run: .*grant usage on schema/)
+
+      await apply()
+      await eventually('a job has run', () => runs > 0, 30_000)
+    })
