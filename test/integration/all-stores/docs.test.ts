@@ -9,6 +9,7 @@
  * - `<!-- exits: N -->`: the last command must exit with N.
  * - `<!-- not run: reason -->`: only type-check. `<!-- not checked: reason -->`: ignore the block.
  * - `<!-- given: code -->`: prepend hidden setup code.
+ * - `<!-- setup: name -->`: surround a program with the hidden code of that name in `SETUPS`.
  * - `<!-- prints: pattern -->`: a line of stdout must match this regular expression.
  * - `<!-- stays up: pattern -->`: the same for a program that runs until it is stopped. Its cron expression is replaced
  *   by one that matches every second. When the line appears, the program gets SIGTERM and must exit with 0.
@@ -31,6 +32,8 @@ import { tmpdir } from 'node:os'
 import { delimiter, dirname, join, relative } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
+import { Leases } from '../../../src/index.js'
+import { consumerTool, run, writeFiles } from '../../support/host/packaging.js'
 import { IS_SAMPLE } from '../../support/host/sample.js'
 import { anchors, type CodeBlock, codeBlocks, everySecond, links } from '../../support/repository/markdown.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
@@ -48,7 +51,37 @@ const NEVER_RUN: readonly (readonly [RegExp, string])[] = [
   [/^(?:npm install && )?npm (?:run \S+|test)(?: |$)/, 'is, or contains, the run that this test belongs to'],
   [/^(?:sudo )?apt(?:-get)? install\b[^&|;]*$/, 'installs packages'],
 ]
-const MARKS = ['not run', 'not checked', 'given', 'exits', 'prints', 'stays up']
+const MARKS = ['not run', 'not checked', 'given', 'setup', 'exits', 'prints', 'stays up']
+
+const LEASES = `import { createLeases } from 'holdfast'
+import { memoryStore } from 'holdfast/memory'
+const leases = createLeases(memoryStore(), {
+  onWarning({ code, message }) {
+    console.error(message)
+    if (/DEADLOCK|AMBIGUOUS|DUPLICATE|SLOT_|ARGUMENT/.test(code)) process.exit(1)
+  },
+})
+`
+const SCHEDULE = `import { schedule } from 'holdfast/cron'\n${LEASES}`
+/** The code before and after the fragments that have a `setup` mark. A warning of misuse fails the example. */
+const SETUPS: Record<string, { readonly before: string; readonly after?: string }> = {
+  leases: { before: LEASES, after: 'await leases.close()' },
+  // For a fragment that starts a schedule and stays up.
+  scheduler: {
+    before: `${SCHEDULE}
+      for (const signal of ['SIGTERM', 'SIGINT']) process.once(signal, () => leases.close({ drainMs: 15_000 }))`,
+  },
+  // The job `invoices` has a schedule and a replica, has succeeded once, and is not due.
+  job: {
+    before: `${SCHEDULE}
+      await leases.once('invoices', { slot: 'first' }, () => {})
+      schedule(leases, 'invoices', { cron: '0 0 29 2 *', timeZone: 'UTC', idlePollMs: 1_000 }, () => {})
+      while (!(await leases.history('invoices'))?.schedule || (await leases.replicas()).length === 0)
+        await new Promise((resolve) => setTimeout(resolve, 20))`,
+    after: 'await leases.close()',
+  },
+}
+const TESTING_GUIDE = 'docs/guides/testing.md'
 const SHELLS = ['bash', 'shell', 'console', 'shell-session', 'zsh', 'terminal']
 
 const pages = new Map(
@@ -168,7 +201,9 @@ function compile(programs: readonly CodeBlock[]): { outputOf(block: CodeBlock): 
   const project = mkdtempSync(join(directory, 'project-'))
   const nameOf = (block: CodeBlock) => `${block.page.replace(/\W/g, '_')}_${block.line}`
   for (const block of programs) {
-    const source = `${block.marks.get('given') ?? ''}\n${codeOf(block)}\nexport {}\n`
+    const name = block.marks.get('setup')
+    const setup = name === undefined ? undefined : (SETUPS[name] ?? assert.fail(`${block.page}: no setup "${name}"`))
+    const source = [setup?.before, block.marks.get('given'), codeOf(block), setup?.after, 'export {}\n'].join('\n')
     writeFileSync(join(project, `${nameOf(block)}.m${block.language}`), source)
   }
   // The examples only need this module to be declared.
@@ -192,8 +227,8 @@ function compile(programs: readonly CodeBlock[]): { outputOf(block: CodeBlock): 
 }
 
 /** A sample runs only the README, the introduction and the guides. It still type-checks every page. */
-const isRun = ({ page, marks }: CodeBlock) =>
-  !marks.has('not run') && !(IS_SAMPLE && /^docs\/(?!guides)\w+\//.test(page))
+const isInSample = ({ page }: CodeBlock) => !/^docs\/(?!guides)\w+\//.test(page)
+const isRun = (block: CodeBlock) => !block.marks.has('not run') && (!IS_SAMPLE || isInSample(block))
 const isProgram = (block: CodeBlock) => ['ts', 'js'].includes(block.language) && !block.marks.has('not checked')
 
 describe('every block of code in the documentation', () => {
@@ -210,7 +245,9 @@ describe('every block of code in the documentation', () => {
   test('that starts a schedule must be seen to run its job', () => {
     // The times in a crontab file cannot be replaced here. `test/local/cli/cron-file.test.ts` runs such files.
     const schedules = blocks.filter((block) => /\bschedule\(leases,|^holdfast cron (?!--file)/m.test(block.code))
-    const unobserved = schedules.filter((block) => !block.marks.has('stays up') || block.marks.has('not run'))
+    const unobserved = schedules
+      .filter((block) => block.page !== TESTING_GUIDE) // Its tests run below, and assert what the job did.
+      .filter((block) => !block.marks.has('stays up') || block.marks.has('not run'))
     assert.ok(schedules.some((block) => block.page === 'README.md'))
     assert.deepEqual(
       unobserved.map(({ page, line }) => `${page}:${line}`),
@@ -235,6 +272,55 @@ describe('every block of code in the documentation', () => {
       })
     }
   })
+})
+
+/** Returns the names that no program in the sample shows. Comments and hidden code do not count. */
+function withoutExample(names: readonly string[], usage: (name: string) => string, all = blocks): string[] {
+  const programs = all.filter((block) => isProgram(block) && isInSample(block) && !block.marks.has('not run'))
+  const code = programs.map((block) => block.code.replace(/(?:^| )\/\/ .*/gm, '')).join('\n')
+  return names.filter((name) => !new RegExp(usage(name)).test(code))
+}
+const asMethod = (name: string) => `\\bleases\\.${name}\\(`
+
+describe('an example that is run', () => {
+  test('calls every public method of Leases', () => {
+    const methods = Object.getOwnPropertyNames(Leases.prototype).filter((name) => name !== 'constructor')
+    assert.ok(methods.includes('triggerJob'))
+    assert.deepEqual(withoutExample(methods, asMethod), [])
+  })
+
+  test('sets each common option of a job', () => {
+    const options =
+      'timeZone retries onAlert onError onWarning recordErrors maxHoldMs catchUpMs jitterMs skipWhileRunning'
+    assert.deepEqual(
+      withoutExample([...options.split(' '), 'maxRunningJobs'], (name) => `\\b${name}(?::|,| })`),
+      [],
+    )
+    assert.deepEqual(
+      withoutExample(['@every'], (name) => `cron: '${name} `),
+      [],
+    )
+  })
+
+  test('control: is not a comment, hidden code, or a block that is not run', () => {
+    const page = [
+      '<!-- given: leases.hidden() -->\n```js\nleases.shown() // leases.comment()\n```',
+      '<!-- not run: planted -->\n```js\nleases.skipped()\n```\n',
+    ].join('\n\n')
+    const names = ['hidden', 'comment', 'skipped']
+    assert.deepEqual(withoutExample(['shown', ...names], asMethod, codeBlocks('planted.md', page)), names)
+  })
+})
+
+test('the tests of the testing guide pass in Vitest', async () => {
+  const guide = blocks.flatMap((block) => (block.page === TESTING_GUIDE && isProgram(block) ? block.code : [])).join('')
+  assert.match(guide, /schedule\(leases,.*retries.*onAlert/)
+  const cwd = writeFiles(join(directory, 'vitest'), { 'package.json': '{}', 'guide.test.js': guide })
+  // Linked only here, because the compiler would check its declarations along with the examples.
+  mkdirSync(join(cwd, 'node_modules'))
+  symlinkSync(consumerTool('vitest'), join(cwd, 'node_modules/vitest'))
+  const { stdout } = await run(consumerTool('.bin/vitest'), ['run', '--reporter=json', '--testTimeout=60000'], cwd)
+  assert.equal(JSON.parse(stdout).numPassedTests, guide.match(/^test\(/gm)?.length)
 })
 
 test('the @example blocks in the source type-check', () => {
