@@ -14,6 +14,8 @@
  * - `<!-- stays up: pattern -->`: the same for a program that runs until it is stopped. Its cron expression is replaced
  *   by one that matches every second. When the line appears, the program gets SIGTERM and must exit with 0.
  *   A `ts` or `js` block must do the same on SIGINT.
+ *
+ * A program that listens for SIGTERM runs beside an HTTP server.
  */
 import assert from 'node:assert/strict'
 import { spawn, spawnSync } from 'node:child_process'
@@ -81,6 +83,9 @@ const SETUPS: Record<string, { readonly before: string; readonly after?: string 
     after: 'await leases.close()',
   },
 }
+/** Most replicas are web servers. A signal listener replaces the default exit, so an example must exit itself. */
+const SERVER = "(await import('node:http')).createServer().listen(0, '127.0.0.1');"
+const handlesShutdown = (block: CodeBlock) => block.code.includes("'SIGTERM'")
 const TESTING_GUIDE = 'docs/guides/testing.md'
 const SHELLS = ['bash', 'shell', 'console', 'shell-session', 'zsh', 'terminal']
 
@@ -203,7 +208,8 @@ function compile(programs: readonly CodeBlock[]): { outputOf(block: CodeBlock): 
   for (const block of programs) {
     const name = block.marks.get('setup')
     const setup = name === undefined ? undefined : (SETUPS[name] ?? assert.fail(`${block.page}: no setup "${name}"`))
-    const source = [setup?.before, block.marks.get('given'), codeOf(block), setup?.after, 'export {}\n'].join('\n')
+    const before = [handlesShutdown(block) ? SERVER : '', setup?.before, block.marks.get('given')]
+    const source = [...before, codeOf(block), setup?.after, 'export {}\n'].join('\n')
     writeFileSync(join(project, `${nameOf(block)}.m${block.language}`), source)
   }
   // The examples only need this module to be declared.
@@ -253,6 +259,18 @@ describe('every block of code in the documentation', () => {
       unobserved.map(({ page, line }) => `${page}:${line}`),
       [],
     )
+  })
+
+  test('that shuts down is run, and leaves a TTL of 10 s within 30 s', () => {
+    const shutdowns = blocks.filter((block) => isProgram(block) && handlesShutdown(block))
+    assert.ok(shutdowns.some((block) => block.page === 'README.md'))
+    assert.deepEqual(
+      shutdowns.filter((block) => !isRun(block)),
+      [],
+    )
+    for (const { page, code } of blocks)
+      for (const [, ms] of code.matchAll(/close\(\{ drainMs: ([\d_]+)/g))
+        assert.ok(Number(ms.replaceAll('_', '')) + 10_000 < 30_000, `${page}: drainMs is ${ms}`)
   })
 
   for (const block of blocks.filter((each) => each.language === 'sh' && isRun(each))) {
@@ -389,6 +407,17 @@ describe('controls: this test can fail', () => {
   test('a program that stays up but does not shut down', async () => {
     const abrupt = only("<!-- stays up: ran -->\n```sh\nsh -c 'echo ran; exec sleep 60'\n```\n")
     assert.match((await problemInShell(abrupt)) ?? '', /ended with SIGTERM, not 0/)
+  })
+  test('a shutdown that leaves a server running', async () => {
+    const lingering = only(`<!-- setup: leases -->
+<!-- stays up: ran -->
+\`\`\`js
+process.once('SIGTERM', () => leases.close().then(() => setTimeout(process.exit, 100, 70).unref()))
+console.log('ran')
+\`\`\`
+`)
+    const program = compile([lingering]).outputOf(lingering)
+    assert.match((await problemRunning(lingering, process.execPath, [program])) ?? '', /ended with 70, not 0/)
   })
   test('a link to a page or a heading that is not there', () => {
     const planted = new Map([['docs/a.md', '# A b, `c`\n[x](b.md) [y](#a-b-c) [z](#d) [r](../README.md)\n']])
