@@ -40,7 +40,7 @@ async function shutDown() {
   const finished = Promise.all([once(server.close(), 'close'), report.stop()])
   await Promise.race([finished, sleep(15_000)])
   // 2. Abort what is left. Work that ignores its signal keeps its key for up to one TTL, 10 s.
-  await leases.close().catch((error) => logger.error(error))
+  await Promise.race([leases.close().catch((error) => logger.error(error)), sleep(11_000)])
   // 3. End the pool last, because releasing a key needs it. A query that hangs must not delay the exit.
   await Promise.race([Promise.all([finished, pool.end()]), sleep(1_000)])
   logger.info('stopped')

@@ -46,7 +46,7 @@ export const isSampled = matcher([
   /^integration\/(?:mysql|postgres)\/every-step\./,
   /^integration\/redis\/plain-key-deploy\./,
   /^matrix\/mysql\./,
-  /^package\/(?:bundled-application|nestjs|nextjs|tarball)\./,
+  /^package\/(?:bundled-application|nestjs|nextjs|production|tarball)\./,
   /^simulation\/(?:job-health|mutants|schedules)\./,
   /^system\/platforms\/quick-tests\./,
 ])

@@ -11,6 +11,8 @@ import { cliFixture, eventually } from '../support/cli/fixture.js'
 import { unpack } from '../support/frameworks/project.js'
 import { readSpans, tracedEnv } from '../support/frameworks/spans.js'
 import { consumerTool, pack, ROOT } from '../support/host/packaging.js'
+import { IS_SAMPLE } from '../support/host/sample.js'
+import { TESTS_A_DEADLINE } from '../support/host/stalls.js'
 import { relay } from '../support/network/relay.js'
 import { codeBlocks } from '../support/repository/markdown.js'
 import { postgresServer } from '../support/servers/postgres.js'
@@ -65,6 +67,25 @@ async function terminate(replica, signal = 'SIGTERM') {
   assert.equal(stderr, '')
 }
 
+const post = ({ url }, path) => fetch(url + path, { method: 'POST' })
+
+async function until(statement) {
+  for (const deadline = Date.now() + PATIENCE_MS; (await postgres.sql(statement)).length === 0; await sleep(20))
+    assert.ok(Date.now() < deadline, statement)
+}
+
+/** Keeps a confirmation in flight until the replica has stopped listening. */
+async function terminateDuringRequest(replica, signal) {
+  const { id } = await (await post(replica, '/orders')).json()
+  const lock = await postgres.leaveUncommitted(`SELECT FROM orders WHERE id = '${id}' FOR UPDATE`)
+  const confirmation = post(replica, `/orders/${id}/confirm`).then((response) => response.json(), String)
+  await until("SELECT FROM pg_stat_activity WHERE wait_event = 'transactionid' AND query ILIKE 'UPDATE%orders%'")
+  const terminated = terminate(replica, signal)
+  while (await fetch(`${replica.url}/healthz`).then(Boolean, () => false)) await sleep(20)
+  await lock.rollBack()
+  assert.deepEqual((await Promise.all([confirmation, terminated]))[0], { result: 'confirmed' })
+}
+
 /** Sends each order's confirmation to every replica at once, and repeats it until one says that it is done. */
 function startCustomers(replicas, signal) {
   /** For each order, the replicas that claim to have confirmed it. */
@@ -72,13 +93,13 @@ function startCustomers(replicas, signal) {
   const confirmedBy = new Set()
   const statuses = new Set()
   let isRunning = true
-  async function post({ url }, path) {
-    const response = await fetch(url + path, { method: 'POST' }).catch(() => null)
+  async function call(replica, path) {
+    const response = await post(replica, path).catch(() => null)
     if (response) statuses.add(response.status)
     return (await response?.json().catch(() => null)) ?? {}
   }
   async function confirm(replica, id) {
-    const { result } = await post(replica, `/orders/${id}/confirm`)
+    const { result } = await call(replica, `/orders/${id}/confirm`)
     if (result === 'confirmed') {
       claims.get(id).push(replica.pid)
       confirmedBy.add(replica)
@@ -88,7 +109,7 @@ function startCustomers(replicas, signal) {
   async function customer(index) {
     while (isRunning && !signal.aborted) {
       const own = replicas[index % replicas.length]
-      const { id } = await post(own, '/orders')
+      const { id } = await call(own, '/orders')
       if (id) claims.set(id, [])
       // Most customers give their replica a head start, or the distant one would never win.
       const send = (replica) => sleep(replica === own ? 0 : index * 60).then(() => confirm(replica, id))
@@ -136,10 +157,14 @@ test('three replicas serve orders and run their job through a deploy, a crash an
     await replace(index)
     // The old replica still gets requests while it shuts down, as behind a load balancer.
     replicas.push(old)
-    await terminate(old, index === 0 ? 'SIGINT' : 'SIGTERM')
+    await terminateDuringRequest(old, index === 0 ? 'SIGINT' : 'SIGTERM')
     replicas.pop()
   }
   await customers.servedByAll()
+  assert.deepEqual(
+    [...customers.statuses].filter((status) => ![200, 201, 409].includes(status)),
+    [],
+  )
 
   replicas[0].process.kill('SIGKILL')
   await replace(0)
@@ -175,7 +200,7 @@ test('three replicas serve orders and run their job through a deploy, a crash an
   assert.deepEqual(attempts, [...new Set(attempts)])
 
   assert.deepEqual(await postgres.sql('SELECT id FROM writes GROUP BY id HAVING count(*) > 1'), [])
-  assert.deepEqual(await postgres.sql('SELECT count(*) FROM writes'), [String(customers.claims.size)])
+  assert.deepEqual(await postgres.sql('SELECT count(*) FROM writes'), [String(customers.claims.size + 3)])
   assert.deepEqual(
     [...customers.claims.values()].filter(({ length }) => length > 1),
     [],
@@ -205,6 +230,23 @@ test('three replicas serve orders and run their job through a deploy, a crash an
   ]
   assert.deepEqual(pathsOf(/^UPDATE/i), ['POST,holdfast.hold'])
   assert.deepEqual(pathsOf(/^INSERT INTO reports/), ['holdfast.hold'])
+})
+
+const LONG_DEADLINE = IS_SAMPLE ? { skip: 'takes half a minute' } : TESTS_A_DEADLINE
+
+test('a replica exits within 30 s although its job hangs and PostgreSQL falls silent', LONG_DEADLINE, async (t) => {
+  let isSilent = false
+  const link = await relay(postgres.port, (chunk, client) => isSilent || client.write(chunk))
+  const replica = await startReplica(link.port)
+  const lock = await postgres.leaveUncommitted('LOCK reports')
+  t.after(() => [link.close(), lock.rollBack()])
+  await until("SELECT FROM pg_stat_activity WHERE wait_event = 'relation' AND query LIKE 'INSERT INTO reports%'")
+  const startedAt = performance.now()
+  const terminated = terminate(replica)
+  await sleep(14_500)
+  isSilent = true
+  await terminated
+  assert.ok(performance.now() - startedAt < 30_000)
 })
 
 test('the guide quotes the shutdown that the example has', () => {
