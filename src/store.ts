@@ -112,6 +112,8 @@ export interface ProbeOptions extends CallOptions {
   readonly namespace?: string | undefined
   /** A lease is waiting for the result, so the store should skip checks that cannot make it unsafe. */
   readonly brief?: boolean
+  /** The caller needs only the findings that have `isIncident`. It asks every few seconds, and may only read. */
+  readonly incidentsOnly?: boolean
   /** Set by a quorum, which accepts a `partial` result. */
   readonly asMember?: boolean
 }
@@ -258,8 +260,16 @@ export interface StoreTraits {
 
 /** A diagnostic about a server setting or condition that affects the store's guarantees. */
 export interface Finding {
-  /** Marks a problem of the records that jobs need. `doctor` also reports it for each member of a quorum. */
-  readonly topic?: 'records'
+  /**
+   * `records` marks a problem of the records that jobs need, which `doctor` also reports for each member of a quorum.
+   * `clients` means that other clients hold leases which this one cannot see.
+   */
+  readonly topic?: 'records' | 'clients'
+  /**
+   * Set if the condition stops work or falsifies its reported state now. The dashboard shows such a finding, so it must
+   * not be set merely because the account may only read.
+   */
+  readonly isIncident?: true
   readonly level: 'info' | 'warning' | 'unsafe'
   /** One line that describes the condition, how it was detected and how to fix it. */
   readonly message: string

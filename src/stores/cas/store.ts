@@ -333,8 +333,8 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
     async probe(call) {
       const { time } = await entries.read({ namespace: '', name: 'probe' }, call)
       const checks = await Promise.all([
-        entries.query(call, async (signal) => (await backend.check?.(signal)) ?? []),
-        call.brief ? [] : floors.findings(call),
+        call.incidentsOnly ? [] : entries.query(call, async (signal) => (await backend.check?.(signal)) ?? []),
+        call.brief || call.incidentsOnly ? [] : floors.findings(call),
       ])
       const findings = [...checks.flat(), ...entries.clocks.findings(time)]
       const id = backend.location

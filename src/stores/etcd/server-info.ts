@@ -99,6 +99,7 @@ function alarmFindings(errors: readonly string[]): Finding[] {
     if (/NOSPACE/.test(error))
       return {
         level: 'warning',
+        isIncident: true,
         message:
           `the database is full, so no lease can be acquired (${error.trim()}); ` +
           'compact and defragment it, then run etcdctl alarm disarm',

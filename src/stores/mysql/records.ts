@@ -3,7 +3,14 @@
 import { StoreUnsafeError } from '../../errors.js'
 import type { HeldRef, Key } from '../../store.js'
 import { MAX_RECORD_READS } from '../shared/record-listing.js'
-import type { PageRequest, RecordPage, RecordRef, RecordTable, RecordWrite } from '../shared/record-table.js'
+import type {
+  AccessProblem,
+  PageRequest,
+  RecordPage,
+  RecordRef,
+  RecordTable,
+  RecordWrite,
+} from '../shared/record-table.js'
 import { TABLE_STALL_MS } from '../sql-session/backend.js'
 import type { QueryResult } from '../sql-session/driver.js'
 import type { Executor } from '../sql-session/operations.js'
@@ -123,7 +130,7 @@ class MysqlRecords implements RecordTable {
     return (await this.#ownedRows(batch)).map((row, i) => row?.value === batch[i]?.value)
   }
 
-  async checkAccess(): Promise<string | null> {
+  async checkAccess(): Promise<AccessProblem | null> {
     const connection = this.#connection
     // The server checks privileges first, so a user that has them learns that the table is missing.
     const attempt = (statement: Statement | string) =>
@@ -131,15 +138,17 @@ class MysqlRecords implements RecordTable {
         () => true,
         (error) => (isMissingTable(error) ? false : Promise.reject(error)),
       )
+    let exists = true
     try {
       // Unlike EXPLAIN, this does not wait for a table lock.
-      const exists = await attempt(select(`1 AS a FROM ${TABLE} WHERE id IS NULL`, 1, 'FOR UPDATE'))
+      exists = await attempt(select(`1 AS a FROM ${TABLE} WHERE id IS NULL`, 1, 'FOR UPDATE'))
       await attempt(`EXPLAIN INSERT INTO ${TABLE} VALUES ('', '', 0) ON DUPLICATE KEY UPDATE expires_at = 0`)
       await attempt(`EXPLAIN DELETE FROM ${TABLE} WHERE id = ''`)
       // For the same reason, this invalid definition tests the CREATE privilege without creating anything.
       if (!exists) await connection.create(`CREATE TABLE ${TABLE} (a INT PRIMARY KEY, a INT)`)
     } catch (error) {
-      if (DENIED.includes(serverErrno(error))) return this.#describeSetup(READ_WRITE)
+      if (DENIED.includes(serverErrno(error)))
+        return { remedy: await this.#describeSetup(READ_WRITE), isMissing: !exists }
       if (serverErrno(error) !== ERRNO.duplicateColumn) throw error
     }
     return null

@@ -1,7 +1,14 @@
 /** The record table, for both kinds of lease. */
 import type { Key } from '../../store.js'
 import { MAX_RECORD_READS } from '../shared/record-listing.js'
-import type { PageRequest, RecordPage, RecordRef, RecordTable, RecordWrite } from '../shared/record-table.js'
+import type {
+  AccessProblem,
+  PageRequest,
+  RecordPage,
+  RecordRef,
+  RecordTable,
+  RecordWrite,
+} from '../shared/record-table.js'
 import { TABLE_STALL_MS } from '../sql-session/backend.js'
 import type { Executor } from '../sql-session/operations.js'
 import { lockOf } from './keys.js'
@@ -99,7 +106,7 @@ export class PostgresRecords implements RecordTable {
     return batch.map(({ key }) => written.has(rowId(key)))
   }
 
-  checkAccess(): Promise<string | null> {
+  checkAccess(): Promise<AccessProblem | null> {
     return this.#tables.checkAccess()
   }
 

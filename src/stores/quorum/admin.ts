@@ -184,10 +184,12 @@ export async function probe(context: QuorumContext, traits: StoreTraits): Promis
 /** Collects the members' diagnostics. An unsafe member is only a warning while a safe majority remains. */
 function collectFindings({ all, majority }: QuorumContext['members']): Finding[] {
   const unsafe = all.filter(({ server }) => server?.findings.some(({ level }) => level === 'unsafe')).length
+  const impaired = all.filter(({ server }) => server?.findings.some(({ isIncident }) => isIncident)).length
   return all.flatMap(({ location, server, exclusionReason, error }) => {
     const withLocation = (message: string) => (message.startsWith(location) ? message : `${location}: ${message}`)
     const reason = error === null ? 'no response' : errorMessage(error)
-    const found: Finding[] = (server?.findings ?? []).map(({ level, message }) => ({
+    const found: Finding[] = (server?.findings ?? []).map(({ level, isIncident, message }) => ({
+      ...(isIncident && impaired > all.length - majority && { isIncident }),
       level: level === 'unsafe' && unsafe <= all.length - majority ? 'warning' : level,
       message: withLocation(message),
     }))

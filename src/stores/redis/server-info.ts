@@ -275,6 +275,8 @@ function collectFindings(
   const findings: Finding[] = []
   const add = (level: Finding['level'], message: string) => findings.push({ level, message: `${location}: ${message}` })
   if (unsafeError) findings.push({ level: 'unsafe', message: unsafeError.message })
+  const full = describeFullMemory(info)
+  if (full) findings.push({ level: 'warning', isIncident: true, message: `${location}: ${full}` })
   if (!settings.serverChecks)
     add(
       'warning',
@@ -299,6 +301,20 @@ function collectFindings(
     )
   for (const message of replicaWarnings(facts, settings)) add('warning', message)
   return findings
+}
+
+/** Use hovers around the limit, because the server frees the buffers of each command that it has refused. */
+const FULL_MEMORY_SHARE = 0.99
+
+/** A server that evicts keys is meant to run at its limit. */
+function describeFullMemory(info: ReadonlyMap<string, string>): string | null {
+  const limit = Number(info.get('maxmemory'))
+  const used = Number(info.get('used_memory')) - Number(info.get('mem_not_counted_for_evict') ?? 0)
+  if (!(limit > 0 && used >= limit * FULL_MEMORY_SHARE) || info.get('maxmemory_policy') !== 'noeviction') return null
+  return (
+    `the server is out of memory or within 1% of it (INFO: maxmemory:${limit}), and grants no lease while ` +
+    'it is full; free memory or raise maxmemory'
+  )
 }
 
 /** A promoted replica has one replica fewer than its master had, until that master returns. */

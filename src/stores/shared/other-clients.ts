@@ -57,7 +57,8 @@ export class OtherClients {
 
   async findings({ brief, namespace }: ProbeOptions): Promise<Finding[]> {
     if (brief) return []
-    return (await this.#search(namespace)).map((message) => ({ level: 'warning', message }))
+    const messages = await this.#search(namespace)
+    return messages.map((message) => ({ level: 'warning', topic: 'clients', isIncident: true, message }))
   }
 
   /** Waits briefly for a running search, which a short-lived process would otherwise cut off every time. */

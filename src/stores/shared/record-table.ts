@@ -49,17 +49,26 @@ export interface RecordTable {
   /** Deletes up to `limit` expired records, and returns their number. */
   prune(limit: number): Promise<number>
   /** Returns the remedy if the user can neither use the table nor create it. Changes nothing. */
-  checkAccess(): Promise<string | null>
+  checkAccess(): Promise<AccessProblem | null>
+}
+
+export interface AccessProblem {
+  readonly remedy: string
+  /** Whether the table is known not to exist. Otherwise, the user may be one that is meant only to read. */
+  readonly isMissing: boolean
 }
 
 /** Leases work without the record table, so a problem with it is only a warning. */
 export async function recordFindings(table: RecordTable, location: string): Promise<Finding[]> {
-  const problem = await table.checkAccess().then(
-    (remedy) =>
-      remedy && `jobs and once() need the record table, which this user cannot create or fully use. ${remedy}`,
-    (error: unknown) => `could not check the record table, which jobs and once() need: ${errorMessage(error)}`,
-  )
-  return problem ? [{ level: 'warning', topic: 'records', message: `${location}: ${problem}` }] : []
+  const finding = (text: string): Finding => ({ level: 'warning', topic: 'records', message: `${location}: ${text}` })
+  try {
+    const problem = await table.checkAccess()
+    if (!problem) return []
+    const text = `jobs and once() need the record table, which this user cannot create or fully use. ${problem.remedy}`
+    return [{ ...finding(text), ...(problem.isMissing && { isIncident: true }) }]
+  } catch (error) {
+    return [finding(`could not check the record table, which jobs and once() need: ${errorMessage(error)}`)]
+  }
 }
 
 /** Keeps a statement under 1 MB. MySQL closes a connection that exceeds `max_allowed_packet`. */

@@ -1,6 +1,7 @@
 /** Creates tables when a lease or record first needs them, never for inspection. */
 
 import { StoreUnsafeError } from '../../../errors.js'
+import type { AccessProblem } from '../../shared/record-table.js'
 import { codeOf, SQLSTATE } from '../errors.js'
 import { quoteSchema } from '../schema.js'
 import { describeRowSecurity, type SecuredTable, securedTables } from './access.js'
@@ -110,9 +111,11 @@ export class Tables {
   }
 
   /** Returns the remedy if the role can neither use the tables nor create them. */
-  async checkAccess(): Promise<string | null> {
+  async checkAccess(): Promise<AccessProblem | null> {
     const [isUsable] = await this.#runner.run<boolean>(IS_USABLE, [this.schema, Object.keys(this.#definitions).join()])
-    return isUsable ? null : describeSetup(this.#setup(await this.#existing()))
+    if (isUsable) return null
+    const steps = this.#setup(await this.#existing())
+    return { remedy: describeSetup(steps), isMissing: steps.some(({ create }) => create) }
   }
 
   async #create(): Promise<void> {
