@@ -44,6 +44,7 @@ import { type LeaseTracer, SET_TRACER } from './core/tracing.js'
 import { type TryRunResult, tryRun } from './core/try-run.js'
 import { LeaseError } from './errors.js'
 import { type ClearHistoryOptions, clearHistory } from './jobs/clear.js'
+import { CONSOLE, consoleFor, type JobConsole } from './jobs/console.js'
 import {
   type PauseOptions,
   pauseJob,
@@ -374,6 +375,11 @@ export class Leases implements AsyncDisposable {
   /** Internal. Use `holdfast/cron`. */
   get [JOBS](): Jobs {
     return this.#jobs
+  }
+
+  /** Internal. Use `holdfast/dashboard`. */
+  get [CONSOLE](): JobConsole {
+    return consoleFor(this.#jobs)
   }
 
   /**

@@ -88,6 +88,14 @@ async function statusWith(
 }
 
 export async function* listJobs(jobs: Jobs, prefix: string, level: DetailLevel): AsyncGenerator<JobStatus, void> {
+  const byKey = await listHistories(jobs, prefix)
+  yield* statusesOf(jobs, [...byKey.keys()], byKey, level)
+}
+
+/** The stored values of each job's history. */
+export type Histories = ReadonlyMap<string, readonly string[]>
+
+export async function listHistories(jobs: Jobs, prefix: string): Promise<Histories> {
   if (prefix !== '') check.text('prefix', prefix, 1024)
   assertCanList(jobs)
   const byKey = new Map<string, readonly string[]>()
@@ -95,8 +103,18 @@ export async function* listJobs(jobs: Jobs, prefix: string, level: DetailLevel):
     const values = byKey.get(key) ?? []
     if (!values.includes(value)) byKey.set(key, [...values, value])
   }
+  return byKey
+}
+
+/** Reads the other records of the `wanted` jobs, and yields their statuses sorted by key. */
+export async function* statusesOf(
+  jobs: Jobs,
+  wanted: readonly string[],
+  byKey: Histories,
+  level: DetailLevel,
+): AsyncGenerator<JobStatus, void> {
   const steps = new Steps(undefined, jobs.clock)
-  const keys = await steps.sort([...byKey.keys()], (key) => key)
+  const keys = await steps.sort(wanted, (key) => key)
   const replicaList = keys.length > 0 ? replicaListFor(jobs, level) : undefined
   await replicaList
   const recordsOf = async (key: string): Promise<[HistoryRecord, SlotRecord]> => {

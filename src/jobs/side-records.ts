@@ -1,12 +1,12 @@
 import { Acquisition } from '../core/acquisition.js'
 import type { ActiveLease } from '../core/active-lease.js'
 import { PartObservers } from '../core/events.js'
-import { type AcquireResult, leaseOrThrow, type PatternHost } from '../core/host.js'
+import type { AcquireResult, PatternHost } from '../core/host.js'
 import { closedError } from '../core/messages.js'
 import type { ResolvedAcquireOptions } from '../core/options.js'
 import { Registry } from '../core/registry.js'
 import { callStore } from '../core/store-call.js'
-import { LeaseError } from '../errors.js'
+import { LeaseError, StoreUnavailableError, StoreUnsafeError } from '../errors.js'
 import type { HeldRef, Holding, KeyRecord, Store } from '../store.js'
 import type { CallContext } from '../util/cancellation.js'
 import { HISTORY_SUFFIX } from './history/format.js'
@@ -14,6 +14,8 @@ import type { SideRecord } from './side-record.js'
 
 const MAX_TTL_MS = 10_000
 const MIN_WAIT_MS = 1_000
+/** A process with schedules writes every minute, so a failure that lasts is renewed within this time. */
+const FAILURE_LASTS_MS = 150_000
 const REPEATED_AFTER = ['ERR_LEASE_LOST', 'ERR_LEASE_UNAVAILABLE']
 
 /** The lease on the key of a side record. The store checks each write against it. */
@@ -31,6 +33,7 @@ export class SideRecords {
   readonly #host: PatternHost
   #isClosed = false
   #callers = 0
+  #writeFailure: { readonly error: unknown; readonly at: number } | undefined
 
   constructor(host: PatternHost, store: Store) {
     this.#host = host
@@ -40,6 +43,17 @@ export class SideRecords {
 
   get isClosed(): boolean {
     return this.#isClosed
+  }
+
+  /** Why the store has refused this instance's latest attempt to write a record, if that was recent. */
+  get writeFailure(): unknown {
+    const failure = this.#writeFailure
+    return failure && this.#host.settings.environment.clock.now() - failure.at < FAILURE_LASTS_MS ? failure.error : null
+  }
+
+  #noteFailure(error: unknown): void {
+    if (error instanceof StoreUnavailableError || error instanceof StoreUnsafeError)
+      this.#writeFailure = { error, at: this.#host.settings.environment.clock.now() }
   }
 
   /** Makes one request. After `close()` it is refused, also if it was waiting in the dispatcher's queue. */
@@ -75,11 +89,14 @@ export class SideRecords {
   }
 
   /** Replaces the record. After a failure under the lease, `change` is called once more under a new one. */
-  async rewrite(record: SideRecord, change: (values: readonly string[]) => KeyRecord): Promise<void> {
+  async rewrite(
+    record: SideRecord,
+    change: (values: readonly string[]) => KeyRecord | Promise<KeyRecord>,
+  ): Promise<void> {
     for (let tries = 1; ; tries++) {
       const locked = await this.acquire(record, this.#host.options.resolve('try').options)
       try {
-        return await locked.write(change(await locked.read()))
+        return await locked.write(await change(await locked.read()))
       } catch (error) {
         if (tries > 1 || !REPEATED_AFTER.includes((error as LeaseError).code)) throw error
       } finally {
@@ -111,11 +128,14 @@ export class SideRecords {
       label: HISTORY_SUFFIX,
       readAhead: [],
     }
-    const lease = leaseOrThrow(
-      await new Promise<AcquireResult>((resolve) =>
-        new Acquisition(this.registry, key, request, false, resolve).start(),
-      ),
+    const result = await new Promise<AcquireResult>((resolve) =>
+      new Acquisition(this.registry, key, request, false, resolve).start(),
     )
+    const fail = (error: unknown): never => {
+      this.#noteFailure(error)
+      throw error
+    }
+    const lease = 'isBusy' in result ? fail(result.toError()) : result
     const { owner, fence } = lease
     const held: HeldRef = { key, owner, fence, ttlMs, lockDelayMs: 0, fenceFloor: options.fenceFloor }
     const { dispatcher } = this.registry
@@ -127,13 +147,16 @@ export class SideRecords {
       async read() {
         const outcome = await call('read', (context) =>
           dispatcher.store.readRecord?.(held, Object.assign(context, { sinceGrantTo: owner })),
-        )
+        ).catch(fail)
         if (outcome?.kind !== 'read') throw refused()
         return outcome.values
       },
-      async write(record) {
-        const outcome = await call('write', (context) => dispatcher.store.writeRecord?.(held, record, context))
+      write: async (record) => {
+        const outcome = await call('write', (context) => dispatcher.store.writeRecord?.(held, record, context)).catch(
+          fail,
+        )
         if (outcome?.kind !== 'written') throw refused()
+        this.#writeFailure = undefined
       },
     }
   }

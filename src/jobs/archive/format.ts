@@ -7,6 +7,7 @@ import { latestValue, type SideRecord, sideRecord, stringify } from '../side-rec
 export const MAX_RECENT_RUNS = 100
 /** As stored, where a character outside ASCII takes six. */
 const MAX_MESSAGE_LENGTH = 2_000
+const MAX_STACK_LENGTH = 800
 const MAX_READ_LENGTH = 16_384
 
 /** `outcome` is an index of `OUTCOMES`. `amount` is the duration or, for missed times, their number. */
@@ -14,6 +15,8 @@ type ArchivedRun = readonly [order: number, outcome: number, at: number | null, 
 
 export interface StoredMessage extends Pick<StoredRun, 'fence' | 'startedAt'> {
   readonly text: string
+  /** The first frames. Versions up to 0.5.0 keep the field, but neither write nor show it. */
+  readonly stack?: string
 }
 
 export interface Archive {
@@ -31,7 +34,7 @@ export const archiveRecord = (key: string): SideRecord => sideRecord(key, '#hold
 const isValid = ({ runs, failure, message }: Archive): boolean =>
   runs.every((run) => run.length === 4 && !!OUTCOMES[run[1]] && run.every((each) => Number.isFinite(each ?? 0))) &&
   (!failure || (Number.isFinite(failure.order) && OUTCOMES.includes(failure.outcome))) &&
-  (!message || typeof message.text === 'string')
+  (!message || (typeof message.text === 'string' && typeof (message.stack ?? '') === 'string'))
 
 export const parseArchive = (key: string, values: readonly string[], skipsDamaged = false): Archive =>
   latestValue(archiveRecord(key), values, { kind: 'archive', isValid, skipsDamaged }) ?? NO_ARCHIVE
@@ -45,15 +48,17 @@ export function encodeArchive(archive: Archive): string {
 }
 
 /** An error's message says the most at its start, and a command's output at its end. */
-export function shortenMessage(message: string, keep: 'start' | 'end'): string {
+export function shortenMessage(message: string, keep: 'start' | 'end', maxLength = MAX_MESSAGE_LENGTH): string {
   // After the cut, a display could no longer recognise a password.
   const text = redactText(keep === 'start' ? message.slice(0, MAX_READ_LENGTH) : message.slice(-MAX_READ_LENGTH))
-  for (let length = MAX_MESSAGE_LENGTH; ; length = Math.floor(length * 0.95)) {
+  for (let length = maxLength; ; length = Math.floor(length * 0.95)) {
     const cut = keep === 'start' ? `${text.slice(0, length)}…` : `…${text.slice(-length)}`
     const kept = (text.length <= length ? text : cut).toWellFormed()
-    if (stringify([kept]).length <= MAX_MESSAGE_LENGTH) return kept
+    if (stringify([kept]).length <= maxLength) return kept
   }
 }
+
+export const shortenStack = (stack: string): string => shortenMessage(stack, 'start', MAX_STACK_LENGTH)
 
 /** Leaves out the entry that may still be running. */
 export function endedRuns({ runs }: HistoryRecord): StoredRun[] {

@@ -19,6 +19,8 @@ export interface RunSummary {
 export interface JobFailure extends JobRun {
   /** With `recordErrors` or `--record-output`: the error's message or the end of the output. */
   readonly message?: string
+  /** With `recordErrors`: the first frames of the error's stack, one on each line. */
+  readonly stack?: string
 }
 
 export const hasFailed = ({ outcome }: Pick<JobRun, 'outcome'>): boolean =>
@@ -38,7 +40,8 @@ export function earlierRuns(
   const startedAt = Number(last.startedAt)
   const entry = record.runs.find((run) => hasFailed(run) && run.startedAt === startedAt) ?? failure
   const isItsMessage = message?.startedAt === startedAt && message.fence === entry?.fence
-  return { recent, lastFailure: isItsMessage ? { ...last, message: message.text } : last }
+  if (!isItsMessage) return { recent, lastFailure: last }
+  return { recent, lastFailure: { ...last, message: message.text, ...(message.stack && { stack: message.stack }) } }
 }
 
 function toSummary({ outcome, slot, startedAt, endedAt, count }: JobRun): RunSummary {

@@ -27,7 +27,8 @@ const RESTORE_RETRY = { baseMs: 1_000, capMs: 10_000 }
 const FOLLOW_AFTER_MS = 4_000
 
 /** It is called again if the write has to be repeated, and its effect may then already be there. */
-export type ControlChange = (control: Control) => Partial<Omit<Control, 'order'>>
+export type ControlChange = (control: Control) => Changes | Promise<Changes>
+type Changes = Partial<Omit<Control, 'order'>>
 
 /** Returns whether `known` lacks the newest pause, trigger or stop of `control`. */
 function hasNews({ pauses, triggers, stop }: Control, known: Control): boolean {
@@ -151,10 +152,10 @@ export class Controls {
   /** Also replaces a damaged record. It is kept for good, so that its absence can only mean that it was lost. */
   async update(key: string, change: ControlChange, afterOrder = 0): Promise<void> {
     const isIntact = (value: string) => tryParse(value) !== null || isFromNewerVersion(value)
-    await this.#sideRecords.rewrite(controlRecord(key), (values) => {
+    await this.#sideRecords.rewrite(controlRecord(key), async (values) => {
       const control = parseControl(key, values.filter(isIntact))
       const order = Math.max(control.order + 1, afterOrder + 1, Math.floor(this.#clock.wall()))
-      return { value: encodeControl({ ...control, ...change(control), order }), retainMs: MAX_RETAIN_MS }
+      return { value: encodeControl({ ...control, ...(await change(control)), order }), retainMs: MAX_RETAIN_MS }
     })
   }
 

@@ -18,6 +18,7 @@ import { listKeys, readStatus } from '../queries.js'
 import { DAY_MS, digest, MAX_RETAIN_MS, type SlotRecord } from '../slot-record.js'
 import {
   activePause,
+  type Control,
   EXPIRY_DELAY_MS,
   MAX_PAUSES,
   MAX_TRIGGERS,
@@ -109,10 +110,12 @@ export async function resumeJob(jobs: Jobs, key: string): Promise<boolean> {
   return wasPaused
 }
 
+/** `assertWanted` runs under the lease that every trigger needs, and throws to prevent this one. */
 export async function triggerJob(
   jobs: Jobs,
   key: string,
   options: AllowUndefined<TriggerOptions>,
+  assertWanted?: (control: Control) => Promise<void>,
 ): Promise<TriggerResult> {
   jobs.checkCall('triggerJob()', key)
   checkCallOptions('triggerJob', options, TRIGGER_OPTIONS)
@@ -131,7 +134,8 @@ export async function triggerJob(
     )
   const windowMs = Math.max(schedule.due - schedule.next, TRIGGER_LIFE.minMs)
   const trigger = { id: newId(jobs), plannedAt: plannedAt.getTime(), by, expiresAt: 0 }
-  await jobs.controls.update(key, (control) => {
+  await jobs.controls.update(key, async (control) => {
+    if (assertWanted && !control.triggers.some(({ id }) => id === trigger.id)) await assertWanted(control)
     const wallMs = Math.floor(jobs.clock.wall())
     trigger.expiresAt ||= expiryOf(record, waitingTriggers(control, slots, wallMs), windowMs, wallMs)
     const others = control.triggers.filter(({ id }) => id !== trigger.id)

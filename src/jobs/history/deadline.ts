@@ -1,6 +1,6 @@
 /** Decides which of a job's registrations are in force, and by when its next run must start. */
 import type { SlotRecord } from '../slot-record.js'
-import type { Confirmation, Registration } from './format.js'
+import type { Confirmation, Registration, StoredRun } from './format.js'
 import { MAX_SKEW_MS } from './record.js'
 
 /** Two schedules for one key are expected for this long, during a rolling deploy. */
@@ -78,6 +78,17 @@ function ownDeadline(registration: Registration, used: readonly number[]): Deadl
   const latest = Math.max(...used)
   const hasRun = used.includes(next) || latest > due
   return hasRun ? { registration, next: undefined, due: latest + laterDue - next } : { registration, next, due }
+}
+
+/** A start counts as late this long after it was possible. */
+const LATE_AFTER_MS = 60_000
+
+/** Returns when the start of the next time becomes late. Jitter, the job's own runs and a deploy postpone that. */
+export function lateAfter({ registration, due }: Deadline, runs: readonly StoredRun[]): number {
+  const { next, confirmed } = registration
+  const jitterMs = Math.min(confirmed?.jitterMs ?? Number.POSITIVE_INFINITY, (registration.due - next) / 2)
+  const freeAt = Math.max(...runs.map(({ attempt, endedAt = 0 }) => (attempt > 0 ? endedAt : 0)))
+  return Math.max(next + jitterMs + (due - registration.due), freeAt) + LATE_AFTER_MS
 }
 
 /** Returns a schedule that has been confirmed beside `own` for longer than a deploy takes, and still is. */

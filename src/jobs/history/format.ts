@@ -87,6 +87,8 @@ export interface Confirmation {
   readonly by: number
   /** Set if the writer sleeps between planned times: the interval of its polls, at most `Number.MAX_SAFE_INTEGER`. */
   readonly idlePollMs?: number | undefined
+  /** The writer's option. Versions up to 0.5.0 do not store it. */
+  readonly jitterMs?: number | undefined
 }
 
 export interface StoredHistory {

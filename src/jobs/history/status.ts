@@ -16,7 +16,7 @@ import {
 import { wakeTimeOf } from '../idle-poll.js'
 import type { JobReplicas } from '../replicas/status.js'
 import { digest, type SlotRecord } from '../slot-record.js'
-import { confirmationOf, deadlineOf, isFromFuture, rivalOf } from './deadline.js'
+import { confirmationOf, deadlineOf, isFromFuture, lateAfter, rivalOf } from './deadline.js'
 import { type StoredRun, shorten, slotId } from './format.js'
 import type { JobRun, RunOutcome } from './job-run.js'
 import { type HistoryRecord, MAX_RUNS, MAX_SKEW_MS, timeOf } from './record.js'
@@ -55,6 +55,8 @@ export interface JobStatus {
   readonly triggers?: readonly JobTrigger[]
   /** Absent if the job is healthy or paused. Unlike `state`, it stays during the next run. Alert on this. */
   readonly problem?: JobProblem
+  /** Set if `nextRunAt` is not overdue yet, but over a minute later than jitter and the job's own runs explain. */
+  readonly isLate?: true
   /** The last ten, newest first. */
   readonly runs: readonly JobRun[]
   /** Set between a failed attempt and the next. */
@@ -145,7 +147,8 @@ export function statusOf(
   if (record.isEmpty && bare.length === 0 && !pause) return null
 
   const runs = listRuns(record, slots, bare, isRunning, wallMs, control)
-  const { schedule, next, due } = expectationOf(record, slots, bare, wallMs, control)
+  const expected = expectationOf(record, slots, bare, wallMs, control)
+  const { schedule, next, due } = expected
   const isOverdue = due !== undefined && wallMs > due
   if (isOverdue && next !== undefined) runs.unshift({ slot: new Date(next), outcome: 'missed', count: 1 })
   const [newest] = record.schedules
@@ -180,9 +183,19 @@ export function statusOf(
     ...job,
     state: isOverdue ? 'overdue' : runs[0] ? STATES[runs[0].outcome] : 'new',
     ...(problem && { problem }),
+    ...lateness(expected, runs, wallMs),
     ...facts,
     ...(rival && problem === 'conflict' && { otherSchedule: { cron: rival.cron, timeZone: rival.timeZone } }),
   }
+}
+
+function lateness(
+  { next, due = 0, lateAt = due }: ReturnType<typeof expectationOf>,
+  runs: readonly JobRun[],
+  wallMs: number,
+): Pick<JobStatus, 'isLate'> {
+  const isWaiting = next !== undefined && wallMs <= due && !runs.some(({ outcome }) => outcome === 'running')
+  return isWaiting && wallMs > lateAt ? { isLate: true } : {}
 }
 
 /** Returns the stop and the retry that have yet to happen. */
@@ -243,18 +256,24 @@ function listRuns(
   return entries.map(({ run }) => run)
 }
 
-/** Returns the job's schedule, its next planned time, and when it becomes overdue. */
+/** Returns the job's schedule, its next planned time, and when it becomes overdue and late. */
 function expectationOf(
   record: HistoryRecord,
   slots: SlotRecord,
   bare: BareSlots,
   wallMs: number,
   control: Control,
-): { readonly schedule: JobStatus['schedule']; readonly next?: number | undefined; readonly due?: number } {
+): {
+  readonly schedule: JobStatus['schedule']
+  readonly next?: number | undefined
+  readonly due?: number
+  readonly lateAt?: number
+} {
   const deadline = deadlineOf(record.schedules, slots, wallMs)
   if (deadline) {
     const { cron, timeZone, next, laterDue } = deadline.registration
-    return { schedule: { cron, timeZone }, ...afterPauses(control, deadline, laterDue - next) }
+    const lateAt = lateAfter(deadline, record.runs)
+    return { schedule: { cron, timeZone }, lateAt, ...afterPauses(control, deadline, laterDue - next) }
   }
   const { everyMs, timeZone, overdueAfterMs, since = 0 } = record.plan ?? {}
   const schedule = everyMs === undefined ? undefined : { everyMs, ...(timeZone !== undefined && { timeZone }) }

@@ -3,7 +3,7 @@ import type { AcquireRequest } from '../../core/options.js'
 import { LeaseError } from '../../errors.js'
 import type { Timer } from '../../runtime/environment.js'
 import { within } from '../../util/within.js'
-import { shortenMessage } from '../archive/format.js'
+import { shortenMessage, shortenStack } from '../archive/format.js'
 import { stopOf } from '../control/format.js'
 import { type StoredRun, shorten, storedSlot } from '../history/format.js'
 import type { HistoryRecord } from '../history/record.js'
@@ -11,6 +11,7 @@ import type { Change, HistoryWriter } from '../history/writer.js'
 import type { SharedJobs } from '../shared.js'
 import { patienceOf } from '../side-records.js'
 import type { Slot } from '../slot-record.js'
+import { framesOf, messageOf } from './thrown.js'
 import type { UnsavedEnds } from './unsaved-ends.js'
 
 /** How a run failed. `summary` is stored; by default it is the name and code of the error. */
@@ -104,10 +105,11 @@ export class RunRecorder {
   }
 
   /** Stores, in the background, why the run has failed. */
-  recordMessage(message: string, keep: 'start' | 'end'): void {
+  recordMessage(message: string, keep: 'start' | 'end', stack?: string): void {
     if (!this.#record || message === '') return
     const text = shortenMessage(message, keep)
-    this.#jobs.archiver?.add(this.#record, { fence: String(this.#lease.fence), startedAt: this.startedAt, text })
+    const run = { fence: String(this.#lease.fence), startedAt: this.startedAt }
+    this.#jobs.archiver?.add(this.#record, { ...run, text, ...(stack && { stack: shortenStack(stack) }) })
   }
 
   /** Records at intervals that the run is still alive, so that the time of its death is roughly known. */
@@ -173,7 +175,8 @@ export class RunRecorder {
     const change: Change = (record) =>
       this.#put(record, { outcome, endedAt, ...(error && { error }), ...(stoppedBy && { stoppedBy }) })
     const saved = this.#save(change)
-    if (cause && !failure?.summary && this.#details.recordErrors) this.recordMessage(messageOf(cause.error), 'start')
+    if (cause && !failure?.summary && this.#details.recordErrors)
+      this.recordMessage(messageOf(cause.error), 'start', lost ? undefined : framesOf(cause.error))
     if (!lost) await this.#waitFor(saved)
   }
 
@@ -221,18 +224,6 @@ export class RunRecorder {
     } as const
     record.putRun(run, this.#jobs.clock.wall())
     this.#record = record
-  }
-}
-
-/** Includes the causes, because a message such as `fetch failed` says little. */
-function messageOf(error: unknown, causes = 3): string {
-  try {
-    const { message, cause, errors } = Object(error) as Partial<AggregateError>
-    const inner: unknown = cause ?? errors?.[0]
-    const own = String(message || error)
-    return inner === undefined || causes === 0 ? own : `${own}\ncaused by: ${messageOf(inner, causes - 1)}`
-  } catch {
-    return ''
   }
 }
 

@@ -179,8 +179,9 @@ export class Registrar {
     const at = Math.floor(wallMs)
     const since = previous && at <= previous.by ? Math.min(previous.since, at) : at
     const by = at + Math.ceil(SILENT_INTERVALS * this.#poller.confirmEveryMs)
-    if (this.#idlePollMs === undefined) return { at, since, by }
+    const terms = { at, since, jitterMs: this.#schedule.jitterMs }
+    if (this.#idlePollMs === undefined) return { ...terms, by }
     // However long a schedule sleeps, it writes the start or the miss of its next time.
-    return { at, since, by: Math.min(by, Math.max(due, at) + DEFAULT_SILENCE_MS), idlePollMs: this.#idlePollMs }
+    return { ...terms, by: Math.min(by, Math.max(due, at) + DEFAULT_SILENCE_MS), idlePollMs: this.#idlePollMs }
   }
 }

@@ -1,0 +1,21 @@
+/** What the dashboard needs besides the public methods of `Leases`. */
+import { type RerunObstacle, rerunJob } from './control/rerun.js'
+import type { Jobs } from './jobs.js'
+import { findStoreProblems, type StoreProblem } from './store-problems.js'
+import { type Survey, surveyJobs } from './survey.js'
+
+/** Names the property of `Leases` that has its `JobConsole`. It is a global symbol, so that all copies agree. */
+export const CONSOLE: unique symbol = Symbol.for('holdfast.console')
+
+/** The dashboard can come from another version of the package, so these members must keep their names and meaning. */
+export interface JobConsole {
+  survey(prefix: string, limit: number): Promise<Survey>
+  storeProblems(): Promise<StoreProblem[]>
+  rerun(key: string, time: Date, by: string): Promise<RerunObstacle | undefined>
+}
+
+export const consoleFor = (jobs: Jobs): JobConsole => ({
+  survey: (prefix, limit) => surveyJobs(jobs, prefix, limit),
+  storeProblems: () => findStoreProblems(jobs),
+  rerun: (key, time, by) => rerunJob(jobs, key, time, by),
+})

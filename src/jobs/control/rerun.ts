@@ -1,0 +1,69 @@
+/** Triggers a planned time again, unless that would repeat its work. */
+import { currentStatus } from '../history/current-status.js'
+import type { JobStatus } from '../history/status.js'
+import type { Jobs } from '../jobs.js'
+import { findStoreProblems, hidesLeases } from '../store-problems.js'
+import { type Control, EXPIRY_DELAY_MS, triggerSlot } from './format.js'
+import { triggerJob } from './operations.js'
+
+/** `unlisted`: the history has no entry for the time. `unverified`: this process cannot see whether it is running. */
+export type RerunObstacle = 'succeeded' | 'running' | 'queued' | 'unlisted' | 'unverified'
+
+/** Returns why a rerun of the time could repeat work, as far as the status shows. */
+export function rerunObstacle({ runs, retry, triggers = [] }: JobStatus, time: number): RerunObstacle | undefined {
+  const outcomes = runs.flatMap(({ slot, outcome }) => (slot instanceof Date && +slot === time ? outcome : []))
+  if (outcomes.includes('running')) return 'running'
+  if ([retry, ...triggers].some((each) => each && +each.plannedAt === time)) return 'queued'
+  if (outcomes.length === 0) return 'unlisted'
+  return outcomes[0] === 'succeeded' || outcomes[0] === 'unrecorded' ? 'succeeded' : undefined
+}
+
+class Refusal extends Error {
+  readonly obstacle: RerunObstacle
+
+  constructor(obstacle: RerunObstacle) {
+    super(obstacle)
+    this.obstacle = obstacle
+  }
+}
+
+/** Resolves with the obstacle if it has stored nothing. Of several callers at once, only one stores a trigger. */
+export async function rerunJob(jobs: Jobs, key: string, time: Date, by: string): Promise<RerunObstacle | undefined> {
+  const isBlind = hidesLeases(await findStoreProblems(jobs))
+  try {
+    await triggerJob(jobs, key, { plannedAt: time, by }, async (control) => {
+      const obstacle = await findObstacle(jobs, key, +time, control, isBlind)
+      if (obstacle) throw new Refusal(obstacle)
+    })
+    return undefined
+  } catch (error) {
+    if (error instanceof Refusal) return error.obstacle
+    throw error
+  }
+}
+
+async function findObstacle(
+  jobs: Jobs,
+  key: string,
+  time: number,
+  control: Control,
+  isBlind: boolean,
+): Promise<RerunObstacle | undefined> {
+  // The slots go first. With an older history, a retry that has just begun would look neither pending nor running.
+  const slots = await jobs.peekSlots(key)
+  const status = await currentStatus(jobs, await jobs.peek(key), slots, control)
+  if (!status) return 'unlisted'
+  const obstacle = rerunObstacle(status, time)
+  if (obstacle) return obstacle
+  // A trigger that has just expired may have started at the last moment.
+  const mayStart = control.triggers.some(
+    (each) =>
+      each.plannedAt === time && jobs.clock.wall() <= each.expiresAt + EXPIRY_DELAY_MS && !slots.has(triggerSlot(each)),
+  )
+  if (mayStart || (Number(status.nextRunAt) === time && jobs.clock.wall() <= Number(status.overdueAt))) return 'queued'
+  const run = status.runs.find(({ slot }) => slot instanceof Date && +slot === time)
+  if (run?.outcome === 'unknown' && isBlind) return 'unverified'
+  // The entry of a start that failed stays until the next start has written its own.
+  const mayBeStarting = run?.outcome === 'failed' && run.attempt === undefined
+  return mayBeStarting && (await jobs.sideRecords.inspect(key)) ? 'running' : undefined
+}

@@ -1,0 +1,54 @@
+/** Describes a thrown value for `recordErrors`. Nothing here throws, whatever the value's getters do. */
+import { inspect } from 'node:util'
+
+const MAX_FRAMES = 5
+const MAX_FIELDS = 20
+const SECRET_NAME = /pass|pwd|secret|token|key|auth|cookie|credential|session|signature|header/i
+
+/** Includes the causes, because a message such as `fetch failed` says little. */
+export function messageOf(error: unknown, causes = 3): string {
+  try {
+    const { message, cause, errors } = Object(error) as Partial<AggregateError>
+    const inner: unknown = cause ?? errors?.[0]
+    const own = textOf(message || error)
+    return inner === undefined || causes === 0 ? own : `${own}\ncaused by: ${messageOf(inner, causes - 1)}`
+  } catch {
+    return ''
+  }
+}
+
+function textOf(value: unknown): string {
+  if (typeof value !== 'object' || value === null) return String(value) || inspect(value)
+  const text = Array.isArray(value) || !value.toString ? '[object ' : String(value)
+  if (!text.startsWith('[object ')) return text
+  return inspect(fieldsOf(value, 2), { breakLength: Number.POSITIVE_INFINITY, compact: true })
+}
+
+/** A thrown response or request has credentials in its fields, so the copy is shallow and masks those by name. */
+function fieldsOf(value: unknown, depth: number): unknown {
+  if (typeof value !== 'object' || value === null) return value
+  if (value instanceof Error || value instanceof Date) return String(value)
+  if (depth === 0 || ArrayBuffer.isView(value)) return '…'
+  if (Array.isArray(value)) return value.slice(0, MAX_FIELDS).map((each) => fieldsOf(each, depth - 1))
+  // The status of a `Response` is a getter of its class.
+  const { status, statusText } = value as Partial<Response>
+  const fields = Object.entries({ ...(status && { status }), ...(statusText && { statusText }), ...value })
+  return Object.fromEntries(
+    fields
+      .slice(0, MAX_FIELDS)
+      .map(([name, each]) => [name, SECRET_NAME.test(name) ? '***' : fieldsOf(each, depth - 1)]),
+  )
+}
+
+/** Returns the first frames of an error's stack, one on each line. */
+export function framesOf(error: unknown): string | undefined {
+  try {
+    const { stack, message } = Object(error) as Partial<Error>
+    if (typeof stack !== 'string') return undefined
+    // A message can quote the frames of another error.
+    const frames = stack.replace(message || '', '').match(/(?<=^ +)at .+/gm)
+    return frames?.slice(0, MAX_FRAMES).join('\n')
+  } catch {
+    return undefined
+  }
+}

@@ -1,0 +1,29 @@
+/** Finds out whether a store that can be read keeps jobs from running, or makes their status wrong. It only reads. */
+import type { Finding, ProbeOptions } from '../store.js'
+import { errorMessage } from '../util/error-message.js'
+import type { Jobs } from './jobs.js'
+
+export type StoreProblem = Pick<Finding, 'topic' | 'message'>
+
+/** Whether a run that seems to have died may hold a lease that this process cannot see. */
+export const hidesLeases = (problems: readonly StoreProblem[]): boolean =>
+  problems.some(({ topic }) => topic === 'clients')
+
+/** Never rejects. Warnings would not do instead: each is reported once, and nothing reports its end. */
+export async function findStoreProblems({ sideRecords, host }: Jobs): Promise<StoreProblem[]> {
+  const { store } = sideRecords.registry.dispatcher
+  const options = { namespace: host.settings.namespace, incidentsOnly: true } satisfies Partial<ProbeOptions>
+  const probe = async (call: ProbeOptions) => store.probe(Object.assign(call, options))
+  // A probe can need rights that reading does not, so only its silence is a problem.
+  const found = await sideRecords
+    .call('check the store', (call) => probe(call).catch(() => undefined))
+    .then(
+      (result): StoreProblem[] => result?.findings.filter(({ isIncident }) => isIncident) ?? [],
+      (error): StoreProblem[] => [{ message: errorMessage(error) }],
+    )
+  const failure = sideRecords.writeFailure
+  if (!failure) return found
+  // The error for a missing table has the same remedy as the finding.
+  const message = `this process could not write to the store: ${errorMessage(failure)}`
+  return [...found.filter(({ topic }) => topic !== 'records'), { message }]
+}

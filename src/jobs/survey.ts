@@ -1,0 +1,86 @@
+/** Lists jobs for a reader that asks often. Keys for single orders or messages must neither hide jobs nor cost much. */
+import type { LeaseError } from '../errors.js'
+import { Steps } from '../util/steps.js'
+import { HistoryRecord } from './history/record.js'
+import { type JobStatus, statusOf } from './history/status.js'
+import type { Jobs } from './jobs.js'
+import { type Histories, listHistories, statusesOf } from './queries.js'
+import { MAX_RETAIN_MS, SlotRecord } from './slot-record.js'
+
+/** A job of which only the history was read. `label` is the host of its last run. */
+export interface UncheckedJob {
+  readonly key: string
+  readonly label?: string | undefined
+}
+
+export interface Survey {
+  /** With details, sorted by key. */
+  readonly items: readonly JobStatus[]
+  /** The other jobs, sorted by key. None has a schedule. */
+  readonly unchecked: readonly UncheckedJob[]
+  /** Whether the history of one of those shows a problem or a run in progress, or suggests a pause. */
+  readonly isTruncated: boolean
+}
+
+/** What a history shows by itself, in the order in which the jobs are checked. */
+const KINDS = ['scheduled', 'problem', 'open', 'periodic', 'repeated', 'single'] as const
+type Kind = (typeof KINDS)[number]
+
+/** Checks every scheduled job, and up to `limit` others. */
+export async function surveyJobs(jobs: Jobs, prefix: string, limit: number): Promise<Survey> {
+  const histories = await listHistories(jobs, prefix)
+  const { wanted, ...rest } =
+    histories.size <= limit
+      ? { wanted: [...histories.keys()], unchecked: [], isTruncated: false }
+      : await choose(jobs, histories, limit)
+  const items: JobStatus[] = []
+  for await (const status of statusesOf(jobs, wanted, histories, 'all')) items.push(status)
+  return { items, ...rest }
+}
+
+async function choose({ clock }: Jobs, histories: Histories, limit: number) {
+  const steps = new Steps(undefined, clock)
+  const byKind = new Map(KINDS.map((kind): [Kind, UncheckedJob[]] => [kind, []]))
+  for (const [key, values] of histories) {
+    const { kind, label } = classify(key, values, clock.wall())
+    byKind.get(kind)?.push({ key, label })
+    await steps.pauseIfDue()
+  }
+  const wanted: UncheckedJob[][] = []
+  const unchecked: UncheckedJob[][] = []
+  let [room, isTruncated] = [limit, false]
+  for (const [kind, all] of byKind) {
+    const isUrgent = kind === 'problem' || kind === 'open'
+    // An arbitrary part of the jobs that look healthy would say little, for three reads each.
+    const count = kind === 'scheduled' || all.length <= room ? all.length : isUrgent ? room : 0
+    if (kind !== 'scheduled') room -= count
+    isTruncated ||= isUrgent && count < all.length
+    wanted.push(all.slice(0, count))
+    unchecked.push(all.slice(count))
+  }
+  return {
+    wanted: wanted.flat().map(({ key }) => key),
+    unchecked: await steps.sort(unchecked.flat(), ({ key }) => key),
+    isTruncated,
+  }
+}
+
+function classify(key: string, values: readonly string[], wallMs: number): { kind: Kind; label?: string | undefined } {
+  try {
+    const record = new HistoryRecord(key, values)
+    return { kind: kindOf(record, wallMs), label: record.runs[0]?.label }
+  } catch (error) {
+    if ((error as LeaseError).code !== 'ERR_LEASE_BAD_RECORD') throw error
+    return { kind: 'problem' }
+  }
+}
+
+function kindOf(record: HistoryRecord, wallMs: number): Kind {
+  if (record.schedules.length > 0) return 'scheduled'
+  const status = statusOf(record, new SlotRecord(record.key, []), () => true, wallMs)
+  if (status?.problem) return 'problem'
+  // A pause gives the history the longest retention.
+  if (status?.state !== 'ok' || record.retainMs >= MAX_RETAIN_MS) return 'open'
+  if (status.schedule || status.overdueAt) return 'periodic'
+  return status.runs.length > 1 ? 'repeated' : 'single'
+}
