@@ -2,6 +2,7 @@
 import { adapterFor } from '../connect/store-url.js'
 import { DEFAULTS } from '../core/options.js'
 import { shellWord } from '../display/shell.js'
+import type { StoreProblem } from '../jobs/store-problems.js'
 import type { LeaseWarning, Store, WarningListener } from '../store.js'
 import { say } from './output/output.js'
 import type { Target } from './stores/target.js'
@@ -14,6 +15,13 @@ export function printWarning({ code, message }: LeaseWarning): void {
   if (printed.has(message)) return
   printed.add(message)
   say(`warning: ${message} [${code}]`)
+}
+
+/** Prints what the dashboard shows in its banner. The store may report a mismatch as a warning too. */
+export function printStoreProblems(problems: readonly StoreProblem[]): void {
+  for (const { topic, message } of problems)
+    if (topic === 'clients') printWarning({ name: 'HoldfastWarning', code: 'HOLDFAST_CONFIG_MISMATCH', message })
+    else say(`warning: ${message}`)
 }
 
 /** Whether the warning explains why the store grants nothing yet, which `run` and `doctor` report themselves. */

@@ -1,6 +1,9 @@
 /** What the buttons do. */
-import { isScheduled } from '../display/job-reasons.js'
+import { isScheduled, UNVERIFIED } from '../display/job-reasons.js'
+import { timeToRerun } from '../display/remedies.js'
 import type { Leases } from '../index.js'
+import type { RerunObstacle } from '../jobs/control/rerun.js'
+import { consoleOf } from './console.js'
 import { isRunning, type Job } from './health.js'
 
 export interface Action {
@@ -18,7 +21,36 @@ const NOT_STOPPED: Partial<Record<string, string>> = {
   unsupported: 'its replica has a version of holdfast that cannot stop a run; pause the job, and then revoke its lease',
 }
 
+const NOT_RERUN: Record<RerunObstacle, string> = {
+  succeeded: 'the run for that time has succeeded meanwhile',
+  running: 'a run for that time is in progress',
+  queued: 'a run for that time is queued already',
+  unlisted: 'the history no longer shows how that time ended; to run it anyway, use holdfast trigger --planned-at',
+  unverified: UNVERIFIED,
+}
+
+/** The planned time that a rerun names, in the form of `toISOString()`. */
+export function plannedAtOf(query: URLSearchParams): Date | undefined {
+  const text = query.get('planned-at')
+  const time = new Date(text ?? '')
+  return text !== null && time.toJSON() === text ? time : undefined
+}
+
 export const ACTIONS = {
+  // A server of an older version must refuse this request, so it is not a parameter of `trigger`.
+  rerun: {
+    label: 'Rerun',
+    effect:
+      'One replica runs the job for this planned time. Nothing runs if the time has succeeded meanwhile, ' +
+      'is running or is queued.',
+    appliesTo: (job) => !job.isUnverified && timeToRerun(job) !== undefined,
+    async perform(leases, key, by, query) {
+      const time = plannedAtOf(query)
+      if (!time) throw new TypeError('planned-at must be a time such as 2026-03-04T01:30:00.000Z')
+      const obstacle = await consoleOf(leases).rerun(key, time, by)
+      return obstacle && NOT_RERUN[obstacle]
+    },
+  },
   trigger: {
     label: 'Run now',
     effect: 'One replica runs the job as soon as its key is free. The run gets the present as its planned time.',

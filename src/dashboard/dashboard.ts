@@ -10,9 +10,9 @@ import { link } from './html.js'
 import { isSameOrigin, type Reply, reply, textReply, type Visit } from './http.js'
 import { covers, type Settings } from './options.js'
 import type { Snapshot } from './shared-read.js'
-import { Snapshots } from './snapshots.js'
+import { type Checked, Snapshots } from './snapshots.js'
 import { jobView } from './views/job.js'
-import { jobsView } from './views/jobs.js'
+import { type JobList, jobsView, uncheckedOnPage } from './views/jobs.js'
 import { errorPage, type PageRequest, snapshotPage, type View, type ViewContext } from './views/layout.js'
 import { leasesView, leaseView } from './views/leases.js'
 
@@ -61,14 +61,27 @@ export class Dashboard {
   #show(request: PageRequest): Promise<Reply> {
     const { key, section } = request
     const { snapshots } = this
-    const show = async <T>(read: Promise<Snapshot<T>>, view: (value: T, context: ViewContext) => View) => {
+    const show = async <T extends Checked>(
+      read: Promise<Snapshot<T>>,
+      view: (value: T, context: ViewContext) => View,
+    ) => {
       const snapshot = await read
       this.#turn = this.#turn.then(nextLoopIteration)
       await this.#turn
       return snapshotPage(request, snapshot, view)
     }
-    if (section === 'jobs') return key ? show(snapshots.job(key), jobView) : show(snapshots.jobs(), jobsView)
+    if (section === 'jobs') return key ? show(snapshots.job(key), jobView) : show(this.#jobList(request), jobsView)
     return key ? show(snapshots.lease(key), leaseView) : show(snapshots.leases(), leasesView)
+  }
+
+  /** Reads the jobs beyond the limit only when a page shows them. */
+  async #jobList({ query }: PageRequest): Promise<Snapshot<JobList>> {
+    const { last, doubt } = await this.snapshots.jobs()
+    if (!last) return { doubt }
+    const keys = uncheckedOnPage(last.value, query)
+    const rows = keys.length > 0 && !doubt ? await this.snapshots.rows(keys) : {}
+    const value = { ...last.value, rows: rows.last?.value ?? [] }
+    return { last: { ...last, value }, doubt: doubt ?? rows.doubt }
   }
 
   async #act(visit: Visit, request: PageRequest): Promise<Reply> {

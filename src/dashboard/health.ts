@@ -1,9 +1,19 @@
 /** Decides how a job is presented. A job about which too little is known is never shown as healthy. */
-import { explain, explainReplicas } from '../display/job-reasons.js'
+import { explain, explainReplicas, seemsDead, UNVERIFIED } from '../display/job-reasons.js'
 import type { JobStatus } from '../index.js'
+import type { StoreProblem } from '../jobs/store-problems.js'
 
-/** Stands for an expected job that has no history, if `isMissing` is set. */
-export type Job = JobStatus & { readonly isMissing?: true }
+export interface Job extends JobStatus {
+  /** The job is expected, but has no history. */
+  readonly isMissing?: true
+  /** Its last run seems to have died, but may hold a lease that this process cannot see. */
+  readonly isUnverified?: true
+}
+
+export const withDoubt = (job: Job, problems: readonly StoreProblem[]): Job =>
+  job.problem === 'failed' && seemsDead(job) && problems.some(({ topic }) => topic === 'clients')
+    ? { ...job, isUnverified: true }
+    : job
 
 export type Tone = 'good' | 'bad' | 'warn' | 'busy' | 'idle'
 
@@ -16,11 +26,14 @@ export interface Health {
   readonly tone: Tone
 }
 
-export function assess({ isMissing, problem, state, replicas, detailsError, runs }: Job): Health {
+export function assess(job: Job): Health {
+  const { isMissing, problem, state, replicas, detailsError, runs } = job
+  if (job.isUnverified) return { group: 'problems', word: 'unknown', tone: 'warn' }
   if (isMissing || problem) return { group: 'problems', word: problem ?? 'missing', tone: 'bad' }
   if (state === 'paused') return { group: 'paused', word: state, tone: 'warn' }
   if (state === 'running') return { group: 'running', word: state, tone: 'busy' }
   if (replicas?.state === 'absent') return { group: 'problems', word: 'no replica', tone: 'bad' }
+  if (job.isLate) return { group: 'problems', word: 'late', tone: 'warn' }
   if (detailsError !== undefined) return { group: 'problems', word: 'incomplete', tone: 'warn' }
   if (runs[0]?.outcome === 'unrecorded') return { group: 'other', word: 'unrecorded', tone: 'idle' }
   return { group: 'other', word: state === 'ok' ? 'OK' : state, tone: state === 'ok' ? 'good' : 'idle' }
@@ -31,6 +44,7 @@ export const isRunning = ({ runs }: Job): boolean => runs.some(({ outcome }) => 
 /** Says why the job needs attention, is paused or is late. */
 export function reasonsOf(job: Job, wall: number): string[] {
   if (job.isMissing) return ['the job is expected, but has no history']
+  if (job.isUnverified) return [UNVERIFIED]
   const unattended = job.replicas?.state === 'absent' ? explainReplicas(job) : ''
   return [explain(job, wall), unattended, job.detailsError].flatMap((reason) => reason || [])
 }

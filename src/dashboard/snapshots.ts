@@ -1,14 +1,19 @@
 /** Everything that the pages read from the store. */
+
+import { findPermits } from '../display/permits.js'
 import { type Entry, groupSlots, inspectWithReaders, withoutRepeatedSlots } from '../display/read-write.js'
 import type { Holding, LeaseError, Leases } from '../index.js'
+import type { StoreProblem } from '../jobs/store-problems.js'
+import type { Survey, UncheckedJob } from '../jobs/survey.js'
 import { systemEnvironment } from '../runtime/environment.js'
 import { BoundedMap } from '../util/bounded-map.js'
 import { Steps } from '../util/steps.js'
-import type { Job } from './health.js'
+import { consoleOf, listsNames } from './console.js'
+import { type Job, withDoubt } from './health.js'
 import type { Settings } from './options.js'
 import { SharedRead, type Snapshot } from './shared-read.js'
 
-/** A store with a key for each order or message must not fill the application's memory. */
+/** A store with a key for each order or message must not fill the application's memory. Schedules are exempt. */
 export const MAX_LISTED = 10_000
 const MAX_SHARED_READS = 200
 /** Nothing is stored under this key. */
@@ -20,7 +25,17 @@ export interface Listing<T> {
   readonly gap?: 'unsupported' | 'truncated' | undefined
 }
 
-export interface JobDetails {
+/** The store's problems are read with each page's data, so that both describe the same moment. */
+export interface Checked {
+  readonly problems: readonly StoreProblem[]
+}
+
+export interface JobListing extends Listing<Job>, Checked {
+  /** The jobs beyond the limit. */
+  readonly unchecked: readonly UncheckedJob[]
+}
+
+export interface JobDetails extends Checked {
   readonly job: Job
   /** `undefined` if the account may not see it. */
   readonly holding: Holding | null | undefined
@@ -59,35 +74,55 @@ export class Snapshots {
     return this.#share('probe', () => this.#readJob(this.#settings.prefix || PROBE_KEY, false)).get()
   }
 
-  jobs(patienceMs?: number): Promise<Snapshot<Listing<Job>>> {
+  jobs(patienceMs?: number): Promise<Snapshot<JobListing>> {
     const { prefix, expect } = this.#settings
-    const read = async () => {
-      const { items, gap } = await collect(this.#leases.jobs(prefix, { details: true }))
+    const read = async (): Promise<JobListing> => {
+      const [survey, problems] = await Promise.all([this.#survey(prefix), this.#problems()])
+      const { items = [], unchecked = [], isTruncated } = survey ?? {}
       const listed = new Set(items.map(({ key }) => key))
       const others = await Promise.all(expect.filter((key) => !listed.has(key)).map((key) => this.#readJob(key)))
-      return { items: [...items, ...others], gap }
+      return {
+        items: [...items, ...others].map((job) => withDoubt(job, problems)),
+        unchecked: unchecked.filter(({ key }) => !expect.includes(key)),
+        gap: !survey ? 'unsupported' : isTruncated ? 'truncated' : undefined,
+        problems,
+      }
     }
     return this.#list('jobs', read, patienceMs)
   }
 
+  /** Reads the unchecked jobs that a page shows. */
+  rows(keys: readonly string[]): Promise<Snapshot<readonly Job[]>> {
+    return this.#share(`rows ${JSON.stringify(keys)}`, () => Promise.all(keys.map((key) => this.#readJob(key)))).get()
+  }
+
   job(key: string): Promise<Snapshot<JobDetails>> {
     return this.#share(`job ${key}`, async () => {
-      const [job, holding] = await Promise.all([this.#readJob(key), this.#leases.inspect(key).catch(() => undefined)])
-      return { job, holding }
+      const [job, holding, problems] = await Promise.all([
+        this.#readJob(key),
+        this.#leases.inspect(key).catch(() => undefined),
+        this.#problems(),
+      ])
+      const doubted = withDoubt(job, problems)
+      return { job: doubted, holding: doubted.isUnverified ? undefined : holding, problems }
     }).get()
   }
 
-  leases(): Promise<Snapshot<Listing<Entry>>> {
+  leases(): Promise<Snapshot<Listing<Entry> & Checked>> {
     return this.#list('leases', async () => {
-      const { items, gap } = await collect(this.#leases.list(this.#settings.prefix))
-      return { items: withoutRepeatedSlots(groupSlots(items)), gap }
+      const listing = collect(this.#leases.list(this.#settings.prefix))
+      const [{ items, gap }, problems] = await Promise.all([listing, this.#leaseProblems()])
+      return { items: withoutRepeatedSlots(groupSlots(items)), gap, problems }
     })
   }
 
-  lease(key: string): Promise<Snapshot<readonly Entry[]>> {
+  lease(key: string): Promise<Snapshot<Listing<Entry> & Checked>> {
     return this.#share(`lease ${key}`, async () => {
       const { holding, readers, leftovers = [] } = await inspectWithReaders(this.#leases, key)
-      return withoutRepeatedSlots([...(holding ? [holding] : []), ...readers, ...leftovers])
+      const permitsRead = findPermits(this.#leases, key, listsNames(this.#leases))
+      const [permits, problems] = await Promise.all([permitsRead, this.#leaseProblems()])
+      const items = withoutRepeatedSlots([...(holding ? [holding] : []), ...permits, ...readers, ...leftovers])
+      return { items, problems }
     }).get()
   }
 
@@ -95,6 +130,22 @@ export class Snapshots {
   expire(key: string): void {
     this.#reads.delete(`job ${key}`)
     this.#reads.get('jobs')?.expire()
+  }
+
+  /** Resolves with `undefined` if the store cannot list jobs. */
+  #survey(prefix: string): Promise<Survey | undefined> {
+    return consoleOf(this.#leases)
+      .survey(prefix, MAX_LISTED)
+      .catch((error) => (hasCode(error, 'ERR_LEASE_UNSUPPORTED') ? undefined : Promise.reject(error)))
+  }
+
+  #problems(): Promise<StoreProblem[]> {
+    return consoleOf(this.#leases).storeProblems()
+  }
+
+  /** Leases work without the records of jobs. */
+  async #leaseProblems(): Promise<StoreProblem[]> {
+    return (await this.#problems()).filter(({ topic }) => topic !== 'records')
   }
 
   /** A listing that hangs looks like a long one, so the probe decides whether the previous one can be trusted. */

@@ -28,6 +28,7 @@ pre { margin: 10px 0 0; padding: 10px 12px; border-radius: 6px; background: var(
 small { display: block; font-size: 0.8rem; font-weight: 400 }
 small, dt, .muted { color: var(--muted) }
 time { white-space: nowrap }
+.stack td time { white-space: normal }
 .skip:not(:focus) { position: absolute; top: -100px }
 
 header { background: var(--card); border-bottom: 1px solid var(--line) }
@@ -43,6 +44,7 @@ main { padding-bottom: 24px }
 .columns { display: grid; grid-template-columns: minmax(0, 2fr) minmax(0, 1fr); gap: 16px }
 .row { display: flex; flex-wrap: wrap; align-items: center; gap: 8px }
 .heading { gap: 4px 14px }
+.replicas { margin-left: auto }
 .spread { justify-content: space-between }
 .card { padding: 16px; border: 1px solid var(--line); border-radius: 10px; background: var(--card) }
 .card.flush { padding: 0 16px }
@@ -50,6 +52,7 @@ main { padding-bottom: 24px }
 .notice, .badge { background: color-mix(in srgb, var(--tone) 9%, var(--card)) }
 .notice { padding: 12px 16px; border: 1px solid color-mix(in srgb, var(--tone) 40%, var(--card)); border-radius: 10px }
 .notice > strong { display: block; color: var(--tone) }
+.notice p + p { margin-top: 4px }
 .notice form { margin-top: 10px }
 .badge { padding: 3px 9px; border-radius: 99px; font-size: 0.78rem; white-space: nowrap }
 .badge, .verdict { color: var(--tone); font-weight: 600 }

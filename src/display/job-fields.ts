@@ -3,6 +3,9 @@ import type { JobRun, JobStatus } from '../jobs/history/status.js'
 import { formatDuration } from '../util/format-duration.js'
 import { fullTime } from './wall-time.js'
 
+/** The zone in which the times of a job are shown. Without one, they are local. */
+export const zoneOf = ({ schedule }: JobStatus): string | undefined => schedule?.timeZone
+
 /** The times that a long run causes to be missed are newer entries than the run itself. */
 export const currentOrLastRun = ({ runs }: JobStatus): JobRun | undefined =>
   runs.find(({ outcome }) => outcome === 'running') ?? runs[0]
@@ -22,5 +25,5 @@ export function formatSlot({ schedule }: JobStatus, { slot }: JobRun): string {
   if (!(slot instanceof Date)) return slot ?? '-'
   // The slot of a period in a time zone stands for a date, and not for an instant.
   const isDate = schedule && 'everyMs' in schedule && schedule.timeZone !== undefined
-  return isDate ? slot.toISOString().slice(0, 10) : fullTime(+slot)
+  return isDate ? slot.toISOString().slice(0, 10) : fullTime(+slot, schedule?.timeZone)
 }

@@ -1,7 +1,8 @@
 /** Explains the problem of a job. A reason states what the store shows, and names a cause only if one was observed. */
 import type { JobFailure } from '../jobs/archive/status.js'
-import type { JobPause, JobTrigger } from '../jobs/control/status.js'
+import type { JobPause } from '../jobs/control/status.js'
 import type { JobRun, JobStatus } from '../jobs/history/status.js'
+import { zoneOf } from './job-fields.js'
 import { fullTime } from './wall-time.js'
 
 /** A live scheduler records a miss within this time. */
@@ -14,19 +15,26 @@ export const isAbandoned = (job: JobStatus, wall: number): boolean =>
 /** Returns whether the job is one of `cron` or `schedule()`. */
 export const isScheduled = ({ schedule }: JobStatus): boolean => schedule !== undefined && 'cron' in schedule
 
-export function describePause({ by, since, until, reason }: JobPause): string {
+export function describePause({ by, since, until, reason }: JobPause, zone?: string): string {
   const why = reason === undefined ? '' : ` (${reason})`
-  return `paused by ${by} from ${fullTime(+since)} until ${until ? fullTime(+until) : 'it is resumed'}${why}`
+  const end = until ? fullTime(+until, zone) : 'it is resumed'
+  return `paused by ${by} from ${fullTime(+since, zone)} until ${end}${why}`
 }
 
-export const describeTrigger = ({ by, plannedAt, expiresAt }: JobTrigger): string =>
-  `triggered by ${by} for ${fullTime(+plannedAt)}, waiting for a host until ${fullTime(+expiresAt)}`
-
-export const describeRetry = ({ plannedAt, attempt, maxAttempts, until }: NonNullable<JobStatus['retry']>): string =>
-  `attempt ${attempt} of ${maxAttempts} for ${fullTime(+plannedAt)} can start until ${fullTime(+until)}`
-
-export const describeStop = ({ by, at }: NonNullable<JobStatus['stop']>): string =>
-  `${by} asked at ${fullTime(+at)} to stop the run, which has not ended yet`
+/** Describes the stop, the retry and the triggers that have yet to happen. */
+export function describePending(job: JobStatus): string[] {
+  const { stop, retry, triggers = [] } = job
+  const at = (time: Date) => fullTime(+time, zoneOf(job))
+  const attempt = retry && `attempt ${retry.attempt} of ${retry.maxAttempts}`
+  return [
+    stop ? `${stop.by} asked at ${at(stop.at)} to stop the run, which has not ended yet` : [],
+    retry ? `${attempt} for ${at(retry.plannedAt)} can start until ${at(retry.until)}` : [],
+    triggers.map(
+      ({ by, plannedAt, expiresAt }) =>
+        `triggered by ${by} for ${at(plannedAt)}, waiting for a host until ${at(expiresAt)}`,
+    ),
+  ].flat()
+}
 
 /** Returns `undefined` if a replica is present, or the status does not have the replicas. */
 export function explainReplicas({ replicas, detailsError }: JobStatus): string | undefined {
@@ -42,7 +50,8 @@ export function explainReplicas({ replicas, detailsError }: JobStatus): string |
 /** Says why the job is paused, late or not in order. Returns `undefined` if it is none of these. */
 export function explain(job: JobStatus, wall: number): string | undefined {
   const { problem, runs, nextRunAt, overdueAt, holder, pause } = job
-  if (pause) return describePause(pause)
+  const zone = zoneOf(job)
+  if (pause) return describePause(pause, zone)
   const ended = runs.find(({ outcome }) => outcome !== 'running' && (problem !== 'failed' || outcome !== 'succeeded'))
   const inProgress = runs[0]?.outcome === 'running' ? '; another run is in progress' : ''
   switch (problem) {
@@ -70,7 +79,10 @@ export function explain(job: JobStatus, wall: number): string | undefined {
     }
     default:
       if (!nextRunAt || !overdueAt || +nextRunAt > wall) return undefined
-      return `no start is recorded yet for ${fullTime(+nextRunAt)}; the run is overdue after ${fullTime(+overdueAt)}`
+      return (
+        `no start is recorded yet for ${fullTime(+nextRunAt, zone)}; ` +
+        `the run is overdue after ${fullTime(+overdueAt, zone)}`
+      )
   }
 }
 
@@ -79,6 +91,16 @@ const NOT_CALLED = 'nothing has called the job, or its callers found the key hel
 export const NO_MESSAGES =
   "error messages are not stored without recordErrors, so look in that host's log or use onError"
 const COMMAND_ENDING = /^(?:exit status|killed by|terminated:|not started:|stopped by) /
+
+/** Whether the failure's message is the output of a command. */
+export const isOfCommand = ({ error }: JobFailure): boolean => COMMAND_ENDING.test(error ?? '')
+
+/** Whether only the absence of its lease suggests that the job's last run has died. */
+export const seemsDead = ({ runs }: JobStatus): boolean =>
+  runs.find(({ outcome }) => outcome !== 'missed')?.outcome === 'unknown'
+
+export const UNVERIFIED =
+  'the last run has no recorded end, and may still be running: this process cannot see the leases of some clients'
 
 /** The ending of a command is stored whole, but only the name and code of an error are. */
 export const lacksMessage = ({ outcome, error, message }: JobFailure): boolean =>
@@ -103,16 +125,17 @@ function explainFailure(run: JobRun, isPrevious = false): string | undefined {
 
 function explainOverdue(job: JobStatus, ended: JobRun | undefined, wall: number): string {
   const { runs, nextRunAt, overdueAt, lastSuccessAt } = job
+  const zone = zoneOf(job)
   const miss = runs.find(({ outcome }) => outcome === 'missed')
   const isLate = overdueAt !== undefined && +overdueAt < wall
   if (miss && (nextRunAt || !isLate)) return explainMiss(job, miss, wall)
   const isRunning = runs[0]?.outcome === 'running'
   if (isScheduled(job) && !isRunning)
     return (
-      `no start is recorded for the planned time that was due by ${fullTime(Number(overdueAt))}: ` +
+      `no start is recorded for the planned time that was due by ${fullTime(Number(overdueAt), zone)}: ` +
       'it did not start, or the store has lost the record'
     )
-  const since = lastSuccessAt ? ` since ${fullTime(+lastSuccessAt)}` : ''
+  const since = lastSuccessAt ? ` since ${fullTime(+lastSuccessAt, zone)}` : ''
   const cause = isRunning ? 'a run is in progress' : ((ended && explainFailure(ended)) ?? NOT_CALLED)
   return `no run has succeeded${since}: ${cause}`
 }
@@ -132,10 +155,11 @@ function findBlocker({ runs, nextRunAt, overdueAt }: JobStatus, plannedAt: numbe
 
 function explainMiss(job: JobStatus, miss: JobRun, wall: number): string {
   const { overdueAt, confirmedAt, holder } = job
+  const zone = zoneOf(job)
   const plannedAt = Number(miss.slot)
   if (miss.trigger)
-    return `the trigger by ${miss.trigger.by} for ${fullTime(plannedAt)} has expired, and no start is recorded`
-  const subject = `no start is recorded for the run of ${fullTime(plannedAt)}`
+    return `the trigger by ${miss.trigger.by} for ${fullTime(plannedAt, zone)} has expired, and no start is recorded`
+  const subject = `no start is recorded for the run of ${fullTime(plannedAt, zone)}`
   const previous = findBlocker(job, plannedAt)
   if (previous) return `${subject}: the previous run, on ${previous.label ?? 'an unknown host'}, was still running`
   if (miss.holder) return `${subject}: when a scheduler last tried, the key was held by ${miss.holder}`
@@ -146,7 +170,9 @@ function explainMiss(job: JobStatus, miss: JobRun, wall: number): string {
     return `${subject}: a scheduler found a record damaged, or filled by a clock that was ahead; see its log`
   if (miss.error) return `${subject}: a process that tried could not use the store (${miss.error}); see its log`
   const isSilent = isAbandoned(job, wall - MISS_REPORT_MS) && Number(confirmedAt) < Number(overdueAt)
-  const silence = isSilent ? `, and no scheduler has confirmed the job since ${fullTime(Number(confirmedAt))}` : ''
+  const silence = isSilent
+    ? `, and no scheduler has confirmed the job since ${fullTime(Number(confirmedAt), zone)}`
+    : ''
   if (holder !== undefined) return `${subject}${silence}`
   return isSilent
     ? `${subject}${silence}: none is running, none has been able to write, or the store has lost recent records`

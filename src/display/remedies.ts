@@ -1,7 +1,10 @@
-import type { JobStatus } from '../jobs/history/status.js'
+import { rerunObstacle } from '../jobs/control/rerun.js'
+import type { JobStatus, RunOutcome } from '../jobs/history/status.js'
 import { currentOrLastRun } from './job-fields.js'
 import { isAbandoned, isScheduled } from './job-reasons.js'
 import { isoTime } from './wall-time.js'
+
+const UNDONE: readonly RunOutcome[] = ['failed', 'lost', 'unknown', 'missed']
 
 /** Builds a command line for the job. */
 type Suggest = (command: string, ...flags: string[]) => string
@@ -27,11 +30,20 @@ export function remedies(job: JobStatus, suggest: Suggest, wall: number): [strin
   return [['to rerun', suggestRerun(job, suggest, wall)], retire]
 }
 
-/** A run by hand counts only if it has a slot. Returns `undefined` if the rerun has been triggered already. */
+/** Returns the planned time that a failed or overdue job has left undone, unless it is running or queued again. */
+export function timeToRerun(job: JobStatus): Date | undefined {
+  const { problem, pause, runs } = job
+  if (!isScheduled(job) || !(pause || problem === 'failed' || problem === 'overdue')) return undefined
+  const ended = runs.find(({ outcome }) => outcome !== 'running')
+  const run = pause ? ended : runs.find(({ slot, outcome }) => slot instanceof Date && UNDONE.includes(outcome))
+  return run?.slot instanceof Date && !rerunObstacle(job, +run.slot) ? run.slot : undefined
+}
+
+/** A run by hand counts only if it has a slot. Returns `undefined` if the rerun is under way already. */
 function suggestRerun(job: JobStatus, suggest: Suggest, wall: number): string | undefined {
-  const { runs, triggers = [] } = job
   if (!isScheduled(job)) return suggest('run', '--slot', `rerun-${isoTime(wall)}`, '-c', 'COMMAND')
-  const time = runs.find(({ slot, outcome }) => slot instanceof Date && outcome !== 'succeeded')?.slot
-  if (triggers.some(({ plannedAt }) => !time || +plannedAt === +time)) return undefined
-  return suggest('trigger', ...(time ? ['--planned-at', isoTime(+time)] : []))
+  const time = timeToRerun(job)
+  if (time) return suggest('trigger', '--planned-at', isoTime(+time))
+  const hasTime = job.runs.some(({ slot, outcome }) => slot instanceof Date && UNDONE.includes(outcome))
+  return hasTime || job.triggers ? undefined : suggest('trigger')
 }

@@ -18,5 +18,25 @@ const escapeBytes = (character: string): string =>
 
 export const shellLine = (words: readonly string[]): string => words.map(shellWord).join(' ')
 
+/** As the value of `--store`, this refers to the variable. */
+export const STORE_VARIABLE = '$HOLDFAST_STORE'
+/** Stands for a URL that cannot be shown. A masked one would look complete, and log in as `***`. */
+export const STORE_PLACEHOLDER = 'YOUR_STORE_URL'
+
+function storeWord(url: string): string {
+  const isMasked = redactValue(url) !== url
+  if (url === STORE_VARIABLE || (isMasked && url === process.env.HOLDFAST_STORE)) return `"${STORE_VARIABLE}"`
+  return isMasked ? STORE_PLACEHOLDER : shellWord(url)
+}
+
+/** Builds a command line of holdfast that contains no credentials. `operands` are never taken for flags. */
+export function commandLine(command: string, flags: readonly string[], operands: readonly string[] = []): string {
+  const flagWord = (word: string, index: number) => {
+    if (flags[index - 1] === '--store') return storeWord(word)
+    return word.startsWith('--store=') ? `--store=${storeWord(word.slice('--store='.length))}` : shellWord(word)
+  }
+  return ['holdfast', command, ...flags.map(flagWord), ...operands.map(shellWord)].join(' ')
+}
+
 export const keyCommand = (command: string, key: string, flags: readonly string[]): string =>
-  shellLine(['holdfast', command, ...flags, ...(key.startsWith('-') ? ['--'] : []), key])
+  commandLine(command, flags, key.startsWith('-') ? ['--', key] : [key])

@@ -13,10 +13,10 @@ import { storedJobGauges } from '../metrics/job-metrics.js'
 import { watchReadiness } from '../metrics/readiness.js'
 import { formatTextfile } from '../metrics/textfile.js'
 import { printable, say } from '../output/output.js'
-import type { Parsed } from '../parser/args.js'
+import { has, type Parsed } from '../parser/args.js'
 import { readFlags } from '../parser/flags.js'
 import { DASHBOARD_FLAGS, DEFAULT_PORT } from '../specs/dashboard.js'
-import { resolveTarget } from '../stores/target.js'
+import { resolveTarget, variableArgs } from '../stores/target.js'
 import { storeUrlHint } from '../stores/url-hint.js'
 import { withLeases } from './common.js'
 import { untilSignal } from './watch.js'
@@ -33,7 +33,9 @@ export async function dashboard(parsed: Parsed): Promise<number> {
   const refuse = accessGuard(address.host, passwordFile)
   const target = resolveTarget(parsed)
   const title = [target.namespace, prefix && `${prefix}*`, target.location].filter(Boolean).join(' · ')
-  const settings = asUsage(() => resolveSettings('dashboard', { ...flags, prefix, title, commandArgs: target.args }))
+  // A viewer's shell may lack the variable, and a command without the flag would then use the default file.
+  const commandArgs = has(parsed, 'store') ? target.args : [...variableArgs(), ...target.args]
+  const settings = asUsage(() => resolveSettings('dashboard', { ...flags, prefix, title, commandArgs }))
   return withLeases(target, async (leases) => {
     const page = new Dashboard(leases, settings)
     const servePage = toNodeHandler(page)
@@ -65,7 +67,7 @@ async function metrics({ snapshots }: Dashboard): Promise<Reply> {
   const { last, doubt } = await snapshots.jobs(SCRAPE_PATIENCE_MS)
   if (doubt || !last) return textReply(503, `${printable(doubt?.error ?? 'The store has not answered yet.')}\n`)
   const { items, gap } = last.value
-  if (gap === 'truncated') return textReply(503, `There are more than ${MAX_LISTED} jobs; give a prefix.\n`)
+  if (gap === 'truncated') return textReply(503, `More than ${MAX_LISTED} jobs need to be checked; give a prefix.\n`)
   if (gap && items.length === 0) return textReply(503, 'The store cannot list jobs; name them with --expect.\n')
   const health = items.map((job) => ({ ...healthOf(job), ...(job.isMissing && { hasFailed: true }) }))
   const headers = { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' }

@@ -1,7 +1,9 @@
 import { DEFAULTS } from '../../core/options.js'
-import { describePause } from '../../display/job-reasons.js'
+import { describePause, seemsDead, UNVERIFIED } from '../../display/job-reasons.js'
 import { remedies } from '../../display/remedies.js'
-import { shellLine } from '../../display/shell.js'
+import { commandLine } from '../../display/shell.js'
+import { JOBS } from '../../jobs/shared.js'
+import { findStoreProblems, hidesLeases } from '../../jobs/store-problems.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { EXIT } from '../exit.js'
 import { describeHolding } from '../output/holdings.js'
@@ -13,6 +15,7 @@ import { readFlags } from '../parser/flags.js'
 import { HISTORY_FLAGS } from '../specs/jobs.js'
 import { describeTarget, resolveTarget, suggestCommand, type Target } from '../stores/target.js'
 import { storeUrlHint } from '../stores/url-hint.js'
+import { printStoreProblems } from '../warnings.js'
 import { parseKey, withLeases } from './common.js'
 
 /** `holdfast history`: prints or clears the runs of a job. Exits with 1 if it has no history. */
@@ -22,7 +25,7 @@ export async function history(parsed: Parsed): Promise<number> {
   const { isClear, json = false, futureSlots = false } = readFlags(parsed, HISTORY_FLAGS)
   const found = await (isClear ? clear(key, target, json, futureSlots) : report(key, target, json))
   if (found) return EXIT.ok
-  const list = shellLine(['holdfast', 'jobs', ...target.args])
+  const list = commandLine('jobs', target.args)
   const advice = storeUrlHint(key) || `; only cron, --once-per and --slot record runs; to list the jobs: ${list}`
   if (!json) say(`${JSON.stringify(key)} has no history ${describeTarget(target)}${advice}`)
   return EXIT.no
@@ -30,17 +33,26 @@ export async function history(parsed: Parsed): Promise<number> {
 
 async function report(key: string, target: Target, json: boolean): Promise<boolean> {
   // The holder may be what keeps the job from running.
-  const [job, holding] = await withLeases(target, (leases) =>
-    Promise.all([leases.history(key, { details: true }), json ? null : leases.inspect(key).catch(() => null)]),
+  const [job, holding, problems] = await withLeases(target, (leases) =>
+    Promise.all([
+      leases.history(key, { details: true }),
+      json ? null : leases.inspect(key).catch(() => null),
+      json ? [] : findStoreProblems(leases[JOBS]),
+    ]),
   )
+  printStoreProblems(problems)
   if (json) await print(`${JSON.stringify(job, null, 2)}\n`)
   else if (job) {
     const wall = systemEnvironment().clock.wall()
+    const isUnverified = hidesLeases(problems) && seemsDead(job)
     const more = [
+      ['caution', isUnverified ? UNVERIFIED : undefined],
       ['lease', holding ? describeHolding(holding) : undefined],
       ['store', target.location],
       ['namespace', target.namespace ?? DEFAULTS.namespace],
-      ...remedies(job, (command, ...flags) => suggestCommand(target, command, key, ...flags), wall),
+      ...(isUnverified
+        ? []
+        : remedies(job, (command, ...flags) => suggestCommand(target, command, key, ...flags), wall)),
     ] as const
     await print(formatHistory(job, more, wall, terminalSize()?.columns ?? null))
   }

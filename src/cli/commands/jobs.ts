@@ -1,10 +1,11 @@
 import { isatty } from 'node:tty'
-import { explain } from '../../display/job-reasons.js'
+import { explain, seemsDead, UNVERIFIED } from '../../display/job-reasons.js'
 import type { LeaseError } from '../../errors.js'
 import { healthOf } from '../../jobs/history/events.js'
 import { type JobStatus, unreadableStatus } from '../../jobs/history/status.js'
 import { listJobs } from '../../jobs/queries.js'
 import { JOBS } from '../../jobs/shared.js'
+import { findStoreProblems, hidesLeases } from '../../jobs/store-problems.js'
 import type { Leases } from '../../leases.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import * as check from '../../util/validate.js'
@@ -20,6 +21,7 @@ import { readFlags } from '../parser/flags.js'
 import { JOBS_FLAGS } from '../specs/jobs.js'
 import { describeTarget, resolveTarget, suggestCommand } from '../stores/target.js'
 import { storeUrlHint } from '../stores/url-hint.js'
+import { printStoreProblems } from '../warnings.js'
 import { withLeases } from './common.js'
 
 /** So many histories suggest a key for each order or message. */
@@ -35,7 +37,9 @@ export async function jobs(parsed: Parsed): Promise<number> {
   for (const key of expected) asUsage(() => check.key(key))
   const target = resolveTarget(parsed)
   const absent: string[] = []
+  const unverified = new Set<JobStatus>()
   const all = await withLeases(target, async (leases, store) => {
+    const storeProblems = json || metrics ? [] : findStoreProblems(leases[JOBS])
     const found = await collect(listJobs(leases[JOBS], prefix, metrics ? 'none' : 'replicas'), json ? undefined : store)
     for (const key of expected) {
       if (found.some((job) => job.key === key)) continue
@@ -43,6 +47,8 @@ export async function jobs(parsed: Parsed): Promise<number> {
       if (job) found.push(job)
       else absent.push(key)
     }
+    printStoreProblems(await storeProblems)
+    if (hidesLeases(await storeProblems)) for (const job of found.filter(seemsDead)) unverified.add(job)
     return found
   })
   const wall = systemEnvironment().clock.wall()
@@ -58,7 +64,8 @@ export async function jobs(parsed: Parsed): Promise<number> {
   const problems = all.filter(({ problem }) => (isCheck ? problem : problem === 'unreadable'))
   for (const key of absent)
     say(`${JSON.stringify(key)}: the job is expected, but has no history ${describeTarget(target)}`)
-  for (const job of problems)
+  for (const { key } of unverified) say(`${JSON.stringify(key)}: ${UNVERIFIED}`)
+  for (const job of problems.filter((each) => !unverified.has(each)))
     say(`${JSON.stringify(job.key)}: ${explain(job, wall)}; see ${suggestCommand(target, 'history', job.key)}`)
   return isCheck && (all.length === 0 || problems.length + absent.length > 0) ? EXIT.no : EXIT.ok
 }

@@ -1,6 +1,8 @@
 /** Formats the earlier runs and the replicas of jobs. */
 
+import { zoneOf } from '../../display/job-fields.js'
 import { explainReplicas } from '../../display/job-reasons.js'
+import { countReplicas } from '../../display/replica-counts.js'
 import { fullTime } from '../../display/wall-time.js'
 import { hasFailed, type RunSummary } from '../../jobs/archive/status.js'
 import type { JobStatus } from '../../jobs/history/status.js'
@@ -19,10 +21,11 @@ export function detailFields(job: JobStatus): Field[] {
   const { lastFailure, recent = [], runs, replicas, detailsError } = job
   const listed = (replicas?.list ?? []).map(
     ({ label, state, version, lastContactAt }) =>
-      `${label} is ${state} (holdfast ${version}, last contact ${fullTime(+lastContactAt)})`,
+      `${label} is ${state} (holdfast ${version}, last contact ${fullTime(+lastContactAt, zoneOf(job))})`,
   )
   return [
     ...lines('message', lastFailure?.message?.trimEnd().split(/\r?\n/) ?? []),
+    ...lines('stack', lastFailure?.stack?.split('\n') ?? []),
     ...(recent.length > runs.length ? trendFields(recent) : []),
     ...lines('replicas', [explainReplicas(job) ?? [], listed].flat()),
     ['not shown', detailsError],
@@ -46,9 +49,11 @@ function trendFields(recent: readonly RunSummary[]): Field[] {
 
 /** Jobs usually share their replicas, and then share a note. */
 export function replicaNotes(jobs: readonly JobStatus[]): string[] {
-  return [...new Set(jobs.flatMap((job) => explainReplicas(job) ?? []))].map((reason) => {
+  const counts = countReplicas(jobs)
+  const notes = [...new Set(jobs.flatMap((job) => explainReplicas(job) ?? []))].map((reason) => {
     const keys = jobs.flatMap((job) => (explainReplicas(job) === reason ? job.key : []))
     const more = keys.length > MAX_NAMED_JOBS ? ` and ${keys.length - MAX_NAMED_JOBS} more` : ''
     return `${keys.slice(0, MAX_NAMED_JOBS).join(', ')}${more}: ${reason}`
   })
+  return counts?.hasSilent ? [...notes, `replicas: ${counts.text}`] : notes
 }

@@ -1,17 +1,15 @@
 /** Formats the status of jobs as tables. */
 
-import { currentOrLastRun, formatRunDuration, formatSchedule, formatSlot } from '../../display/job-fields.js'
+import { currentOrLastRun, formatRunDuration, formatSchedule, formatSlot, zoneOf } from '../../display/job-fields.js'
 import {
   describePause,
-  describeRetry,
-  describeStop,
-  describeTrigger,
+  describePending,
   explain,
   isAbandoned,
   lacksMessage,
   NO_MESSAGES,
 } from '../../display/job-reasons.js'
-import { fullTime, localTime } from '../../display/wall-time.js'
+import { fullTime, shortTime } from '../../display/wall-time.js'
 import type { JobRun, JobStatus } from '../../jobs/history/status.js'
 import { detailFields, replicaNotes } from './job-details.js'
 import { type Column, formatFields, table } from './layout.js'
@@ -40,29 +38,32 @@ const RUN_COLUMNS: readonly Column[] = [
 
 const TRIGGER_COLUMN: Column = { head: 'TRIGGERED BY', flexible: true }
 
-const timeCell = (time: Date | undefined, wall: number): string => (time ? localTime(+time, wall) : '-')
+const timeCell = (job: JobStatus, time: Date | undefined, wall: number): string =>
+  time ? shortTime(+time, wall, zoneOf(job)) : '-'
 const plannedTime = ({ slot }: JobRun): Date | undefined => (slot instanceof Date ? slot : undefined)
 
 export const formatOutcome = ({ outcome, error, count = 1 }: JobRun): string =>
   `${outcome}${count > 1 ? ` ${count} times` : ''}${error === undefined ? '' : ` (${error})`}`
 
 /** A run in progress must not hide the failure before it. */
-const formatState = ({ state, problem }: JobStatus): string =>
-  problem === undefined || problem === state ? state : `${state} (${problem})`
+function formatState({ state, problem, isLate }: JobStatus): string {
+  const remark = problem ?? (isLate && 'late')
+  return remark === undefined || remark === state ? state : `${state} (${remark})`
+}
 
 export function formatJobTable(jobs: readonly JobStatus[], wall: number, width: number | null): string {
   const row = (job: JobStatus) => {
     const run = currentOrLastRun(job)
     const last = run
       ? [
-          timeCell(run.startedAt ?? plannedTime(run), wall),
+          timeCell(job, run.startedAt ?? plannedTime(run), wall),
           `${formatOutcome(run)}${run.trigger ? ', triggered' : ''}`,
           formatRunDuration(run, wall) ?? '-',
           run.label ?? '-',
         ]
       : ['-', '-', '-', '-']
-    const next = isAbandoned(job, wall) ? '-' : timeCell(job.nextRunAt, wall)
-    return [job.key, formatState(job), formatSchedule(job) ?? '-', ...last, next, timeCell(job.confirmedAt, wall)]
+    const next = isAbandoned(job, wall) ? '-' : timeCell(job, job.nextRunAt, wall)
+    return [job.key, formatState(job), formatSchedule(job) ?? '-', ...last, next, timeCell(job, job.confirmedAt, wall)]
   }
   const notes = [...jobs.flatMap(notesOn), ...replicaNotes(jobs)].map((note) => `${printable(note)}\n`).join('')
   return `${table(JOB_COLUMNS, jobs.map(row), width)}${notes && `\n${notes}`}`
@@ -70,10 +71,9 @@ export function formatJobTable(jobs: readonly JobStatus[], wall: number, width: 
 
 /** These are too long for a column, which a terminal would truncate. */
 const notesOn = (job: JobStatus): string[] =>
-  [...(job.pause ? [describePause(job.pause)] : []), ...pendingOf(job)].map((note) => `${job.key}: ${note}`)
-
-const pendingOf = ({ stop, retry, triggers = [] }: JobStatus): string[] =>
-  [stop ? describeStop(stop) : [], retry ? describeRetry(retry) : [], triggers.map(describeTrigger)].flat()
+  [...(job.pause ? [describePause(job.pause, zoneOf(job))] : []), ...describePending(job)].map(
+    (note) => `${job.key}: ${note}`,
+  )
 
 /** Formats the output of `holdfast history`. `more` are further fields. */
 export function formatHistory(
@@ -84,18 +84,19 @@ export function formatHistory(
 ): string {
   const { key, runs, lastSuccessAt, nextRunAt, overdueAt, confirmedAt, lastFailure } = job
   const why = explain(job, wall)
+  const zone = zoneOf(job)
   const fields = formatFields([
     ['key', key],
     ['state', formatState(job)],
     ['why', why],
-    ...pendingOf(job).map((text) => ['pending', text] as const),
+    ...describePending(job).map((text) => ['pending', text] as const),
     ['schedule', formatSchedule(job)],
-    ['last success', lastSuccessAt ? fullTime(+lastSuccessAt) : 'none recorded'],
-    ['next run', nextRunAt && !isAbandoned(job, wall) ? fullTime(+nextRunAt) : undefined],
-    ['overdue after', overdueAt && fullTime(+overdueAt)],
-    ['confirmed', confirmedAt && fullTime(+confirmedAt)],
-    ['asleep until', job.wakesAt && fullTime(+job.wakesAt)],
-    ['last failure', lastFailure && describeRun(lastFailure)],
+    ['last success', lastSuccessAt ? fullTime(+lastSuccessAt, zone) : 'none recorded'],
+    ['next run', nextRunAt && !isAbandoned(job, wall) ? fullTime(+nextRunAt, zone) : undefined],
+    ['overdue after', overdueAt && fullTime(+overdueAt, zone)],
+    ['confirmed', confirmedAt && fullTime(+confirmedAt, zone)],
+    ['asleep until', job.wakesAt && fullTime(+job.wakesAt, zone)],
+    ['last failure', lastFailure && describeRun(lastFailure, zone)],
     ...detailFields(job),
     ...more,
     [
@@ -107,7 +108,7 @@ export function formatHistory(
     formatSlot(job, run),
     formatOutcome(run),
     String(run.attempt ?? '-'),
-    timeCell(run.startedAt, wall),
+    timeCell(job, run.startedAt, wall),
     formatRunDuration(run, wall) ?? '-',
     run.label ?? '-',
     run.trigger?.by ?? '-',
@@ -117,9 +118,9 @@ export function formatHistory(
 }
 
 /** Describes an entry in a few words, such as `failed (exit status 3) on web-1:42, 2026-03-04 02:30:00 +0100`. */
-export function describeRun(run: JobRun): string {
+export function describeRun(run: JobRun, zone?: string): string {
   const time = run.startedAt ?? plannedTime(run)
   const host = run.label === undefined ? '' : ` on ${run.label}`
   const trigger = run.trigger ? `, triggered by ${run.trigger.by}` : ''
-  return `${formatOutcome(run)}${host}${time ? `, ${fullTime(+time)}` : ''}${trigger}`
+  return `${formatOutcome(run)}${host}${time ? `, ${fullTime(+time, zone)}` : ''}${trigger}`
 }

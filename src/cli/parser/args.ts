@@ -1,5 +1,5 @@
 import { parseArgs } from 'node:util'
-import { shellLine } from '../../display/shell.js'
+import { commandLine, STORE_PLACEHOLDER, STORE_VARIABLE, shellLine } from '../../display/shell.js'
 import { nearest } from '../../util/nearest.js'
 import { quoteInput, redactUrl } from '../../util/redact.js'
 import { usageError } from '../exit.js'
@@ -148,12 +148,16 @@ function checkPositionals(
     throw usageError(`${spec.name} needs -- and a command after the ${spec.positionals.at(-1)}; usage: ${spec.usage}`)
 }
 
-const redactInlineStore = (word: string): string => word.replace(/(?<=^--store=).*/s, redactUrl)
-
 function missingSeparatorError(spec: CommandSpec, argv: readonly string[], index: number): Error {
-  const own = argv.slice(0, index).map((word, at) => (argv[at - 1] === '--store' ? redactUrl(word) : word))
-  const words = ['holdfast', spec.name, ...own.map(redactInlineStore), '--', ...argv.slice(index)]
-  return usageError(`missing -- before the command; use: ${shellLine(words)}`)
+  // These URLs have not been parsed, so any parameter may be a secret.
+  const hide = (url: string) => {
+    if (redactUrl(url) === url) return url
+    return url === process.env.HOLDFAST_STORE ? STORE_VARIABLE : STORE_PLACEHOLDER
+  }
+  const own = argv
+    .slice(0, index)
+    .map((word, at) => (argv[at - 1] === '--store' ? hide(word) : word.replace(/(?<=^--store=).*/s, hide)))
+  return usageError(`missing -- before the command; use: ${commandLine(spec.name, own, ['--', ...argv.slice(index)])}`)
 }
 
 /** Suggests an option for a typo or an abbreviation, but not for another word that shares a few letters with it. */

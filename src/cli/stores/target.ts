@@ -5,9 +5,9 @@ import { openMembers, validateQuorum } from '../../connect/open.js'
 import { adapterFor, parseStoreUrl, type StoreDescription, unwrapUrl } from '../../connect/store-url.js'
 import { splitUrlList } from '../../connect/url-list.js'
 import { DEFAULTS } from '../../core/options.js'
-import { keyCommand } from '../../display/shell.js'
+import { keyCommand, STORE_PLACEHOLDER, STORE_VARIABLE } from '../../display/shell.js'
 import type { Store } from '../../store.js'
-import { redactUrl } from '../../util/redact.js'
+import { redactUrl, redactValue } from '../../util/redact.js'
 import { usageError } from '../exit.js'
 import { muteLibraries } from '../output/output.js'
 import type { Parsed } from '../parser/args.js'
@@ -27,7 +27,7 @@ export interface Target {
   /** The value of `HOLDFAST_STORE` for a child command. It contains passwords, so never print it. */
   readonly url: string
   readonly namespace: string | undefined
-  /** The arguments that select the same target in a suggested command, with credentials masked. */
+  /** The arguments that select the same target in a suggested command, without credentials. For `commandLine`. */
   readonly args: readonly string[]
 }
 
@@ -41,7 +41,7 @@ export function resolveTarget(parsed: Parsed): Target {
   if (members.length === 0) members.push({ kind: 'sqlite', path: defaultLeaseFile() })
   if (members.length > 1) validateQuorum(members, allowFewer || urls.length < words.length)
   const args = [
-    ...flagUrls.flatMap((url, index) => ['--store', displayUrl(members[index] as StoreDescription, url)]),
+    ...storeArgs(flagUrls, members),
     ...(allowFewer ? [ALLOW_FEWER] : []),
     ...(namespace === undefined ? [] : namespaceArgs(namespace)),
   ]
@@ -77,12 +77,41 @@ function parseMember(url: string, fromFlag: boolean): StoreDescription {
   )
 }
 
-/**
- * Formats a URL for a suggested command. A file URL stays as the user typed it. A server URL loses its credentials but
- * keeps its parameters, which contain no secrets and are needed to reach the same store.
- */
-const displayUrl = (member: StoreDescription, typed: string): string =>
-  adapterFor(member).filePath ? redactUrl(unwrapUrl(typed)) : adapterFor(member).format(member, '***')
+/** Returns the `--store` flags of a suggested command. */
+function storeArgs(typed: readonly string[], members: readonly StoreDescription[]): string[] {
+  const urls = typed.map((url, index) => displayUrl(members[index] as StoreDescription, url))
+  if (urls.includes(undefined) && isInVariable(members)) return variableArgs()
+  const placeholder = (index: number) => (urls.length > 1 ? `${STORE_PLACEHOLDER}_${index + 1}` : STORE_PLACEHOLDER)
+  return urls.flatMap((url, index) => ['--store', url ?? placeholder(index)])
+}
+
+/** Selects the store of `HOLDFAST_STORE`. The flag takes one URL, so a quorum is selected by its absence. */
+export const variableArgs = (): string[] =>
+  /^\S+$/.test(process.env.HOLDFAST_STORE ?? '') && readStoreVariable().length === 1 ? ['--store', STORE_VARIABLE] : []
+
+function isInVariable(members: readonly StoreDescription[]): boolean {
+  const identify = (all: readonly StoreDescription[]) =>
+    all
+      .map((each) => adapterFor(each).format(each))
+      .sort()
+      .join(' ')
+  try {
+    const urls = readStoreVariable().filter((word) => word !== ALLOW_FEWER)
+    return identify(urls.map((url) => parseMember(url, false))) === identify(members)
+  } catch {
+    // The flag overrides the variable, which may therefore be invalid.
+    return false
+  }
+}
+
+/** A file URL stays as the user typed it. Returns `undefined` for a URL with credentials. */
+function displayUrl(member: StoreDescription, typed: string): string | undefined {
+  const adapter = adapterFor(member)
+  const [url, masked] = adapter.filePath
+    ? [unwrapUrl(typed), redactUrl(unwrapUrl(typed))]
+    : [adapter.format(member), adapter.format(member, '***')]
+  return url === masked && redactValue(url) === url ? url : undefined
+}
 
 /** Opens the store, loading only the drivers that it needs. */
 export async function openStore({ members }: Target, options: OpenOptions = { trustRestart: false }): Promise<Store> {

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { constants } from 'node:os'
 import { formatExactDuration } from '../../connect/duration.js'
-import { shellLine } from '../../display/shell.js'
+import { commandLine } from '../../display/shell.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { Deployment } from '../../torture/deployments/deployment.js'
 import { existingDeployment } from '../../torture/deployments/existing.js'
@@ -107,8 +107,8 @@ async function prepare({
 function repeatCommand(options: Options, cycles: number): string {
   const { source, seed, ttlMs, faults, workloads, isService, hasThread, latencyMs, durationMs = 0 } = options
   const latencies = new Set(latencyMs).size === 1 ? latencyMs?.slice(0, 1) : latencyMs
-  return shellLine([
-    ...['holdfast', 'torture', ...(typeof source === 'string' ? ['--launch', source] : source.args)],
+  return commandLine('torture', [
+    ...(typeof source === 'string' ? ['--launch', source] : source.args),
     ...(faults?.length === 0 ? ['--duration', formatExactDuration(durationMs)] : ['--cycles', `${cycles || 1}`]),
     ...['--seed', `${seed}`],
     ...(ttlMs ? ['--ttl', formatExactDuration(ttlMs)] : []),

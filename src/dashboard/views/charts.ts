@@ -20,10 +20,12 @@ const STRIP_RUNS = 20
 const MIN_CHART_COLUMNS = 30
 const TREND_RUNS = { min: 3, max: 10 }
 
-function bar({ outcome, at, durationMs, count = 1 }: RunSummary, x: number, height: number, baseline: number): Content {
+function bar(run: RunSummary, x: number, height: number, baseline: number, zone: string | undefined): Content {
+  const { outcome, at, durationMs, count = 1 } = run
+  const time = at && `, ${fullTime(+at, zone)}`
   const duration = durationMs !== undefined && `, ${formatDuration(durationMs)}`
   return html`<rect class="${OUTCOME_TONES[outcome]}" x="${x * 7}" y="${baseline - height}" width="5" height="${height}"
-    rx="1"><title>${outcome}${count > 1 && ` ${count} times`}${duration}${at && `, ${fullTime(+at)}`}</title></rect>`
+    rx="1"><title>${outcome}${count > 1 && ` ${count} times`}${duration}${time}</title></rect>`
 }
 
 function tally(runs: readonly RunSummary[]): string {
@@ -33,11 +35,11 @@ function tally(runs: readonly RunSummary[]): string {
 }
 
 /** A success is shorter than the other outcomes, so that colour is not the only difference. */
-export function outcomeStrip(recent: readonly RunSummary[]): Content {
+export function outcomeStrip(recent: readonly RunSummary[], zone?: string): Content {
   const runs = recent.slice(0, STRIP_RUNS).reverse()
   if (runs.length === 0) return undefined
   return html`<svg width="${STRIP_RUNS * 7}" height="20" role="img" aria-label="${tally(runs)}">
-    ${runs.map((run, index) => bar(run, index, run.outcome === 'succeeded' ? 13 : 20, 20))}</svg>`
+    ${runs.map((run, index) => bar(run, index, run.outcome === 'succeeded' ? 13 : 20, 20, zone))}</svg>`
 }
 
 const median = (values: readonly number[]): string =>
@@ -52,7 +54,7 @@ function trend(runs: readonly RunSummary[]): string | undefined {
   return `The latest ${size} successes took a median of ${now}, and the earliest ${size} took ${before}.`
 }
 
-export function durationChart(recent: readonly RunSummary[], wall: number): Content {
+export function durationChart(recent: readonly RunSummary[], wall: number, zone?: string): Content {
   if (recent.every(({ durationMs }) => durationMs === undefined)) return undefined
   // A hung run must stand out.
   const withElapsed = (run: RunSummary) =>
@@ -62,11 +64,11 @@ export function durationChart(recent: readonly RunSummary[], wall: number): Cont
   const columns = Math.max(runs.length, MIN_CHART_COLUMNS)
   const bars = runs.map((run, index) => {
     const height = Math.max(3, Math.round((100 * (run.durationMs ?? 0)) / longest))
-    return bar(run, ((index + 0.5) * columns) / runs.length - 0.5, height, 100)
+    return bar(run, ((index + 0.5) * columns) / runs.length - 0.5, height, 100, zone)
   })
   return html`<div class="row spread">${note(formatDuration(longest))}${note(tally(runs))}</div>
     <svg class="chart" viewBox="-1 0 ${columns * 7} 100" preserveAspectRatio="none" role="img"
       aria-label="Durations, oldest first, up to ${formatDuration(longest)}">${bars}</svg>
-    <div class="row spread">${[runs[0], recent[0]].map((run) => note(absoluteTime(run?.at, wall)))}</div>
+    <div class="row spread">${[runs[0], recent[0]].map((run) => note(absoluteTime(run?.at, wall, zone)))}</div>
     <p>${trend(runs)}</p>`
 }

@@ -1,31 +1,43 @@
 /** The buttons of a job. Each leads to a confirmation, whose POST has all its parameters in the address. */
-import { ACTIONS, findAction } from '../actions.js'
+import { zoneOf } from '../../display/job-fields.js'
+import { timeToRerun } from '../../display/remedies.js'
+import { fullTime } from '../../display/wall-time.js'
+import { ACTIONS, findAction, plannedAtOf } from '../actions.js'
 import type { Job } from '../health.js'
 import { type Content, html, link } from '../html.js'
 import type { ViewContext } from './layout.js'
 import { hiddenFields, notice } from './parts.js'
 
 export function buttons(job: Job): Content {
+  const form = (name: string, label: string, time?: Date) =>
+    html`<form class="${name === 'pause' && 'row'}">
+      ${hiddenFields({ 'encoded-job': encodeURIComponent(job.key), confirm: name, 'planned-at': time?.toJSON() })}
+      ${name === 'pause' && html`<input name="reason" placeholder="Reason to pause" aria-label="Reason to pause">`}
+      <button class="${time && 'primary'}">${withTime(label, job, time)}</button></form>`
   const forms = Object.entries(ACTIONS).map(
     ([name, { label, appliesTo }]) =>
-      appliesTo(job) &&
-      html`<form class="${name === 'pause' && 'row'}">
-        ${hiddenFields({ 'encoded-job': encodeURIComponent(job.key), confirm: name })}
-        ${name === 'pause' && html`<input name="reason" placeholder="Reason to pause" aria-label="Reason to pause">`}
-        <button>${label}</button></form>`,
+      appliesTo(job) && form(name, label, name === 'rerun' ? timeToRerun(job) : undefined),
   )
   return html`<div class="row">${forms}</div>`
 }
 
-export function confirmation({ key, query }: ViewContext): Content {
+const withTime = (label: string, job: Job, time: Date | undefined): string =>
+  time ? `${label} ${fullTime(+time, zoneOf(job))}` : label
+
+export function confirmation(job: Job, { key, query }: ViewContext): Content {
   if (query.has('done')) return notice('busy', 'Request stored', 'Replicas act on it when they next read the store.')
   const name = query.get('confirm') ?? ''
   const action = findAction(name)
-  if (!action) return undefined
+  // The time comes from the address, so that a refresh cannot change what the operator confirms.
+  const time = name === 'rerun' ? plannedAtOf(query) : undefined
+  if (!action || (name === 'rerun' && !time)) return undefined
   const reason = query.get('reason')?.trim()
+  const undone = name === 'trigger' && timeToRerun(job)
+  const caution = undone && html`<p>This does not redo the run for ${fullTime(+undone, zoneOf(job))}.</p>`
+  const target = link({ job: key, action: name, reason, 'planned-at': time?.toJSON() })
   // Without a plugin, Fastify refuses the default encoding of forms.
-  const body = html`<p>${action.effect}</p>${reason && html`<p>Reason: ${reason}</p>`}
-    <form class="row" method="post" enctype="text/plain" action="${link({ job: key, action: name, reason })}">
+  const body = html`<p>${action.effect}</p>${caution}${reason && html`<p>Reason: ${reason}</p>`}
+    <form class="row" method="post" enctype="text/plain" action="${target}">
       <button class="primary">Confirm</button><a class="button" href="${link({ job: key })}">Cancel</a></form>`
-  return notice('warn', `${action.label}: ${key}`, body)
+  return notice('warn', `${withTime(action.label, job, time)}: ${key}`, body)
 }

@@ -1,12 +1,6 @@
 /** The page of one job. */
-import { formatRunDuration, formatSchedule, formatSlot } from '../../display/job-fields.js'
-import {
-  describeRetry,
-  describeStop,
-  describeTrigger,
-  explainReplicas,
-  isScheduled,
-} from '../../display/job-reasons.js'
+import { formatRunDuration, formatSchedule, formatSlot, zoneOf } from '../../display/job-fields.js'
+import { describePending, explainReplicas, isScheduled } from '../../display/job-reasons.js'
 import { nextTimes } from '../../display/next-times.js'
 import { remedies } from '../../display/remedies.js'
 import { keyCommand } from '../../display/shell.js'
@@ -25,8 +19,10 @@ import { absoluteTime, badge, card, commands, empty, fields, note, relativeTime,
 const NEXT_TIMES = 3
 const REPLICA_TONES = { alive: 'good', asleep: 'idle', silent: 'bad', stopped: 'idle' } as const
 
-const bothTimes = (date: Date | undefined, wall: number): Content =>
-  date && html`<div>${absoluteTime(date, wall)} <span class="muted">· ${relativeTime(date, wall)}</span></div>`
+const bothTimes = (job: Job, date: Date | undefined, wall: number): Content =>
+  date &&
+  html`<div>${absoluteTime(date, wall, zoneOf(job))}
+    <span class="muted">· ${relativeTime(date, wall, zoneOf(job))}</span></div>`
 
 const describeRun = ({ error, count = 1, attempt = 1, trigger, stoppedBy, holder }: JobRun): string =>
   [
@@ -39,13 +35,16 @@ const describeRun = ({ error, count = 1, attempt = 1, trigger, stoppedBy, holder
     .filter(Boolean)
     .join(', ')
 
-function lastFailure({ lastFailure: run }: Job, wall: number): Content {
-  if (!run) return undefined
+function lastFailure(job: Job, wall: number): Content {
+  const run = job.lastFailure
+  if (!run || job.isUnverified) return undefined
   const { outcome, label = 'an unknown host', message, endedAt = run.startedAt } = run
-  const lines = message?.trimEnd().replaceAll('\t', '    ').split(/\r?\n/)
+  const frames = run.stack?.split('\n').map((frame) => `    ${frame}`) ?? []
+  const lines = message?.trimEnd().replaceAll('\t', '    ').split(/\r?\n/).concat(frames)
   return [
     html`<div class="row spread"><p>${badge('bad', outcome)} on <b>${label}</b>
-      <span class="muted">${describeRun(run) && `· ${describeRun(run)}`}</span></p>${bothTimes(endedAt, wall)}</div>`,
+      <span class="muted">${describeRun(run) && `· ${describeRun(run)}`}</span></p>
+      ${bothTimes(job, endedAt, wall)}</div>`,
     lines && html`<pre class="scroll" tabindex="0">${lines.map((line) => html`${line}\n`)}</pre>`,
     !lines &&
       outcome === 'failed' &&
@@ -58,8 +57,8 @@ function runTable(job: Job, wall: number): Content {
   if (job.runs.length === 0) return html`<p class="muted">No run is recorded.</p>`
   const row = (run: JobRun) => [
     [badge(OUTCOME_TONES[run.outcome], run.outcome), note(describeRun(run))],
-    isScheduled(job) && run.slot instanceof Date ? absoluteTime(run.slot, wall) : formatSlot(job, run),
-    absoluteTime(run.startedAt, wall),
+    isScheduled(job) && run.slot instanceof Date ? absoluteTime(run.slot, wall, zoneOf(job)) : formatSlot(job, run),
+    absoluteTime(run.startedAt, wall, zoneOf(job)),
     formatRunDuration(run, wall),
     run.label,
   ]
@@ -75,10 +74,10 @@ function overview({ job, holding }: JobDetails, wall: number): Content {
     }${holding.heldForMs !== undefined && `, for ${formatDuration(holding.heldForMs)}`}`
   return fields([
     ['schedule', job.schedule && html`<code>${formatSchedule(job)}</code>`],
-    ['next times', times.length > 0 && times.map((time) => bothTimes(time, wall))],
-    ['last success', bothTimes(job.lastSuccessAt, wall) ?? 'none recorded'],
-    ['overdue after', bothTimes(job.overdueAt, wall)],
-    ['asleep until', bothTimes(job.wakesAt, wall)],
+    ['next times', times.length > 0 && times.map((time) => bothTimes(job, time, wall))],
+    ['last success', bothTimes(job, job.lastSuccessAt, wall) ?? 'none recorded'],
+    ['overdue after', bothTimes(job, job.overdueAt, wall)],
+    ['asleep until', bothTimes(job, job.wakesAt, wall)],
     ['key held by', holding === null ? 'nobody' : (holder ?? 'unknown')],
     ['waiting', !!holding?.waiters?.length && describeWaiters(holding)],
   ])
@@ -87,19 +86,27 @@ function overview({ job, holding }: JobDetails, wall: number): Content {
 function replicaList(job: Job, wall: number): Content {
   const item = ({ label, state, version, lastContactAt }: Replica) =>
     html`<li><div class="row spread"><b>${label}</b> ${badge(REPLICA_TONES[state], state)}</div>
-      <small>holdfast ${version} · last contact ${relativeTime(lastContactAt, wall)}</small></li>`
+      <small>holdfast ${version} · last contact ${relativeTime(lastContactAt, wall, zoneOf(job))}</small></li>`
   const doubt = explainReplicas(job)
   return job.replicas && html`<ul>${job.replicas.list.map(item)}</ul>${doubt && note(sentence(doubt))}`
 }
 
+const isRerun = ([purpose]: readonly unknown[]): boolean => purpose === 'to rerun'
+
 function suggestions(job: Job, { settings: { commandArgs }, wall }: ViewContext): Content {
   const suggest = (command: string, ...flags: string[]) =>
     keyCommand(command, job.key, [...(commandArgs ?? []), ...flags])
-  const specific = remedies(job, suggest, wall).filter(([, line]) => line?.startsWith('holdfast '))
+  const specific = (job.isUnverified ? [] : remedies(job, suggest, wall)).filter(([, line]) =>
+    line?.startsWith('holdfast '),
+  )
   const general = Object.entries(ACTIONS)
+    .filter(([name]) => name !== 'rerun')
     .filter(([name, { appliesTo }]) => appliesTo(job) && !specific.some(([, line]) => line === suggest(name)))
     .map(([name]) => [`to ${name}`, suggest(name)] as const)
-  return commands([...general, ...specific], !!commandArgs)
+  return commands(
+    [...specific.filter(isRerun), ...general, ...specific.filter((each) => !isRerun(each))],
+    !!commandArgs,
+  )
 }
 
 export function jobView(details: JobDetails, context: ViewContext): View {
@@ -110,18 +117,16 @@ export function jobView(details: JobDetails, context: ViewContext): View {
     return { title: key, status: 404, content: [html`<h1>${key}</h1>`, empty('This job has no history', advice)] }
   }
   const { tone, word, group } = assess(job)
-  const { stop, retry, triggers = [] } = job
-  const pending = [stop && describeStop(stop), retry && describeRetry(retry), ...triggers.map(describeTrigger)]
-  const messages = [...reasonsOf(job, wall), ...pending].flatMap((text) => (text ? html`<p>${sentence(text)}</p>` : []))
+  const messages = [...reasonsOf(job, wall), ...describePending(job)].map((text) => html`<p>${sentence(text)}</p>`)
   const content = html`<div class="row spread">
       <div class="row heading"><h1>${key}</h1>${badge(tone, word)}</div>${settings.hasButtons && buttons(job)}
     </div>
-    ${settings.hasButtons && confirmation(context)}
+    ${settings.hasButtons && confirmation(job, context)}
     ${messages.length > 0 && html`<div class="notice ${tone === 'good' ? 'idle' : tone}">${messages}</div>`}
     <div class="columns">
       <div class="stack">
         ${card('Last failure', lastFailure(job, now))}
-        ${card('Durations', durationChart(job.recent ?? [], wall))}
+        ${card('Durations', durationChart(job.recent ?? [], wall, zoneOf(job)))}
         ${card('Runs', runTable(job, wall))}
       </div>
       <div class="stack">

@@ -1,9 +1,13 @@
 /** The list of jobs. */
-import { formatRunDuration, formatSchedule } from '../../display/job-fields.js'
+
+import { causeOf } from '../../display/cause.js'
+import { formatRunDuration, formatSchedule, zoneOf } from '../../display/job-fields.js'
 import { isAbandoned } from '../../display/job-reasons.js'
+import { countReplicas } from '../../display/replica-counts.js'
+import type { UncheckedJob } from '../../jobs/survey.js'
 import { assess, GROUPS, isRunning, type Job, reasonsOf } from '../health.js'
 import { type Content, html, link } from '../html.js'
-import type { Listing } from '../snapshots.js'
+import type { JobListing } from '../snapshots.js'
 import { outcomeStrip } from './charts.js'
 import type { View, ViewContext } from './layout.js'
 import {
@@ -15,11 +19,17 @@ import {
   matches,
   note,
   paged,
+  pageOf,
   plural,
   relativeTime,
   sentence,
   table,
 } from './parts.js'
+
+export interface JobList extends JobListing {
+  /** The unchecked jobs of this page, which were read for it. */
+  readonly rows: readonly Job[]
+}
 
 const HEADS = ['Job', 'State', 'Recent runs', 'Last run', 'Next run']
 
@@ -32,47 +42,67 @@ const FILTERS = new Map<string, (job: Job) => boolean>([
   ['paused', ({ pause }) => pause !== undefined],
 ])
 
-/** A command's output usually ends with the cause. */
 function cause({ problem, lastFailure }: Job): Content {
-  const line = problem === 'failed' && lastFailure?.message?.trim().split('\n').at(-1)
-  return line && html`<code class="cause">${line}</code>`
+  const text = problem === 'failed' && lastFailure && causeOf(lastFailure)
+  return text && html`<code class="cause">${text}</code>`
 }
 
+const keyLink = (key: string): Content => html`<a class="key" href="${link({ job: key })}">${key}</a>`
+
 function row(job: Job, { wall, now }: ViewContext): Content[] {
-  const next = Number(job.nextRunAt) < now ? 'due' : relativeTime(job.nextRunAt, now)
+  const zone = zoneOf(job)
+  const next = Number(job.nextRunAt) < now ? 'due' : relativeTime(job.nextRunAt, now, zone)
   const { tone, word, group } = assess(job)
   const run = job.runs.find(({ startedAt }) => startedAt)
   return [
-    [
-      html`<a class="key" href="${link({ job: job.key })}">${job.key}</a>`,
-      note(reasonsOf(job, wall).map(sentence).join(' ')),
-      cause(job),
-    ],
+    [keyLink(job.key), note(reasonsOf(job, wall).map(sentence).join(' ')), cause(job)],
     [
       badge(tone, word),
       note(isRunning(job) ? group !== 'running' && 'running' : job.retry && 'will retry'),
       note(job.replicas?.state === 'unknown' && 'replicas unknown'),
     ],
-    outcomeStrip(job.recent ?? job.runs),
-    run && [relativeTime(run.startedAt, now), note([formatRunDuration(run, wall), run.label && ` on ${run.label}`])],
+    outcomeStrip(job.recent ?? job.runs, zone),
+    run && [
+      relativeTime(run.startedAt, now, zone),
+      note([formatRunDuration(run, wall), run.label && ` on ${run.label}`]),
+    ],
     [!isAbandoned(job, wall) && next, note(formatSchedule(job))],
   ]
 }
 
-function list(jobs: readonly Job[], context: ViewContext): Content {
-  const { query } = context
+/** Applies the filters. Unchecked jobs come last, and only among all jobs. */
+function select({ items, unchecked }: JobListing, query: URLSearchParams) {
   const q = query.get('q')?.trim() ?? ''
   const show = [...FILTERS.keys()].find((name) => name === query.get('show')) ?? 'all'
-  const found = jobs.filter(({ key, runs }) => matches(q, [key, runs.find(({ label }) => label)?.label]))
+  const found = items.filter(({ key, runs }) => matches(q, [key, runs.find(({ label }) => label)?.label]))
+  const others = q ? unchecked.filter(({ key, label }) => matches(q, [key, label])) : unchecked
   const chosen = found.filter((job) => FILTERS.get(show)?.(job))
-  const sorted = GROUPS.flatMap((group) => chosen.filter((job) => assess(job).group === group))
+  const sorted: (Job | UncheckedJob)[] = GROUPS.flatMap((group) => chosen.filter((job) => assess(job).group === group))
+  return { q, show, found, others, sorted: show === 'all' ? sorted.concat(others) : sorted }
+}
+
+const isChecked = (job: Job | UncheckedJob): job is Job => 'state' in job
+
+export function uncheckedOnPage(listing: JobListing, query: URLSearchParams): string[] {
+  if (listing.unchecked.length === 0) return []
+  return pageOf(select(listing, query).sorted, query.get('page')).shown.flatMap((job) =>
+    isChecked(job) ? [] : job.key,
+  )
+}
+
+function list(listing: JobList, context: ViewContext): Content {
+  const { query } = context
+  const { q, show, found, others, sorted } = select(listing, query)
   const tabs = [...FILTERS].map(
     ([name, accepts]) =>
       html`<a class="button" href="${link({ show: name, q })}" aria-current="${String(name === show)}"
-        >${capitalize(name)} <b>${found.filter(accepts).length}</b></a>`,
+        >${capitalize(name)} <b>${found.filter(accepts).length + (name === 'all' ? others.length : 0)}</b></a>`,
   )
-  const render = (page: Job[]) => {
-    const rows = page.map((job) => row(job, context))
+  const render = (page: (Job | UncheckedJob)[]) => {
+    const rows = page.map((each) => {
+      const job = isChecked(each) ? each : listing.rows.find(({ key }) => key === each.key)
+      return job && (job === each || !job.isMissing) ? row(job, context) : [keyLink(each.key), badge('idle', 'unknown')]
+    })
     return html`<div class="card flush jobs">${table(HEADS, rows)}</div>`
   }
   return [
@@ -83,22 +113,40 @@ function list(jobs: readonly Job[], context: ViewContext): Content {
   ]
 }
 
-export function jobsView(listing: Listing<Job>, context: ViewContext): View {
-  const { items, gap } = listing
-  const problems = items.filter(hasProblem).length
-  const verdict =
-    problems > 0
-      ? html`<p class="verdict bad">${plural(problems, 'job')} ${problems === 1 ? 'needs' : 'need'} attention</p>`
-      : items.length > 0 && !gap && html`<p class="verdict good">No problems</p>`
+function verdict({ items, unchecked, gap, problems }: JobList, count: number): Content {
+  if (count > 0)
+    return html`<p class="verdict bad">${plural(count, 'job')} ${count === 1 ? 'needs' : 'need'} attention</p>`
+  if (items.length === 0 || gap || problems.length > 0) return undefined
+  if (unchecked.length === 0) return html`<p class="verdict good">No problems</p>`
+  return html`<p class="verdict idle">No problem in ${plural(items.length, 'checked job')}</p>`
+}
+
+function replicaCount(jobs: readonly Job[]): Content {
+  const counts = countReplicas(jobs)
+  return counts && html`<p class="replicas verdict ${counts.hasSilent ? 'warn' : 'idle'}">Replicas: ${counts.text}</p>`
+}
+
+const uncheckedNote = ({ unchecked, gap }: JobList): Content =>
+  unchecked.length > 0 &&
+  !gap &&
+  html`<p class="muted">${plural(unchecked.length, 'key')} without a schedule, whose last recorded run succeeded, are
+    checked only when they are shown. If each is used only once, pass <code>history: false</code> to
+    <code>once()</code>.</p>`
+
+export function jobsView(listing: JobList, context: ViewContext): View {
+  const { items, unchecked, rows, gap, problems } = listing
+  const count = items.filter(hasProblem).length + rows.filter((job) => !job.isMissing && hasProblem(job)).length
   const advice = html`Jobs of <code>schedule()</code>, <code>once()</code> and <code>holdfast cron</code> appear here.
     If you expected some, check the store, the namespace and the prefix. A replica that cannot write to the store
     does not appear: read its log, or run <code>holdfast doctor</code> with its URL.`
+  const nothing = !gap && problems.length === 0 && empty('No jobs yet', advice)
   return {
-    title: problems > 0 ? `Jobs (${plural(problems, 'problem')})` : 'Jobs',
+    title: count > 0 ? `Jobs (${plural(count, 'problem')})` : 'Jobs',
     content: [
-      html`<div class="row heading"><h1>Jobs</h1>${verdict}</div>`,
+      html`<div class="row heading"><h1>Jobs</h1>${verdict(listing, count)}${replicaCount(items)}</div>`,
       gapNotice(listing, 'job'),
-      items.length > 0 ? list(items, context) : !gap && empty('No jobs yet', advice),
+      uncheckedNote(listing),
+      items.length + unchecked.length > 0 ? list(listing, context) : nothing,
     ],
   }
 }

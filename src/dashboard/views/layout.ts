@@ -5,9 +5,11 @@ import { type Content, html, link } from '../html.js'
 import { type Reply, reply } from '../http.js'
 import type { Settings } from '../options.js'
 import type { Snapshot } from '../shared-read.js'
+import type { Checked } from '../snapshots.js'
 import { capitalize, notice, sentence } from './parts.js'
 
 const MIN_RELOAD_MS = 1_000
+const STORE_PROBLEM = 'The store has a problem'
 
 export interface PageRequest {
   readonly settings: Settings
@@ -30,14 +32,25 @@ export interface View {
   readonly status?: number
 }
 
-export function snapshotPage<T>(
+export function snapshotPage<T extends Checked>(
   request: PageRequest,
   snapshot: Snapshot<T>,
   render: (value: T, context: ViewContext) => View,
 ): Reply {
   const { last, doubt } = snapshot
   const view = last && render(last.value, { ...request, wall: last.at, now: last.at + last.ageMs })
-  if (view && !doubt) return frame(request, view, snapshot)
+  if (view && !doubt) {
+    const { problems } = last.value
+    if (problems.length === 0) return frame(request, view, snapshot)
+    const causes = problems.map(({ message }) => html`<p>${sentence(message)}</p>`)
+    const body = html`${causes}<p>Work may not start, and the states below may be wrong.</p>`
+    return frame(
+      request,
+      { ...view, title: `${STORE_PROBLEM} · ${view.title}` },
+      snapshot,
+      notice('bad', STORE_PROBLEM, body),
+    )
+  }
   const error = doubt?.error
   const title = error === undefined ? 'Waiting for the store' : 'The store cannot be read'
   const cause = sentence(error ?? 'it is slow or unreachable, or the list is long')
@@ -60,6 +73,7 @@ function frame({ settings, section }: PageRequest, view: View, snapshot?: Snapsh
       >${capitalize(name)}</a>`
   const last = snapshot?.last
   const age = last && html`Read <span data-age="${Math.round(last.ageMs)}">${Math.floor(last.ageMs / 1000)}s</span> ago`
+  const isStale = !!snapshot && view.status === 503
   const page = html`<!doctype html>
 <html lang="en">
 <head>
@@ -70,7 +84,7 @@ function frame({ settings, section }: PageRequest, view: View, snapshot?: Snapsh
   <link rel="stylesheet" href="${assetLink('styles')}">
   <script defer src="${assetLink('script')}"></script>
 </head>
-<body class="${!!alert && 'stale'}" data-refresh="${snapshot && Math.max(settings.refreshMs, MIN_RELOAD_MS)}">
+<body class="${isStale && 'stale'}" data-refresh="${snapshot && Math.max(settings.refreshMs, MIN_RELOAD_MS)}">
   <a class="skip" href="#content">Skip to the content</a>
   <header><div>
     <strong class="brand"><img src="${assetLink('icon')}" alt="" width="24" height="24">holdfast</strong>
@@ -85,7 +99,7 @@ function frame({ settings, section }: PageRequest, view: View, snapshot?: Snapsh
     <div id="store-alert" role="alert">${alert}</div>
     <div id="content">
       ${view.content}
-      ${last && html`<small>As of ${fullTime(last.at)}. Times are in the server's time zone.</small>`}
+      ${last && html`<small>As of ${fullTime(last.at)}. Each job's times are in its own time zone.</small>`}
     </div>
   </main>
 </body>

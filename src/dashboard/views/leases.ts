@@ -1,30 +1,35 @@
 /** The list of leases, and the holders of one key. */
+import { groupPermits, type Row } from '../../display/permits.js'
 import type { Entry } from '../../display/read-write.js'
 import { keyCommand } from '../../display/shell.js'
 import { formatDuration } from '../../util/format-duration.js'
 import { type Content, html, link } from '../html.js'
-import type { Listing } from '../snapshots.js'
+import type { Checked, Listing } from '../snapshots.js'
 import type { View, ViewContext } from './layout.js'
-import { badge, card, commands, empty, filterForm, gapNotice, matches, note, paged, table } from './parts.js'
+import { badge, card, commands, empty, filterForm, gapNotice, matches, note, paged, plural, table } from './parts.js'
 
 const HEADS = ['Key', 'State', 'Holder', 'Held for', 'TTL left', 'Waiting']
 const TONES = { held: 'busy', revoked: 'bad', kept: 'idle' } as const
 const MODES = { read: 'for reading', write: 'for writing', 'write-pending': 'writer waits for readers' }
-const MAX_NAMED_WAITERS = 3
+const MAX_NAMED = 3
 
 const muted = (text: string): Content => html`<span class="muted">${text}</span>`
 const duration = (ms: number | undefined): Content => (ms === undefined ? muted('unknown') : formatDuration(ms))
 
-export function describeWaiters({ waiters }: Entry): Content {
-  if (!waiters?.length) return muted(waiters ? 'none queued' : 'unknown')
-  const more = waiters.length - MAX_NAMED_WAITERS
-  return [waiters.slice(0, MAX_NAMED_WAITERS).join(', '), more > 0 && ` and ${more} more`]
+function nameSome(labels: readonly string[]): Content {
+  const more = labels.length - MAX_NAMED
+  return [labels.slice(0, MAX_NAMED).join(', '), more > 0 && ` and ${more} more`]
 }
 
-function row(entry: Entry): Content[] {
+export const describeWaiters = ({ waiters }: Pick<Entry, 'waiters'>): Content =>
+  waiters?.length ? nameSome(waiters) : muted(waiters ? 'none queued' : 'unknown')
+
+const keyLink = (key: string): Content => html`<a class="key" href="${link({ lease: key })}">${key}</a>`
+
+function leaseRow(entry: Entry): Content[] {
   const { state, mode, label, heldForMs, remainingMs, slotOf: key = entry.key } = entry
   return [
-    html`<a class="key" href="${link({ lease: key })}">${key}</a>`,
+    keyLink(key),
     [badge(TONES[state], state), note(state === 'kept' ? 'released, still locked' : mode && MODES[mode])],
     label ?? muted('unknown'),
     duration(heldForMs),
@@ -33,39 +38,87 @@ function row(entry: Entry): Content[] {
   ]
 }
 
-const leaseTable = (entries: readonly Entry[]): Content =>
-  html`<div class="card flush">${table(HEADS, entries.map(row))}</div>`
+const inUse = (permits: readonly Entry[]): string => `${plural(permits.length, 'permit')} in use`
 
-export function leasesView(listing: Listing<Entry>, { query }: ViewContext): View {
-  const { items, gap } = listing
+/** Shows the oldest permit's age and the shortest TTL. A caller can wait for several permits, and is named once. */
+function semaphoreRow({ key, entries }: Row): Content[] {
+  const known = (field: 'heldForMs' | 'remainingMs') =>
+    entries.flatMap((entry) => entry[field] ?? []).sort((a, b) => a - b)
+  const others = (['revoked', 'kept'] as const).flatMap((state) => {
+    const count = entries.filter((entry) => entry.state === state).length
+    return count > 0 ? `${count} ${state}` : []
+  })
+  const waiters = [...new Set(entries.flatMap(({ waiters = [] }) => waiters))]
+  return [
+    keyLink(key),
+    [badge('busy', inUse(entries)), note(others.join(', '))],
+    nameSome([...new Set(entries.map(({ label = 'unknown' }) => label))]),
+    duration(known('heldForMs').at(-1)),
+    duration(known('remainingMs')[0]),
+    describeWaiters(knowsWaiters(entries) ? { waiters } : {}),
+  ]
+}
+
+const knowsWaiters = (entries: readonly Entry[]): boolean => entries.some(({ waiters }) => waiters !== undefined)
+
+/** Leaves out the last column if the store knows no waiters. */
+function leaseTable(rows: readonly Content[][], all: readonly Entry[]): Content {
+  const heads = knowsWaiters(all) ? HEADS : HEADS.slice(0, -1)
+  const cells = rows.map((row) => row.slice(0, heads.length))
+  return html`<div class="card flush">${table(heads, cells)}</div>`
+}
+
+export function leasesView(listing: Listing<Entry> & Checked, { query }: ViewContext): View {
+  const { items, gap, problems } = listing
   const filter = { view: 'leases', q: query.get('q')?.trim() ?? '' }
-  const found = items.filter(({ key, label, waiters = [] }) => matches(filter.q, [key, label, ...waiters]))
+  const found = groupPermits(items).filter(({ entries }) =>
+    entries.some(({ key, label, waiters = [] }) => matches(filter.q, [key, label, ...waiters])),
+  )
+  const render = (page: Row[]) =>
+    leaseTable(
+      page.flatMap((row) => (row.isSemaphore ? [semaphoreRow(row)] : row.entries.map(leaseRow))),
+      items,
+    )
   const nothing =
     items.length > 0
       ? empty('No lease matches', html`<a href="${link({ view: 'leases' })}">Show all leases</a>`)
-      : !gap && empty('No key is held', 'A lease appears here for as long as a process holds it.')
+      : !gap &&
+        problems.length === 0 &&
+        empty('No key is held', 'A lease appears here for as long as a process holds it.')
   return {
     title: 'Leases',
     content: [
       html`<div class="row spread"><h1>Leases</h1>${items.length > 0 && filterForm(filter)}</div>`,
       gapNotice(listing, 'lease'),
-      found.length > 0 ? paged(found, query.get('page'), filter, leaseTable) : nothing,
+      found.length > 0 ? paged(found, query.get('page'), filter, render) : nothing,
     ],
   }
 }
 
-export function leaseView(entries: readonly Entry[], { key, settings: { commandArgs } }: ViewContext): View {
-  const heading = html`<h1>${key}</h1>`
-  const [first] = entries
-  if (!first) return { title: key, content: [heading, empty('The key is free', 'No process holds it.')] }
+export function leaseView({ items, problems }: Listing<Entry> & Checked, { key, settings }: ViewContext): View {
+  const semaphore = groupPermits(items).find((row) => row.isSemaphore && row.key === key)
+  const permits = semaphore && badge('busy', inUse(semaphore.entries))
+  const heading = html`<div class="row heading"><h1>${key}</h1>${permits}</div>`
+  const [first] = items
+  if (!first) {
+    const nothing = problems.length === 0 && empty('The key is free', 'No process holds it.')
+    return { title: key, content: [heading, nothing] }
+  }
   const { waiters = [], slotOf } = first
+  const suggest = (command: string, ...flags: string[]) =>
+    keyCommand(command, slotOf === undefined ? first.key : key, [...(settings.commandArgs ?? []), ...flags])
   const suggestions = [
-    ['to watch', keyCommand('show', key, [...(commandArgs ?? []), '--watch'])],
-    ['to take it from its holder', slotOf === undefined ? keyCommand('revoke', key, commandArgs ?? []) : undefined],
+    [semaphore ? 'to watch the first of these permits' : 'to watch', suggest('show', '--watch')],
+    ['to take it from its holder', slotOf === undefined ? suggest('revoke') : undefined],
   ] as const
-  const queue = waiters.length > MAX_NAMED_WAITERS && html`<ol>${waiters.map((each) => html`<li>${each}</li>`)}</ol>`
+  const queue = waiters.length > MAX_NAMED && html`<ol>${waiters.map((each) => html`<li>${each}</li>`)}</ol>`
   return {
     title: key,
-    content: [heading, leaseTable(entries), card('Queue', queue), commands(suggestions, !!commandArgs)],
+    content: [
+      heading,
+      leaseTable(items.map(leaseRow), items),
+      card('Queue', queue),
+      commands(suggestions, !!settings.commandArgs),
+    ],
   }
 }

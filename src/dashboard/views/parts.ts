@@ -1,5 +1,6 @@
 /** Elements that several views use. */
-import { fullTime, isoTime, localTime } from '../../display/wall-time.js'
+import { STORE_PLACEHOLDER } from '../../display/shell.js'
+import { fullTime, isoTime, shortTime } from '../../display/wall-time.js'
 import { formatDuration } from '../../util/format-duration.js'
 import type { Tone } from '../health.js'
 import { type Content, html, link, type Markup, type Query } from '../html.js'
@@ -8,7 +9,7 @@ import { type Listing, MAX_LISTED } from '../snapshots.js'
 const PAGE_SIZE = 50
 
 export const capitalize = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1)
-export const sentence = (text: string): string => capitalize(text.endsWith('.') ? text : `${text}.`)
+export const sentence = (text: string): string => capitalize(/[.;]$/.test(text) ? text : `${text}.`)
 export const plural = (count: number, noun: string): string => `${count} ${noun}${count === 1 ? '' : 's'}`
 
 export const badge = (tone: Tone, word: string): Markup => html`<span class="badge ${tone}">${capitalize(word)}</span>`
@@ -29,15 +30,16 @@ export const fields = (all: readonly (readonly [string, Content])[]): Markup =>
   html`<dl>${all.map(([name, value]) => value && html`<dt>${capitalize(name)}</dt><dd>${value}</dd>`)}</dl>`
 
 /** A damaged record can contain a time that no date represents. */
-const time = (date: Date | undefined, format: (ms: number) => string): Content =>
+const time = (date: Date | undefined, zone: string | undefined, format: (ms: number) => string): Content =>
   date &&
   !Number.isNaN(+date) &&
-  html`<time datetime="${isoTime(+date)}" title="${fullTime(+date)}">${format(+date)}</time>`
+  html`<time datetime="${isoTime(+date)}" title="${fullTime(+date, zone)}">${format(+date)}</time>`
 
-export const absoluteTime = (date: Date | undefined, wall: number): Content => time(date, (ms) => localTime(ms, wall))
+export const absoluteTime = (date: Date | undefined, wall: number, zone?: string): Content =>
+  time(date, zone, (ms) => shortTime(ms, wall, zone))
 
-export const relativeTime = (date: Date | undefined, wall: number): Content =>
-  time(date, (ms) => {
+export const relativeTime = (date: Date | undefined, wall: number, zone?: string): Content =>
+  time(date, zone, (ms) => {
     const seconds = Math.floor(Math.abs(ms - wall) / 1000)
     const span = formatDuration(seconds * 1000)
     return seconds === 0 ? 'now' : ms > wall ? `in ${span}` : `${span} ago`
@@ -56,6 +58,8 @@ export function commands(all: readonly (readonly [string, string | undefined])[]
   return card('Commands', [
     fields(all.map(([purpose, line]) => [purpose, line && copyable(purpose, line)])),
     !namesStore && note("Add the application's --store and --namespace."),
+    all.some(([, line]) => line?.includes(STORE_PLACEHOLDER)) &&
+      note(`Replace ${STORE_PLACEHOLDER} with the URL, which has credentials that this page does not show.`),
   ])
 }
 
@@ -70,15 +74,21 @@ export const filterForm = ({ q, ...others }: Query): Markup =>
 export const matches = (filter: string, texts: readonly (string | undefined)[]): boolean =>
   texts.some((text) => text?.toLowerCase().includes(filter.toLowerCase()))
 
-/** Renders the page of `items` that is nearest to the one wanted, with links to its neighbours. */
-export function paged<T>(items: readonly T[], wanted: unknown, query: Query, render: (page: T[]) => Content): Content {
+/** Returns the page of `items` that is nearest to the one wanted. */
+export function pageOf<T>(items: readonly T[], wanted: unknown) {
   const pages = Math.ceil(items.length / PAGE_SIZE)
   const page = Math.max(1, Math.min(Math.floor(Number(wanted)) || 1, pages))
   const [from, to] = [(page - 1) * PAGE_SIZE, Math.min(page * PAGE_SIZE, items.length)]
+  return { pages, page, from, to, shown: items.slice(from, to) }
+}
+
+/** Renders the page of `items` that is nearest to the one wanted, with links to its neighbours. */
+export function paged<T>(items: readonly T[], wanted: unknown, query: Query, render: (page: T[]) => Content): Content {
+  const { pages, page, from, to, shown } = pageOf(items, wanted)
   const step = (page: number, text: string) =>
     page >= 1 && page <= pages && html`<a class="button" href="${link({ ...query, page })}">${text}</a>`
   return [
-    render(items.slice(from, to)),
+    render(shown),
     pages > 1 &&
       html`<nav class="row spread" aria-label="Pages"><span class="muted">${from + 1}–${to} of ${items.length}</span>
         <span class="row">${step(page - 1, 'Previous')}${step(page + 1, 'Next')}</span></nav>`,
@@ -90,7 +100,7 @@ export const gapNotice = ({ gap }: Listing<unknown>, noun: 'job' | 'lease'): Con
   gap &&
   notice(
     'warn',
-    gap === 'truncated' ? `Only the first ${MAX_LISTED} ${noun}s were read` : `This store cannot list ${noun}s`,
+    gap === 'truncated' ? `Only ${MAX_LISTED} of the ${noun}s were read` : `This store cannot list ${noun}s`,
     html`A ${noun} that is not shown here can still be looked up.
       <form class="row"><input name="${noun}" required placeholder="Exact key" aria-label="Exact key">
       <button>Look up</button></form>`,

@@ -73,7 +73,7 @@ describe('three Redis servers', () => {
     assert.equal(refused.code, 75, refused.stderr)
     assert.ok(refused.stderr.includes(`(store: ${location()})`), refused.stderr)
     assert.ok(show.stdout.includes(`store     ${location()}\n`), show.stdout)
-    const again = urls.map((url) => `--store '${url.replace('default:hunter2', '***')}'`).join(' ')
+    const again = urls.map((_, index) => `--store YOUR_STORE_URL_${index + 1}`).join(' ')
     assert.ok(show.stdout.includes(`holdfast revoke ${again} k\n`), show.stdout)
     assert.equal((JSON.parse(json.stdout) as { store: string }).store, location())
     assert.equal(ls.stdout, 'k\n')

@@ -208,8 +208,8 @@ describe('redis://', () => {
     assert.equal(other.code, 1, other.stderr)
     assert.ok(other.stderr.includes(`(store: ${location()}, database 3)`), other.stderr)
     assert.equal((await cli.run(['show', '--store', `${url}&prefix=p`, 'apart'])).code, 1)
-    // The suggested command is complete except for the password.
-    assert.ok(other.stderr.includes(`--store 'redis://***@127.0.0.1:${server.port}/3?max-ttl=9s'`), other.stderr)
+    // A masked URL would look complete.
+    assert.ok(other.stderr.includes('holdfast run --store YOUR_STORE_URL apart'), other.stderr)
     await release(holder)
   })
 

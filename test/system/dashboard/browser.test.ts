@@ -11,10 +11,14 @@ import fastify from 'fastify'
 import { Hono } from 'hono'
 import { connect } from '../../../src/connect/index.js'
 import { nodeDashboard } from '../../../src/dashboard/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 import { CliFixture } from '../../support/cli/fixture.js'
-import { assertIncidentsAnswered, settled, stageIncidents } from '../../support/dashboard/incidents.js'
+import { assertIncidentsAnswered, RARELY, settled, stageIncidents } from '../../support/dashboard/incidents.js'
+import { dailyAt, shiftedEnvironment } from '../../support/dashboard/shifted.js'
 import { launchBrowser } from '../../support/host/browser.js'
 import { ROOT } from '../../support/host/packaging.js'
+import { establishedPostgres } from '../../support/servers/postgres.js'
+import { redisServer } from '../../support/servers/redis.js'
 import { until } from '../../support/waiting/until.js'
 
 const cli = new CliFixture()
@@ -137,4 +141,138 @@ test('an open page updates, keeps the keyboard focus, and shows when its server 
   await page.waitForSelector('text=The store cannot be read')
   assert.equal(await page.inputValue('[name=q]:focus'), 'typing')
   assert.equal(await page.isVisible('text=No problems'), false)
+})
+
+const HOUR = 3_600_000
+const QUIET = { ttlMs: 30_000, onWarning() {} }
+
+/** Set HOLDFAST_TEST_SCREENSHOTS to a directory to look at the incidents. */
+async function photograph(page, name: string) {
+  const directory = process.env.HOLDFAST_TEST_SCREENSHOTS
+  if (directory) await page.screenshot({ path: join(directory, `${name}.png`), fullPage: true })
+}
+
+async function shows(page, pattern: RegExp) {
+  let text = ''
+  const isShown = async () => {
+    await page.reload()
+    // Unlike the text of the nodes, this leaves out what the styles hide.
+    text = (await page.locator('main').allInnerTexts()).join()
+    return pattern.test(text)
+  }
+  await until(`the page matches ${pattern}`, isShown).catch(() => assert.match(text, pattern))
+  return text
+}
+
+test("the main button reruns yesterday's failed time, and a stale page cannot repeat it", async (t) => {
+  const namespace = 'rerun'
+  const { time, options } = dailyAt(-22 * HOUR)
+  const shift = { ms: -23 * HOUR }
+  const yesterday = await connect(store, { ...QUIET, namespace, environment: shiftedEnvironment(shift) })
+  t.after(() => yesterday.close())
+  await using today = await connect(store, { ...QUIET, namespace })
+  const start = () => schedule(yesterday, 'invoices', { ...options, recordErrors: true }, (_, run) => run.customer.id)
+  const early = start()
+  await until('it is registered', async () => !!(await today.history('invoices')))
+  await early.stop()
+  shift.ms = -22 * HOUR
+  start()
+  await until('it has failed', async () => !!(await today.history('invoices', { details: true })).lastFailure.stack)
+  await yesterday.close()
+  const ran: Date[] = []
+  schedule(today, 'invoices', options, (_, { plannedAt }) => void ran.push(plannedAt))
+
+  const url = `${await serve(t, nodeDashboard(today, { authorize: () => 'ada', refreshMs: 100 }))}?job=invoices`
+  const [page, stale] = [await open(t, url), await open(t, url, { javaScriptEnabled: false })]
+  const label = `Rerun ${time.toJSON().slice(0, 19).replace('T', ' ')} +0000`
+  assert.deepEqual(await page.locator('form button').allInnerTexts(), [label, 'Run now', 'Pause'])
+  assert.equal(await page.textContent('button.primary'), label)
+  assert.match(await page.textContent('pre'), /reading 'id'\)\n +at .*browser\.test\.js:\d+/)
+  await photograph(page, 'failed-yesterday')
+  await confirm(page, label)
+  await until('it has succeeded', async () => (await today.history('invoices')).state === 'ok')
+  await confirm(stale, label)
+  assert.match(await stale.textContent('main'), /Nothing was changed.*has succeeded meanwhile/s)
+  await photograph(stale, 'stale-rerun')
+  assert.deepEqual([ran, (await today.history('invoices')).triggers], [[time], undefined])
+})
+
+test('a full Redis is shown to a viewer who may only read, and a late start withholds the all-clear', async (t) => {
+  const server = await redisServer()
+  const shift = { ms: -120_000 }
+  const app = await connect(`${server.url()}?trust-restart=yes`, { ...QUIET, environment: shiftedEnvironment(shift) })
+  await server.send('ACL', 'SETUSER', 'viewer', 'on', '>hunter2', '%R~*', '+@read', '+@connection', '+info', '+time')
+  const viewer = await connect(`redis://viewer:hunter2@127.0.0.1:${server.port}`, QUIET)
+  t.after(() => Promise.all([app.close(), viewer.close()]).finally(() => server.end()))
+  schedule(app, 'index', RARELY, () => {})
+  const page = await open(t, await serve(t, nodeDashboard(viewer, { refreshMs: 100 })))
+  await shows(page, /No problems.*Replicas: 1 alive/s)
+  assert.equal(await page.textContent('#store-alert'), '')
+
+  const { options } = dailyAt(-75_000)
+  const early = schedule(app, 'invoices', options, () => {})
+  assert.doesNotMatch(await shows(page, /1 job needs attention.*invoices.*Late/s), /No problems|store has a problem/)
+  await early.stop()
+  await server.send('CONFIG', 'SET', 'maxmemory', '1')
+  shift.ms = 0
+  schedule(app, 'invoices', options, () => {})
+  assert.doesNotMatch(
+    await shows(page, /The store has a problem.*out of memory.*No start is recorded yet/s),
+    /No problems|hunter2|Was:/,
+  )
+  await photograph(page, 'redis-full')
+  const { code, stdout, stderr } = await cli.run(['jobs', '--check', '--store', server.url()])
+  assert.match(`${code} ${stderr} ${stdout}`, /^0 .*out of memory.*invoices +new \(late\)/s)
+
+  await server.send('CONFIG', 'SET', 'maxmemory', '0')
+  await shows(page, /No problems/)
+  assert.equal(await page.textContent('#store-alert'), '')
+})
+
+test('the banner names missing grants and a missing locks=table, and spares a role that only reads', async (t) => {
+  const server = await establishedPostgres()
+  const opened = []
+  t.after(() => Promise.all(opened.map((leases) => leases.close())).finally(() => server.end()))
+  await server.sql('create role app login; create role viewer login')
+  const urlOf = (role: string, query = '?locks=table') => server.url(`${role}:hunter2`) + query
+  const join = async (url: string) => opened[opened.push(await connect(url, QUIET)) - 1]
+  const view = async (leases) =>
+    open(t, await serve(t, nodeDashboard(leases, { refreshMs: 100, authorize: () => 'ada' })))
+
+  const app = await join(urlOf('app'))
+  const page = await view(app)
+  assert.doesNotMatch(await shows(page, /The store has a problem.*cannot create.*holdfast schema/s), /No jobs yet/)
+  schedule(app, 'export', RARELY, ({ signal }) => once(signal, 'abort'))
+  await shows(page, /This process could not write to the store.*permission denied/s)
+  assert.doesNotMatch(await page.content(), /hunter2|No jobs yet/)
+  await photograph(page, 'missing-grants')
+
+  await server.sql('grant create on database postgres to app')
+  await shows(page, /No problems/)
+  await app.triggerJob('export')
+  await server.sql('grant usage on schema holdfast to viewer; grant select on all tables in schema holdfast to viewer')
+  const reader = await view(await join(urlOf('viewer')))
+  await shows(reader, /No problems.*export.*Running/s)
+  assert.equal(await reader.textContent('#store-alert'), '')
+  await server.sql('alter role viewer set default_transaction_read_only = on')
+  await shows(await view(await join(urlOf('viewer'))), /^Jobs\s+No problems/)
+
+  const wrong = await view(await join(urlOf('app', '')))
+  assert.doesNotMatch(await shows(wrong, /The store has a problem.*locks=table.*Unknown/s), /Failed|hunter2/)
+  await photograph(wrong, 'wrong-locks')
+  await wrong.click('a.key')
+  assert.doesNotMatch(await shows(wrong, /locks=table.*may still be running/s), /Rerun|planned-at|nobody/)
+  const plannedAt = (await app.history('export')).runs[0].slot.toJSON()
+  const post = { method: 'POST', headers: { 'sec-fetch-site': 'same-origin' } }
+  const refusal = await fetch(`${wrong.url()}&action=rerun&planned-at=${plannedAt}`, post)
+  assert.match(`${refusal.status} ${await refusal.text()}`, /^409 .*may still be running/s)
+  await wrong.click('a:text-is("Leases")')
+  assert.doesNotMatch(await shows(wrong, /locks=table/), /No key is held/)
+  const { stdout, stderr } = await cli.run(['history', 'export', '--store', urlOf('app', '')])
+  assert.match(stdout, /may still be running/)
+  assert.doesNotMatch(stdout, /to rerun/)
+  assert.equal(stderr.match(/locks=table/g).length, 1)
+  const check = await cli.run(['jobs', '--check', '--store', urlOf('app', '')])
+  assert.match(`${check.code} ${check.stderr}`, /^1 .*locks=table.*"export": .*may still be running/s)
+  await app.stopJob('export')
 })

@@ -70,7 +70,7 @@ describe('usage errors', () => {
       ['--ttl', '5s', 'k', '-n', 'sh', '-c', 'echo $X', '--verbose'],
       /: holdfast run --ttl 5s k -n -- sh -c 'echo \$X' --verbose$/,
     ],
-    ['run', ['--store', 'redis://:secret@h', 'k', 'x'], /--store 'redis:\/\/\*\*\*@h' k -- x$/],
+    ['run', ['--store', 'redis://:secret@h', 'k', 'x'], /--store YOUR_STORE_URL k -- x$/],
     ['run', ['k'], /needs -- and a command/],
     ['run', ['k', '--'], /needs -- and a command/],
     ['run', ['--', 'x'], /needs a key/],

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { fetchDashboard } from '../../../src/dashboard/index.js'
 import { MAX_LISTED } from '../../../src/dashboard/snapshots.js'
 import { createLeases } from '../../../src/index.js'
+import { CONSOLE } from '../../../src/jobs/console.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { RARELY } from '../../support/dashboard/incidents.js'
@@ -126,13 +127,14 @@ test('a store without histories still shows its leases', async (t) => {
   assert.deepEqual([(await send('view=leases')).status, await keys('view=leases')], [200, ['b']])
 })
 
-test('an endless list is cut, and does not look healthy', async (t) => {
+test('an endless list of a version without surveys is cut, and does not look healthy', async (t) => {
   const { leases, get } = await setUp(t)
   const job = await leases.history('a')
+  Object.defineProperty(leases, CONSOLE, { value: undefined })
   leases.jobs = async function* () {
     while (true) yield job
   }
-  await until('it is read', async () => (await get()).includes(`Only the first ${MAX_LISTED} jobs`))
+  await until('it is read', async () => (await get()).includes(`Only ${MAX_LISTED} of the jobs`))
   assert.doesNotMatch(await get(), /No problems/)
 })
 
@@ -155,12 +157,69 @@ test('the event loop turns between the pages of viewers who have waited together
 test('absent replicas are a problem, and unknown ones are shown as unknown', async (t) => {
   const list = async (state: string) => {
     const { leases, get } = await setUp(t)
-    leases.jobs = async function* () {
-      yield { ...(await leases.history('a')), replicas: { state, list: [] } }
-    }
+    const items = [{ ...(await leases.history('a')), replicas: { state, list: [] } }]
+    const survey = async () => ({ items, unchecked: [], isTruncated: false })
+    Object.defineProperty(leases, CONSOLE, { value: { ...leases[CONSOLE], survey } })
     return (await get()).match(/needs attention|No replica is running|replicas unknown/g)
   }
   assert.deepEqual(await list('absent'), ['needs attention', 'No replica is running'])
   assert.deepEqual(await list('unknown'), ['replicas unknown'])
   assert.equal(await list('present'), null)
+})
+
+const textOf = (page: string) =>
+  page
+    .replace(/<[^>]*>/g, ' ')
+    .replace(/&#(\d+);/g, (_, code) => String.fromCharCode(code))
+    .replace(/\s+/g, ' ')
+
+test('the list has a useful cause whatever was thrown, and only with recording', async (t) => {
+  const { leases, get } = await setUp(t)
+  const issues = [{ code: 'invalid_type', path: ['id'], message: 'Required' }]
+  const hostile = new Proxy({}, { get: (_, name) => (name === 'then' ? undefined : assert.fail()) })
+  const cases: [unknown, string][] = [
+    [new Error(JSON.stringify(issues, null, 2)), '[ { "code": "invalid_type", "path": [ "id" ], "message": "Required"'],
+    [new Error('fetch failed', { cause: new Error('ECONNRESET') }), 'fetch failed caused by: ECONNRESET'],
+    [{ status: 502, apiKey: 'hunter2', config: { headers: { a: 'hunter2' } } }, "{ status: 502, apiKey: '***'"],
+    [Object.assign(Object.create(null), { reason: 'bare' }), "{ reason: 'bare' }"],
+    [new Response('', { status: 429 }), '{ status: 429'],
+    [issues, "[ { code: 'invalid_type'"],
+    ['plain text', 'plain text'],
+    [null, 'null'],
+    [new RangeError(), 'RangeError'],
+  ]
+  const fail = (key, thrown, recordErrors = true) =>
+    leases.once(key, { slot: 's', recordErrors }, () => Promise.reject(thrown)).catch(() => {})
+  await fail('unrecorded', new Error('hunter2'), false)
+  await fail('unreadable', hostile)
+  for (const [index, [thrown]] of cases.entries()) await fail(`job-${index}`, thrown)
+  const failure = async (key) => (await leases.history(key, { details: true })).lastFailure
+  for (const index of cases.keys()) await until('it is stored', async () => !!(await failure(`job-${index}`)).message)
+  const causes = [...(await get()).matchAll(/class="cause">([^<]*)/g)].map(([, cause]) => textOf(cause))
+  assert.deepEqual(
+    causes.map((cause, index) => cause.slice(0, cases[index][1].length)),
+    cases.map(([, cause]) => cause),
+  )
+  assert.doesNotMatch((await get()) + (await get('job=job-2')), /hunter2/)
+  assert.match((await failure('job-0')).stack, /^at .*handler\.test\.js/)
+  assert.deepEqual(
+    Object.keys(await failure('unrecorded')).filter((name) => /message|stack/.test(name)),
+    [],
+  )
+})
+
+test('a semaphore is one row, also without its first permit or a listing', async (t) => {
+  for (const without of [[], ['list']]) {
+    const { leases, get, keys } = await setUp(t, { refreshMs: 100 }, { without })
+    const permits = []
+    for (const label of ['x', 'y', 'z']) permits.push(await leases.semaphore('gpus', { limit: 3 }).acquire({ label }))
+    await using _other = await leases.acquire('gpus-2')
+    if (without.length === 0) {
+      assert.deepEqual(await keys('view=leases'), ['gpus', 'gpus-2'])
+      assert.match(textOf(await get('view=leases&q=z')), /TTL left gpus 3 permits in use [xyz], [xyz], [xyz] /)
+    }
+    await permits.find(({ key }) => key === 'gpus').release()
+    assert.match(textOf(await get('lease=gpus')), /gpus 2 permits in use .*permit-1 .*permit-2 /)
+    await Promise.all(permits.map((permit) => permit.release()))
+  }
 })

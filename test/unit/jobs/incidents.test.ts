@@ -1,0 +1,128 @@
+/** What readers report in an incident: lateness, replicas, reruns and long lists. In virtual time, 60 ms away. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { formatJobTable } from '../../../src/cli/output/jobs.js'
+import { countReplicas } from '../../../src/display/replica-counts.js'
+import { createLeases } from '../../../src/index.js'
+import { CONSOLE } from '../../../src/jobs/console.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
+import { memoryStore } from '../../../src/stores/memory.js'
+import { RARELY } from '../../support/dashboard/incidents.js'
+import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+import { until } from '../../support/waiting/until.js'
+
+const START = '2026-03-01T01:58:00Z'
+const TWO = new Date('2026-03-01T02:00:00Z')
+const DAILY = { cron: '0 2 * * *', onError() {} }
+
+async function finish<T>(fleet, work: Promise<T>): Promise<T> {
+  await fleet.env.advance(5 * SECOND)
+  return work
+}
+
+test('a start is late a minute after its time and its jitter', async () => {
+  for (const jitterMs of [0, 10 * MINUTE]) {
+    const fleet = createFleet(START)
+    fleet.replica().schedule({ ...DAILY, jitterMs })
+    await fleet.env.advance(MINUTE)
+    fleet.store = 'down'
+    await fleet.until(+TWO + jitterMs + 55 * SECOND)
+    assert.equal((await fleet.history()).isLate, undefined)
+    await fleet.env.advance(20 * SECOND)
+    const { isLate, problem } = await fleet.history()
+    assert.deepEqual([isLate, problem], [true, undefined])
+  }
+})
+
+test("a pause and the job's own run explain a late start", async () => {
+  const fleet = createFleet(START)
+  const replica = fleet.replica()
+  replica.schedule({ cron: '*/10 * * * *' }, () => replica.sleep(15 * MINUTE))
+  replica.schedule(DAILY, undefined, 'paused')
+  await fleet.env.advance(MINUTE)
+  await finish(fleet, replica.leases.pauseJob('paused', { forMs: 5 * MINUTE }))
+  while (fleet.now() < +TWO + 18 * MINUTE) {
+    await fleet.env.advance(10 * SECOND)
+    for (const key of ['job', 'paused']) assert.equal((await fleet.history(key)).isLate, undefined, key)
+  }
+  assert.equal(fleet.starts.filter(({ key }) => key === 'job').length, 2)
+})
+
+test('one of three replicas dies', async () => {
+  const fleet = createFleet(START)
+  const replicas = [fleet.replica(), fleet.replica(), fleet.replica()]
+  for (const replica of replicas) for (const key of ['a', 'b']) replica.schedule(DAILY, undefined, key)
+  const jobs = () => Promise.all(['a', 'b'].map((key) => fleet.history(key, { details: true })))
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual(countReplicas(await jobs()), { text: '3 alive', hasSilent: false })
+  void replicas[1].kill()
+  await fleet.env.advance(10 * MINUTE)
+  assert.match(formatJobTable(await jobs(), fleet.now(), null), /^replicas: 2 alive, 1 silent \(replica 2\)$/m)
+})
+
+test('however often and wherever a failed time is rerun, it succeeds once', async () => {
+  const obstacles = new Set()
+  for (const seed of ['a', 'b', 'c']) {
+    const fleet = createFleet(START, { seed })
+    const replicas = [fleet.replica(), fleet.replica()]
+    for (const replica of replicas)
+      replica.schedule(DAILY, () => (fleet.starts.length > 1 ? replica.sleep(SECOND) : assert.fail()))
+    await fleet.until(+TWO + 2 * HOUR)
+    const presses = []
+    for (let round = 0; round < 40; round++) {
+      for (const { leases } of round === 0 ? replicas : [replicas[round % 2]])
+        presses.push(leases[CONSOLE].rerun('job', TWO, 'ada'))
+      await fleet.env.advance(700)
+    }
+    const results = await finish(fleet, Promise.all(presses))
+    assert.equal(results.filter((result) => result === undefined).length, 1)
+    assert.deepEqual(fleet.started(), ['2026-03-01T02:00', '2026-03-01T02:00'])
+    assert.equal(await finish(fleet, replicas[0].leases[CONSOLE].rerun('job', new Date(0), 'ada')), 'unlisted')
+    for (const result of results) obstacles.add(result)
+  }
+  assert.deepEqual(obstacles, new Set([undefined, 'queued', 'running', 'succeeded']))
+})
+
+test('a rerun is refused at every moment of a retry', async () => {
+  const fleet = createFleet(START)
+  const [replica, operator] = [fleet.replica(), fleet.replica()]
+  replica.schedule({ ...DAILY, retries: 1 }, (_, { attempt }) => assert.equal(attempt, 2))
+  await fleet.until(+TWO + 400)
+  const presses = []
+  for (let after = 0; after < 5; after += fleet.starts.length - 1) {
+    presses.push(operator.leases[CONSOLE].rerun('job', TWO, 'ada'))
+    await fleet.env.advance(500)
+  }
+  const results = await finish(fleet, Promise.all(presses))
+  assert.deepEqual(
+    [results.includes(undefined), results.includes('queued'), results.at(-1)],
+    [false, true, 'succeeded'],
+  )
+})
+
+test('a rerun whose reply is lost is not mistaken for a rival', async () => {
+  const fleet = createFleet(START)
+  const replica = fleet.replica()
+  replica.schedule(DAILY, () => assert.ok(fleet.starts.length > 1))
+  await fleet.until(+TWO + MINUTE)
+  let writes = 0
+  fleet.intercept = ({ method, name }) => method === 'writeRecord' && /control$/.test(name) && !writes++ && 'lose-reply'
+  assert.equal(await finish(fleet, replica.leases[CONSOLE].rerun('job', TWO, 'ada')), undefined)
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual([writes, fleet.starts.length], [2, 2])
+})
+
+test('the limit of a survey drops no schedule, and healthy keys before failed or paused ones', async () => {
+  await using leases = createLeases(memoryStore(), { onWarning() {} })
+  for (const key of ['z1', 'z2', 'z3']) schedule(leases, key, RARELY, () => {})
+  for (const key of ['a', 'b', 'c', 'failed', 'paused'])
+    await leases.once(key, { slot: 's' }, () => assert.notEqual(key, 'failed')).catch(() => {})
+  await leases.pauseJob('paused')
+  const survey = async (limit: number) => {
+    const { items, unchecked, isTruncated } = await leases[CONSOLE].survey('', limit)
+    return [...[items, unchecked].map((jobs) => jobs.map(({ key }) => key).join(' ')), isTruncated]
+  }
+  await until('all are registered', async () => (await survey(8))[0] === 'a b c failed paused z1 z2 z3')
+  assert.deepEqual(await survey(4), ['failed paused z1 z2 z3', 'a b c', false])
+  assert.deepEqual(await survey(1), ['failed z1 z2 z3', 'a b c paused', true])
+})
