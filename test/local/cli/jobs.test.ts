@@ -70,7 +70,7 @@ describe('jobs and history', { concurrency: 2 }, () => {
         ['--check', '--metrics'].map((flag) => cli.run(['jobs', flag], { env })),
       )
       assert.equal(check.code, 1)
-      assert.match(check.stdout, /CONFIRMED\nk +running \(failed\) .*\d\d:\d\d:\d\d\n/)
+      assert.match(check.stdout, /CONFIRMED\nk +running \(failed\) .*\d\d:\d\d:\d\d [+-]\d{4}\n/)
       assert.match(check.stderr, /the previous run, on blocker, has no recorded end/)
       assert.match(metrics.stdout, /^holdfast_job_failed\{key="k"\} 1$/m)
     })
