@@ -260,11 +260,10 @@ export interface StoreTraits {
 
 /** A diagnostic about a server setting or condition that affects the store's guarantees. */
 export interface Finding {
-  /**
-   * `records` marks a problem of the records that jobs need, which `doctor` also reports for each member of a quorum.
-   * `clients` means that other clients hold leases which this one cannot see.
-   */
-  readonly topic?: 'records' | 'clients'
+  /** Marks a problem of the records that jobs need. `doctor` also reports it for each member of a quorum. */
+  readonly topic?: 'records'
+  /** Set if other clients hold leases that this one cannot see. */
+  readonly hidesLeases?: true
   /**
    * Set if the condition stops work or falsifies its reported state now. The dashboard shows such a finding, so it must
    * not be set merely because the account may only read.

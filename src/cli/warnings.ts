@@ -19,8 +19,8 @@ export function printWarning({ code, message }: LeaseWarning): void {
 
 /** Prints what the dashboard shows in its banner. The store may report a mismatch as a warning too. */
 export function printStoreProblems(problems: readonly StoreProblem[]): void {
-  for (const { topic, message } of problems)
-    if (topic === 'clients') printWarning({ name: 'HoldfastWarning', code: 'HOLDFAST_CONFIG_MISMATCH', message })
+  for (const { hidesLeases, message } of problems)
+    if (hidesLeases) printWarning({ name: 'HoldfastWarning', code: 'HOLDFAST_CONFIG_MISMATCH', message })
     else say(`warning: ${message}`)
 }
 

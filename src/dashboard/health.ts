@@ -11,7 +11,7 @@ export interface Job extends JobStatus {
 }
 
 export const withDoubt = (job: Job, problems: readonly StoreProblem[]): Job =>
-  job.problem === 'failed' && seemsDead(job) && problems.some(({ topic }) => topic === 'clients')
+  job.problem === 'failed' && seemsDead(job) && problems.some(({ hidesLeases }) => hidesLeases)
     ? { ...job, isUnverified: true }
     : job
 

@@ -3,11 +3,11 @@ import type { Finding, ProbeOptions } from '../store.js'
 import { errorMessage } from '../util/error-message.js'
 import type { Jobs } from './jobs.js'
 
-export type StoreProblem = Pick<Finding, 'topic' | 'message'>
+export type StoreProblem = Pick<Finding, 'topic' | 'hidesLeases' | 'message'>
 
 /** Whether a run that seems to have died may hold a lease that this process cannot see. */
 export const hidesLeases = (problems: readonly StoreProblem[]): boolean =>
-  problems.some(({ topic }) => topic === 'clients')
+  problems.some((problem) => problem.hidesLeases)
 
 /** Never rejects. Warnings would not do instead: each is reported once, and nothing reports its end. */
 export async function findStoreProblems({ sideRecords, host }: Jobs): Promise<StoreProblem[]> {

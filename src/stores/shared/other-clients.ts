@@ -58,7 +58,7 @@ export class OtherClients {
   async findings({ brief, namespace }: ProbeOptions): Promise<Finding[]> {
     if (brief) return []
     const messages = await this.#search(namespace)
-    return messages.map((message) => ({ level: 'warning', topic: 'clients', isIncident: true, message }))
+    return messages.map((message) => ({ level: 'warning', hidesLeases: true, isIncident: true, message }))
   }
 
   /** Waits briefly for a running search, which a short-lived process would otherwise cut off every time. */
