@@ -1,4 +1,5 @@
 /** Reads a crontab from disk, and turns its lines into jobs for this host. */
+
 import { createReadStream, existsSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
 import { userInfo } from 'node:os'
@@ -7,6 +8,7 @@ import { systemEnvironment } from '../../runtime/environment.js'
 import { EXIT, UsageErrors, usageError } from '../exit.js'
 import { AT_STARTUP, type CrontabEntry, parseCrontab, type Variables } from './crontab.js'
 import type { Supervision } from './crontab-command.js'
+import type { InvalidSettingAt } from './crontab-comments.js'
 import type { Job, JobList } from './job.js'
 import { isDirectory } from './run-job.js'
 
@@ -30,9 +32,10 @@ export interface CrontabSource extends Supervision {
   readonly directory?: string | undefined
 }
 
+type InvalidJobSetting = InvalidSettingAt & { readonly key: string }
+
 export interface LoadedCrontab extends JobList {
-  /** The message about each invalid setting, by its job and text, which stay the same when lines move. */
-  readonly invalidSettings: ReadonlyMap<string, string>
+  readonly invalidSettings: readonly InvalidJobSetting[]
   readonly hasFinalNewline: boolean
 }
 
@@ -63,10 +66,14 @@ export async function loadCrontab(source: CrontabSource, reload?: Reload): Promi
     isUserName: (word, variables) => users.has(word) && !isProgram(word, variables),
     wallMs: systemEnvironment().clock.wall(),
   })
-  const invalidSettings = listInvalidSettings(entries, path)
-  const added = [...invalidSettings].filter(([id]) => reload && !reload.previous.invalidSettings.has(id))
+  const invalidSettings = entries.flatMap(({ key, invalidSettings = [] }) =>
+    invalidSettings.map((setting) => ({ ...setting, key })),
+  )
+  const added = reload ? addedSettings(invalidSettings, entries, reload.previous) : []
   if (added.length > 0)
-    throw new UsageErrors(added.map(([, message]) => `${message}. A reload cannot add an invalid setting`))
+    throw new UsageErrors(
+      added.map(({ line, problem }) => `${path}, line ${line}: ${problem}. A reload cannot add an invalid setting`),
+    )
   const defaults = { SHELL: '/bin/sh', HOME: process.env.HOME ?? account.homedir, LOGNAME: account.username }
   const notes = entries.length > 0 ? [] : [`${path} has no jobs.`]
   if (source.isWatching && !hasFinalNewline)
@@ -92,12 +99,22 @@ export async function loadCrontab(source: CrontabSource, reload?: Reload): Promi
   }
 }
 
-const listInvalidSettings = (entries: readonly CrontabEntry[], path: string): Map<string, string> =>
-  new Map(
-    entries.flatMap(({ key, invalidSettings = [] }) =>
-      invalidSettings.map(({ text, line, problem }) => [`${key}\n${text}`, `${path}, line ${line}: ${problem}`]),
-    ),
-  )
+/** Renaming a job, or editing the command of an unnamed one, changes its key. A new key can thus replace an old one. */
+function addedSettings(
+  settings: readonly InvalidJobSetting[],
+  entries: readonly CrontabEntry[],
+  { jobs, startupJobs = [], invalidSettings: earlier }: LoadedCrontab,
+): InvalidJobSetting[] {
+  const keys = new Set(entries.map(({ key }) => key))
+  const earlierKeys = new Set([...jobs, ...startupJobs].map(({ key }) => key))
+  const unclaimed = earlier.filter(({ key }) => !keys.has(key))
+  return settings.filter(({ key, text }) => {
+    if (earlierKeys.has(key)) return !earlier.some((each) => each.key === key && each.text === text)
+    const index = unclaimed.findIndex((each) => each.text === text)
+    if (index >= 0) unclaimed.splice(index, 1)
+    return index < 0
+  })
+}
 
 async function readText(path: string, isReload: boolean): Promise<string> {
   const refuse = (why: string) => usageError(`cannot use the crontab ${path}: ${why}`)
