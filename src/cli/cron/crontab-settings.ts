@@ -122,7 +122,7 @@ function namesDirectory(words: readonly string[]): boolean {
     if (assignedSetting(word) === directory.name || /(?:^|[,;"'(])-*chdir[=:/"']/i.test(word)) return true
     if (!/(?:^|[,;])-*chdir$/i.test(word)) return false
     const [next = '', ...rest] = words.slice(index + 1)
-    return /^[=:"'.~$]|\//.test(next) || (!isInSentence && next !== 'is' && rest.length <= 1)
+    return /^[=:"'.~$]|\//.test(next) || (!isInSentence && !['is', 'not'].includes(next) && rest.length <= 1)
   })
 }
 

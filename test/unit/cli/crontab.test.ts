@@ -152,6 +152,7 @@ test('a comment that only mentions chdir, or that a valid chdir overrides, does 
   for (const [comment, directory, isAstray] of [
     ['chdir=/a\n# holdfast: chdir is needed for the relative paths', '/a', false],
     ['chdir is not needed', undefined, false],
+    ['chdir not needed', undefined, false],
     ['retries=2 (no chdir needed)', undefined, false],
     ['the unit passes --chdir=/srv to every job', undefined, false],
     ['chdir=/a log=/var/log/chdir.log', '/a', false],
