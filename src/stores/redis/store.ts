@@ -73,6 +73,8 @@ export class RedisStore implements Store {
   readonly onWarning: NonNullable<Store['onWarning']>
   /** `isRecorded` is whether the incarnation record imposes the grace period. Assigned by `ClusterStore`. */
   onGracePeriod: (isRecorded: boolean) => void = () => {}
+  /** The latest `touch()`, until it has ended. */
+  touching: Promise<unknown> | undefined
   readonly #client: Client
   readonly #settings: Settings
   readonly #keys: KeySpace
@@ -195,9 +197,14 @@ export class RedisStore implements Store {
 
   /** Starts the grace period of the incarnation record, if one is needed, without waiting for an acquire request. */
   touch(): void {
-    this.#request(this.#operations.touch, { namespace: '', name: '' }, null, BACKGROUND_CALL).catch(() => {
-      this.#touched = undefined
-    })
+    const touching = this.#request(this.#operations.touch, { namespace: '', name: '' }, null, BACKGROUND_CALL)
+      .catch(() => {
+        this.#touched = undefined
+      })
+      .finally(() => {
+        if (this.touching === touching) this.touching = undefined
+      })
+    this.touching = touching
   }
 
   /** Calls `touch()` if the connection has changed, as it does after a restart or the move of a slot. */

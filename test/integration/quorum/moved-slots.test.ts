@@ -65,6 +65,16 @@ test('a Cluster outside a quorum, and a quorum that only reads, keep no record',
   assert.equal(await countRecords('alone'), 0)
 })
 
+test('a client that closes after its refusal, 60 ms away, has started every grace period', async (t) => {
+  for (const server of cluster.servers) await server.send('SCRIPT', 'FLUSH')
+  for (const proxy of link.proxies) proxy.delay({ requests: 30, replies: 30 })
+  t.after(() => link.proxies.map((proxy) => proxy.heal()))
+  const { leases, acquire } = open(t, 'brief')
+  await assert.rejects(acquire('k'), { code: 'ERR_LEASE_NOT_READY' })
+  await leases.close()
+  await until('every bucket has its record', async () => (await countRecords('brief')) === BUCKETS)
+})
+
 test('after the first use, a new client does all its work at 60 ms, even after SCRIPT FLUSH', async (t) => {
   await passFirstUse(t, 'steady')
   for (const server of cluster.servers) await server.send('SCRIPT', 'FLUSH')

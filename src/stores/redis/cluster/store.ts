@@ -24,7 +24,7 @@ import type {
   WriteRecordOutcome,
 } from '../../../store.js'
 import { cancellationOf, NEVER_CANCELLED, unlessAborted } from '../../../util/cancellation.js'
-import { resultWithin } from '../../../util/within.js'
+import { finishWithin, resultWithin } from '../../../util/within.js'
 import { MAX_TTL_ADVICE } from '../../shared/options.js'
 import { DEFAULT_STALL_MS } from '../connection.js'
 import { type KeySearch, KeySpace } from '../keys.js'
@@ -38,6 +38,8 @@ import { probeCluster } from './probe.js'
 import { BucketSubscriber, SlotRouter } from './router.js'
 import { BUCKET_SLOTS, bucketOf, slotOf, TAGS } from './slots.js'
 import { ClusterTopology } from './topology.js'
+
+const FINISH_TOUCHES_MS = 1_000
 
 /** How long the first read waits for the check of other clients' settings, which may be on another node. */
 const MISMATCH_WAIT_MS = 250
@@ -193,6 +195,9 @@ export class ClusterStore implements Store {
   }
 
   async close(): Promise<void> {
+    // A process that exits after a refusal must still start every grace period, or each key is refused in its turn.
+    const touches = this.#buckets.flatMap(({ touching }) => touching ?? [])
+    if (touches.length > 0) await finishWithin(this.#clock, FINISH_TOUCHES_MS, Promise.all(touches))
     for (const bucket of this.#buckets) void bucket.close()
     this.#topology.close()
   }
