@@ -33,6 +33,8 @@ export class ExtraConnection<Reply> {
   #pool: ExtraPool<Reply> | undefined
   #opening: Opening<Reply> | undefined
   #timer: Timer | undefined
+  /** The number of calls of `borrow()` that have not settled. */
+  #borrowers = 0
   #isBusy = false
   #usedAt = 0
   #retryAt = Number.NEGATIVE_INFINITY
@@ -51,7 +53,9 @@ export class ExtraConnection<Reply> {
       let isWanted = true
       let hasAskedPool = false
       let extra: Promise<void> | undefined
+      this.#borrowers++
       const stop = () => {
+        if (isWanted) this.#borrowers--
         isWanted = false
         timer?.cancel()
       }
@@ -138,8 +142,12 @@ export class ExtraConnection<Reply> {
     this.#opening = openExtra(
       this.#clock,
       Math.min(Math.max(timeoutMs * NEXT_ATTEMPT.timeoutShare, NEXT_ATTEMPT.minMs), NEXT_ATTEMPT.maxMs),
-      () => this.#shared.createExtra?.(OPEN_TIMEOUT_MS),
-      (pool) => this.#checkOutTested(pool),
+      {
+        create: () => this.#shared.createExtra?.(OPEN_TIMEOUT_MS),
+        checkOut: (pool) => this.#checkOutTested(pool),
+        isWanted: () => this.#borrowers > 0,
+        hasEnded: () => this.#shared.hasEnded?.() === true,
+      },
     )
     const opened = await this.#opening.result
     this.#opening = undefined

@@ -11,28 +11,41 @@ export interface Opening<Reply> {
   cancel(): void
 }
 
+export interface ExtraSource<Reply> {
+  create(): ExtraPool<Reply> | undefined
+  checkOut(pool: ExtraPool<Reply>): Promise<PooledConnection<Reply> | undefined>
+  /** Whether any work is still waiting for a connection. */
+  isWanted(): boolean
+  hasEnded(): boolean
+}
+
 /**
- * Opens the extra connection, with a new attempt after each `patienceMs` of silence. The first attempt continues beside
- * the latest ones, because it may only be slow.
+ * Opens the extra connection, with a new attempt after `patienceMs` of silence while work is waiting. The gaps grow, to
+ * spare a server that is overloaded or waking up. The first attempt continues beside the latest ones, because it may
+ * only be slow.
  */
-export function openExtra<Reply>(
-  clock: Clock,
-  patienceMs: number,
-  create: () => ExtraPool<Reply> | undefined,
-  checkOut: (pool: ExtraPool<Reply>) => Promise<PooledConnection<Reply> | undefined>,
-): Opening<Reply> {
+export function openExtra<Reply>(clock: Clock, patienceMs: number, source: ExtraSource<Reply>): Opening<Reply> {
   const pending = new Set<ExtraPool<Reply>>()
   const drop = (pool?: ExtraPool<Reply>) => pool && pending.delete(pool) && pool.end()
   let retry: Timer | undefined
   let cancel = () => {}
+  let checks = 0
+  let attemptAtCheck = 0
   const first: Opening<Reply>['result'] = new Promise((resolve, reject) => {
+    const check = async () => {
+      if (source.hasEnded()) return cancel()
+      retry = clock.timer(patienceMs, () => void check().catch(reject), { afterIo: true })
+      const index = checks++
+      if (index > 0 && (index < attemptAtCheck || !source.isWanted())) return
+      attemptAtCheck = index + Math.max(1, Math.floor(index / 2))
+      await attempt()
+    }
     const attempt = async () => {
       if (pending.size === MAX_PENDING) drop([...pending][1])
-      const pool = create()
+      const pool = source.create()
       if (!pool) return cancel()
       pending.add(pool)
-      retry = clock.timer(patienceMs, () => void attempt().catch(reject), { afterIo: true })
-      const connection = await checkOut(pool)
+      const connection = await source.checkOut(pool)
       if (connection && pending.delete(pool)) resolve({ pool, connection })
       else {
         connection?.discard()
@@ -46,7 +59,7 @@ export function openExtra<Reply>(
       pending.forEach(drop)
       resolve(undefined)
     }
-    attempt().catch(reject)
+    check().catch(reject)
   })
   // The login and the first statement each have the timeout.
   return { result: resultWithin(clock, 2 * OPEN_TIMEOUT_MS, first).finally(cancel), cancel }
