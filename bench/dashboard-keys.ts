@@ -17,7 +17,7 @@ export const summary =
 
 const TTL_MS = 2_000
 const MAX_COMMANDS_PER_KEY = 1.25
-/** A read is one EVAL, whose GET the server counts as well. */
+/** The server also counts each GET inside a script. */
 const SENT = ['eval', 'evalsha', 'scan', 'time', 'config|get']
 const HEAD = ['round trip, ms', 'commands sent', 'executed', 'refresh, s', 'CPU, s', 'longest block, ms', 'lease']
 
@@ -71,7 +71,7 @@ export async function run(args: readonly string[]): Promise<void> {
       const { figures, showsJob } = await refresh(leases)
       const { sent, all } = executed(before, await commandCounts(server), SENT)
       rows.push([...[roundTripMs, sent, all].map(String), ...figures.map(formatNumber), lease.held ? 'kept' : 'LOST'])
-      isMet &&= lease.held && showsJob && sent <= keys * MAX_COMMANDS_PER_KEY
+      isMet &&= lease.held && showsJob && all <= keys * MAX_COMMANDS_PER_KEY
     }
   } finally {
     await proxy.close()
@@ -79,7 +79,7 @@ export async function run(args: readonly string[]): Promise<void> {
   }
   console.log(`${keys} keys of once() and one failed schedule\n\n${table(HEAD, rows)}\n`)
   const limit = keys * MAX_COMMANDS_PER_KEY
-  const goal = `the job is shown, at most ${limit} commands are sent, and a ${TTL_MS} ms lease is kept`
+  const goal = `the job is shown, at most ${limit} commands run, and a ${TTL_MS} ms lease is kept`
   console.log(`goal: ${goal}; goal met: ${isMet ? 'yes' : 'no'}`)
   if (!isMet) process.exitCode = 1
 }

@@ -1,7 +1,7 @@
 /** Lists leases and records, on one server or on a Cluster. */
 import type { CallOptions, Holding, Key, RecordFilter } from '../../store.js'
 import { Steps } from '../../util/steps.js'
-import { matchesName, readEach, readMatching } from '../shared/record-listing.js'
+import { MAX_RECORD_READS, matchesName, readEach } from '../shared/record-listing.js'
 import { replyToList, replyToText } from './errors.js'
 import type { KeySearch } from './keys.js'
 import { ForeignDataError } from './protocol.js'
@@ -47,16 +47,28 @@ export async function* readHoldings(
   yield* readEach(names, LIST_PAGE_SIZE, call, (name) => inspect({ namespace, name }).catch(skipForeignData))
 }
 
-/** Yields the values that match the filter, skipping keys that contain other data. */
+/**
+ * Yields the values that match the filter, skipping keys that contain other data. `peekAll` reads a page in one
+ * request, or resolves with nothing if the server refuses that.
+ */
 export async function* readRecords(
   filter: RecordFilter,
   call: CallOptions,
   findNames: FindNames,
   peek: (key: Key) => Promise<readonly string[]>,
+  peekAll?: (keys: readonly Key[]) => Promise<readonly string[] | undefined>,
 ): AsyncGenerator<string> {
   const names = new Set<string>()
   // A pattern has no alternatives, and a scan for each prefix would take that many times as long.
   const search = { kind: 'record', namespace: filter.namespace, text: filter.nameIncludes } as const
   await findNames(search, (name) => matchesName(name, filter) && names.add(name))
-  yield* readMatching([...names], filter, call, (key) => peek(key).catch(skipForeignData))
+  const keys = Array.from(names, (name) => ({ namespace: filter.namespace, name }))
+  const peekEach = async (page: readonly Key[]) =>
+    (await Promise.all(page.map((key) => peek(key).catch(skipForeignData)))).flatMap((values) => values ?? [])
+  for (let at = 0; at < keys.length; at += MAX_RECORD_READS) {
+    const page = keys.slice(at, at + MAX_RECORD_READS)
+    const values = (await peekAll?.(page)) ?? (await peekEach(page))
+    call.reportProgress?.()
+    yield* values.filter((value) => value.startsWith(filter.valuePrefix))
+  }
 }

@@ -31,10 +31,10 @@ import { BACKGROUND_CALL, type Connection, DEFAULT_STALL_MS } from './connection
 import { type ConnectionProvider, RetryCounts } from './connection-manager.js'
 import { createDatabaseCheck } from './database.js'
 import type { RedisClient } from './drivers/driver.js'
-import { replyToText, serverErrorCode } from './errors.js'
+import { replyToList, replyToText, serverErrorCode } from './errors.js'
 import { type KeySpace, keyPath } from './keys.js'
 import { type FindNames, readHoldings, readRecords, scanKeys } from './listing.js'
-import { getFromMaster } from './lua/reads.js'
+import { getAllFromMaster, getFromMaster } from './lua/reads.js'
 import type { ScriptName } from './lua/scripts.js'
 import type { MismatchCheck } from './mismatch.js'
 import { createOperations, type Operation } from './operations.js'
@@ -179,7 +179,19 @@ export class RedisStore implements Store {
   }
 
   listRecords(filter: RecordFilter, call: CallOptions): AsyncIterable<string> {
-    return readRecords(filter, call, this.#nameFinder(call), (key) => this.peekRecord(key, call))
+    const peekOne = (key: Key) => this.peekRecord(key, call)
+    return readRecords(filter, call, this.#nameFinder(call), peekOne, (keys) => this.#peekAll(keys, call))
+  }
+
+  /** A key of another type, or a user who may not run scripts, makes the server refuse the whole request. */
+  #peekAll(keys: readonly Key[], call: CallOptions): Promise<readonly string[] | undefined> {
+    const command = getAllFromMaster(keys.map((key) => this.#keys.prefixes.record + keyPath(key)))
+    return this.#withConnection(call, (connection, signal) =>
+      unlessAborted(connection.request(command, DEFAULT_STALL_MS), signal),
+    ).then(
+      (reply) => replyToList(reply).flatMap((each) => decodeRecord(replyToText(each)) ?? []),
+      (error) => (serverErrorCode(error) ? undefined : Promise.reject(error)),
+    )
   }
 
   revoke(key: Key, { force }: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome> {

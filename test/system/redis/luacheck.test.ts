@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { redisGuard } from '../../../src/fencing/redis.js'
-import { READ_AHEAD } from '../../../src/stores/redis/lua/reads.js'
+import { GET_ALL, READ_AHEAD } from '../../../src/stores/redis/lua/reads.js'
 import type { RestartCheck } from '../../../src/stores/redis/lua/restart-checks.js'
 import { buildScript, SCRIPTS, type ScriptName } from '../../../src/stores/redis/lua/scripts.js'
 import { needsCommands } from '../../support/cli/tmux.js'
@@ -50,7 +50,7 @@ function luacheck(scripts: Record<string, string>) {
 }
 
 test("the store's scripts have no warnings", withLuacheck, () => {
-  const scripts: Record<string, string> = { READ_AHEAD }
+  const scripts: Record<string, string> = { GET_ALL, READ_AHEAD }
   for (const name of Object.keys(SCRIPTS) as ScriptName[])
     for (const check of RESTART_CHECKS as RestartCheck[])
       for (const isSharded of [false, true])

@@ -6,6 +6,13 @@
 /** Has the replies and errors of GET. */
 export const getFromMaster = (key: string): string[] => ['EVAL', "return redis.pcall('GET', KEYS[1])", '1', key]
 
+export const GET_ALL = `local values = {}
+for i = 1, #KEYS do values[#values + 1] = redis.call('GET', KEYS[i]) or nil end
+return values`
+
+/** Returns the values of the keys that exist. MGET would need a permission that the store does not ask for. */
+export const getAllFromMaster = (keys: readonly string[]): string[] => ['EVAL', GET_ALL, String(keys.length), ...keys]
+
 /**
  * KEYS: a lease, then records. ARGV: an owner. Returns the records only if that owner has the lease, which proves that
  * the server executed the grant first.
