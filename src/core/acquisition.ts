@@ -336,12 +336,14 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
   #isRetryable(error: unknown): boolean {
     if (isPermanent(error)) return false
     if (error instanceof StoreUnsafeError) return this.registry.storeHasResponded
-    const patienceMs = Math.max(FIRST_RESPONSE_MS, this.#store.tuning?.connectTimeout?.ms ?? 0)
+    const connectMs = this.#store.tuning?.connectTimeout?.ms ?? 0
+    // A call that joined a wake-up late ends with it, instead of beginning another.
+    const patienceMs = ({ ms }: CallTimeoutError) => Math.max(FIRST_RESPONSE_MS, ms < connectMs ? connectMs : 0)
     return (
       this.registry.storeHasResponded ||
       this.registry.storeWasReached ||
       this.options.waitForStore ||
-      (error instanceof CallTimeoutError && this.#now() < this.#startedAt + patienceMs)
+      (error instanceof CallTimeoutError && this.#now() < this.#startedAt + patienceMs(error))
     )
   }
 

@@ -7,9 +7,16 @@ import { markSilence, StoreTimeoutError } from '../util/timeout-error.js'
 
 /** A store call timed out. The store may have executed the request, or may still execute it. */
 export class CallTimeoutError extends StoreTimeoutError {
+  readonly #ms: number
+
   constructor(ms: number, explanation?: string) {
     super(`timed out: no response within ${formatMs(ms)}${explanation ? `; ${explanation}` : ''}`, 'unknown')
     markSilence(this, explanation ? 'explained' : 'unexplained')
+    this.#ms = ms
+  }
+
+  get ms(): number {
+    return this.#ms
   }
 }
 

@@ -112,3 +112,11 @@ for (const wakesAt of [2_500, 8_000])
     const [run, history] = await env.runUntil(Promise.all([leases.tryRun('k', work), leases.history('k')]))
     assert.deepEqual([run.value, history], [true, null])
   })
+
+test('a call that joins a wake-up fails with it, and does not begin another', async () => {
+  const { env, leases } = sleepingStore(600_000)
+  const first = leases.acquire('a').catch(() => 'failed')
+  await env.advance(1_000)
+  const second = leases.acquire('b').catch(() => 'failed')
+  assert.deepEqual(await env.runUntil(Promise.all([first, second]), 35_000), ['failed', 'failed'])
+})
