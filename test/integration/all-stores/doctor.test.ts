@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { after, before, describe, test } from 'node:test'
 import { cliFixture, ONE_LINE, type Result } from '../../support/cli/fixture.js'
+import { relay } from '../../support/network/relay.js'
 import { establishedServers } from '../../support/redis/quorum.js'
 import { establishedMariadb, type MariadbServer } from '../../support/servers/mariadb.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
@@ -61,11 +62,24 @@ describe('one Redis server', () => {
     assert.match(await assertAgreesWithRun(store, 69), /^ {2}unavailable: redis at .*(?:NOPERM|no permissions)/m)
   })
 
+  test('times out if the server answers the probe but grants nothing', async (t) => {
+    const proxy = await relay(
+      server.port,
+      (chunk, client) => client.write(chunk),
+      (chunk, upstream) => chunk.includes('doctor-trial') || upstream.write(chunk),
+    )
+    t.after(() => proxy.close())
+    const { code, stdout, stderr } = await runDoctor(server.url().replace(`:${server.port}`, `:${proxy.port}`))
+    assert.equal(code, 69, stderr)
+    assert.match(stdout, /^ {2}unavailable: redis at .*no response within/m)
+  })
+
   test('times out if the server blocks writes or hangs', async () => {
+    // The probe reads in scripts, which the server counts as writes.
     await server.send('CLIENT', 'PAUSE', 60_000, 'WRITE')
     const writing = await runDoctor(server.url())
     assert.equal(writing.code, 69, writing.stderr)
-    assert.match(writing.stdout, /^ {2}unavailable: redis at .*no response within/m)
+    assert.match(writing.stderr, /redis at .*(?:no response|did not respond) within/)
     server.pause()
     const hung = await runDoctor(server.url())
     server.resume()
