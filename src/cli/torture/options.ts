@@ -106,7 +106,11 @@ function parseLatency(option: string, text: string): number[] {
 
 /** `HOLDFAST_STORE` often names a production server, so it is used only on request. */
 function parseTarget(parsed: Parsed): Target {
-  if (parsed.options.get('store')?.join() !== 'env') return resolveTarget(parsed)
+  if (parsed.options.get('store')?.join() !== 'env') {
+    const target = resolveTarget(parsed)
+    // Other commands select the variable's quorum by having no flag.
+    return target.args.includes('--store') ? target : { ...target, args: ['--store', 'env'] }
+  }
   if (process.env.HOLDFAST_STORE === undefined) throw usageError('--store env needs HOLDFAST_STORE, which is not set')
   return { ...resolveTarget({ ...parsed, options: new Map() }), args: ['--store', 'env'] }
 }

@@ -149,6 +149,11 @@ test('more keys of once() than the limit hide no job from the page, the filter o
   assert.match(await get('/metrics'), /_failed\{key="send-invoices"\} 1/)
 })
 
+const shell = (line: string, env: object = { HOLDFAST_STORE: TABLE }) =>
+  cli.spawn('sh', ['-c', `holdfast() { exec "$NODE" "$MAIN" "$@"; }; ${line}`], {
+    env: { ...env, NODE: process.execPath, MAIN },
+  })
+
 test('every suggested command works when it is pasted', async (t) => {
   const key = `it's $HOME; "x"`
   await using app = await open(TABLE, 'paste')
@@ -158,10 +163,6 @@ test('every suggested command works when it is pasted', async (t) => {
   await app.once('manual', { slot: 's' }, () => assert.fail()).catch(() => {})
   const [target, env] = [['--store', TABLE, '--namespace', 'paste'], { HOLDFAST_STORE: TABLE }]
   const get = await standalone(t, target, env)
-  const shell = (line: string, variables = env) =>
-    cli.spawn('sh', ['-c', `holdfast() { exec "$NODE" "$MAIN" "$@"; }; ${line}`], {
-      env: { ...variables, NODE: process.execPath, MAIN },
-    })
   const offered = new Set<string>()
   const pasted = new Set<string>()
   const note = (lines: string[]) => {
@@ -237,4 +238,62 @@ test('every suggested command works when it is pasted', async (t) => {
   await using _again = await app.acquire('lock')
   const [inApp] = await fromPage({ lease: 'lock' }, inApplication(app, { commandArgs }))
   assert.match(inApp, /--store YOUR_STORE_URL /)
+})
+
+/** Runs commands with a `--store` for each URL of the variable, and pastes what they suggest. */
+function terminal(urls: string[], ...more: string[]) {
+  const env = { HOLDFAST_STORE: urls.join(' ') }
+  const target = [...urls.flatMap((url) => ['--store', url]), ...more]
+  const paste = async (text: string, pattern: RegExp) => {
+    const line = pattern.exec(text)?.[0] ?? assert.fail(`${pattern} is not in: ${text}`)
+    assert.doesNotMatch(text, /hunter2|YOUR_STORE_URL/)
+    const { code, stdout, stderr } = await shell(line, env).ended
+    assert.equal(code, 0, `${line}: ${stderr}`)
+    return stdout + stderr
+  }
+  const start = (command: string, ...args: string[]) => cli.start([command, ...target, ...args], { env })
+  const run = async (command: string, ...args: string[]) => {
+    const { stdout, stderr } = await cli.run([command, ...target, ...args], { env })
+    return stdout + stderr
+  }
+  return { env, start, run, paste }
+}
+
+test('the commands that cron and a refused run suggest work when they are pasted', async (t) => {
+  const { start, run, paste } = terminal([TABLE], '--namespace', 'advice')
+  await using app = await open(TABLE, 'advice')
+  const retired = schedule(app, 'retired', RARELY, () => {})
+  await until('it is registered', async () => !!(await app.history('retired')))
+  await retired.stop()
+  await using _blocker = await app.acquire('blocked')
+  const file = join(cli.directory, 'advice.crontab')
+  writeFileSync(file, `# name: blocked\n@every 2s true\n# name: rare\n${RARELY.cron} true\n`)
+  const cron = start('cron', '--file', file)
+  t.after(() => cron.process.kill() && cron.exited)
+  const said = async (pattern: RegExp) => (await cron.waitForOutput(pattern))[0]
+  await paste(await said(/clear it: .*\n/), /holdfast .*/)
+  assert.equal(await app.history('retired'), null)
+  assert.match(await paste(await said(/missed .*\n/), /holdfast history [^;\n]*/), /key +blocked/)
+
+  const once = () => run('run', '--slot', 's', 'rare', '--', 'true')
+  await paste(await run('stop', 'rare'), /holdfast pause .*/)
+  await paste(await once(), /holdfast resume .*/)
+  await once()
+  await paste(await paste(await once(), /holdfast trigger .*/), /holdfast history .*/)
+  await until('the trigger has run', async () => !!(await app.history('rare')).runs[0].trigger)
+})
+
+test('the commands that are suggested for a quorum, also by torture, work when they are pasted', async (t) => {
+  const servers = await Promise.all([1, 2, 3].map(() => redisServer({ password: 'hunter2' })))
+  const urls = servers.map(({ port }) => redisAt(port).replace('//', '//default:hunter2@'))
+  const app = await connect(urls, { ttlMs: 30_000, onWarning() {} })
+  t.after(() => app.close().finally(() => Promise.all(servers.map((server) => server.end()))))
+  const { env, run, paste } = terminal(urls)
+  await using _lease = await app.acquire('lock', { heartbeat: false })
+  await paste(await run('show', 'lock'), /holdfast revoke .*/)
+  assert.equal((await app.inspect('lock')).state, 'revoked')
+  const report = await run('torture', '--workloads', 'lease', '--faults', 'kill-waiter', '--cycles', '1', '--ttl', '1s')
+  // So short a run is inconclusive, so its exit code says nothing.
+  const { stdout, stderr } = await shell(/holdfast torture --.*/.exec(report)[0], env).ended
+  assert.match(stdout + stderr, /the quorum of .*Repeat with/s)
 })
