@@ -1,7 +1,9 @@
 /** Triggers a planned time again, unless that would repeat its work. */
 import { currentStatus } from '../history/current-status.js'
+import type { HistoryRecord } from '../history/record.js'
 import type { JobStatus } from '../history/status.js'
 import type { Jobs } from '../jobs.js'
+import type { SlotRecord } from '../slot-record.js'
 import { findStoreProblems, hidesLeases } from '../store-problems.js'
 import { type Control, EXPIRY_DELAY_MS, triggerSlot } from './format.js'
 import { triggerJob } from './operations.js'
@@ -42,6 +44,14 @@ export async function rerunJob(jobs: Jobs, key: string, time: Date, by: string):
   }
 }
 
+/** An entry for several missed times has only the last as its slot, but a page may have named one before it. */
+function isEarlierMiss({ runs }: HistoryRecord, status: JobStatus, slots: SlotRecord, time: number): boolean {
+  const entry = runs.find(({ outcome, first, previous }) => outcome === 'missed' && [first, previous].includes(time))
+  // A later run for the time would be listed for as long as the entry is.
+  const isListed = status.runs.some(({ slot, outcome }) => outcome === 'missed' && Number(slot) === entry?.slot)
+  return isListed && !slots.has(time)
+}
+
 async function findObstacle(
   jobs: Jobs,
   key: string,
@@ -51,10 +61,11 @@ async function findObstacle(
 ): Promise<RerunObstacle | undefined> {
   // The slots go first. With an older history, a retry that has just begun would look neither pending nor running.
   const slots = await jobs.peekSlots(key)
-  const status = await currentStatus(jobs, await jobs.peek(key), slots, control)
+  const record = await jobs.peek(key)
+  const status = await currentStatus(jobs, record, slots, control)
   if (!status) return 'unlisted'
   const obstacle = rerunObstacle(status, time)
-  if (obstacle) return obstacle
+  if (obstacle && !(obstacle === 'unlisted' && isEarlierMiss(record, status, slots, time))) return obstacle
   // A trigger that has just expired may have started at the last moment.
   const mayStart = control.triggers.some(
     (each) =>

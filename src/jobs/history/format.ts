@@ -87,7 +87,7 @@ export interface Confirmation {
   readonly by: number
   /** Set if the writer sleeps between planned times: the interval of its polls, at most `Number.MAX_SAFE_INTEGER`. */
   readonly idlePollMs?: number | undefined
-  /** The writer's option. Versions up to 0.5.0 do not store it. */
+  /** The writer's option. It is absent with `maxRunningJobs`, and versions up to 0.5.0 do not store it. */
   readonly jitterMs?: number | undefined
 }
 

@@ -48,6 +48,17 @@ test("a pause and the job's own run explain a late start", async () => {
   assert.equal(fleet.starts.filter(({ key }) => key === 'job').length, 2)
 })
 
+test('a job that waits for maxRunningJobs is late only after half of its window', async () => {
+  const fleet = createFleet(START)
+  const replica = fleet.replica({ maxRunningJobs: 1 })
+  for (const key of ['a', 'b']) replica.schedule({ ...DAILY, catchUpMs: HOUR }, () => replica.sleep(HOUR), key)
+  const lateAt = async (ms: number) => {
+    await fleet.until(+TWO + ms)
+    return (await Promise.all(['a', 'b'].map((key) => fleet.history(key)))).filter(({ isLate }) => isLate).length
+  }
+  assert.deepEqual([await lateAt(30 * MINUTE), await lateAt(32 * MINUTE)], [0, 1])
+})
+
 test('one of three replicas dies', async () => {
   const fleet = createFleet(START)
   const replicas = [fleet.replica(), fleet.replica(), fleet.replica()]
@@ -81,6 +92,28 @@ test('however often and wherever a failed time is rerun, it succeeds once', asyn
     for (const result of results) obstacles.add(result)
   }
   assert.deepEqual(obstacles, new Set([undefined, 'queued', 'running', 'succeeded']))
+})
+
+test('a missed time can be rerun once, also after later misses have joined its entry', async () => {
+  const fleet = createFleet(START)
+  const [dead, replica] = [fleet.replica(), fleet.replica()]
+  dead.schedule(DAILY)
+  await fleet.env.advance(MINUTE)
+  void dead.kill()
+  await fleet.until(+TWO + 60 * HOUR)
+  replica.schedule(DAILY)
+  await fleet.env.advance(MINUTE)
+  const rerun = async (hours: number) => {
+    const result = replica.leases[CONSOLE].rerun('job', new Date(+TWO + hours * HOUR), 'ada')
+    await fleet.env.advance(MINUTE)
+    return result
+  }
+  assert.equal((await fleet.history()).runs[0].count, 3)
+  assert.deepEqual(
+    [await rerun(0), await rerun(0), await rerun(-24), await rerun(1)],
+    [undefined, 'succeeded', 'unlisted', 'unlisted'],
+  )
+  assert.deepEqual(fleet.started(), ['2026-03-01T02:00'])
 })
 
 test('a rerun is refused at every moment of a retry', async () => {
