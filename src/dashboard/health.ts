@@ -11,7 +11,7 @@ export interface Job extends JobStatus {
 }
 
 export const withDoubt = (job: Job, problems: readonly StoreProblem[]): Job =>
-  job.problem === 'failed' && seemsDead(job) && problems.some(({ hidesLeases }) => hidesLeases)
+  (job.problem === 'failed' || job.pause) && seemsDead(job) && problems.some(({ hidesLeases }) => hidesLeases)
     ? { ...job, isUnverified: true }
     : job
 
@@ -28,7 +28,7 @@ export interface Health {
 
 export function assess(job: Job): Health {
   const { isMissing, problem, state, replicas, detailsError, runs } = job
-  if (job.isUnverified) return { group: 'problems', word: 'unknown', tone: 'warn' }
+  if (job.isUnverified && !job.pause) return { group: 'problems', word: 'unknown', tone: 'warn' }
   if (isMissing || problem) return { group: 'problems', word: problem ?? 'missing', tone: 'bad' }
   if (state === 'paused') return { group: 'paused', word: state, tone: 'warn' }
   if (state === 'running') return { group: 'running', word: state, tone: 'busy' }
@@ -44,7 +44,7 @@ export const isRunning = ({ runs }: Job): boolean => runs.some(({ outcome }) => 
 /** Says why the job needs attention, is paused or is late. */
 export function reasonsOf(job: Job, wall: number): string[] {
   if (job.isMissing) return ['the job is expected, but has no history']
-  if (job.isUnverified) return [UNVERIFIED]
+  if (job.isUnverified) return [(job.pause && explain(job, wall)) || [], UNVERIFIED].flat()
   const unattended = job.replicas?.state === 'absent' ? explainReplicas(job) : ''
   return [explain(job, wall), unattended, job.detailsError].flatMap((reason) => reason || [])
 }

@@ -50,9 +50,9 @@ async function report(key: string, target: Target, json: boolean): Promise<boole
       ['lease', holding ? describeHolding(holding) : undefined],
       ['store', target.location],
       ['namespace', target.namespace ?? DEFAULTS.namespace],
-      ...(isUnverified
-        ? []
-        : remedies(job, (command, ...flags) => suggestCommand(target, command, key, ...flags), wall)),
+      ...remedies(job, (command, ...flags) => suggestCommand(target, command, key, ...flags), wall).filter(
+        ([purpose]) => !isUnverified || purpose === 'to resume',
+      ),
     ] as const
     await print(formatHistory(job, more, wall, terminalSize()?.columns ?? null))
   }
