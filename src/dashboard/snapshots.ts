@@ -16,6 +16,8 @@ import { SharedRead, type Snapshot } from './shared-read.js'
 /** A store with a key for each order or message must not fill the application's memory. Schedules are exempt. */
 export const MAX_LISTED = 10_000
 const MAX_SHARED_READS = 200
+/** Shorter than a viewer's wait for a page's data. */
+const PROBE_PATIENCE_MS = 1_500
 /** Nothing is stored under this key. */
 const PROBE_KEY = 'holdfast-dashboard'
 
@@ -25,7 +27,7 @@ export interface Listing<T> {
   readonly gap?: 'unsupported' | 'truncated' | undefined
 }
 
-/** The store's problems are read with each page's data, so that both describe the same moment. */
+/** The store's problems, as they were known when the page's data was read. */
 export interface Checked {
   readonly problems: readonly StoreProblem[]
 }
@@ -139,8 +141,10 @@ export class Snapshots {
       .catch((error) => (hasCode(error, 'ERR_LEASE_UNSUPPORTED') ? undefined : Promise.reject(error)))
   }
 
-  #problems(): Promise<StoreProblem[]> {
-    return consoleOf(this.#leases).storeProblems()
+  /** All pages share one probe. While it is slow, they show its previous result. */
+  async #problems(): Promise<readonly StoreProblem[]> {
+    const { last } = await this.#share('problems', () => consoleOf(this.#leases).storeProblems()).get(PROBE_PATIENCE_MS)
+    return last?.value ?? []
   }
 
   /** Leases work without the records of jobs. */

@@ -14,8 +14,11 @@ export interface JobConsole {
   rerun(key: string, time: Date, by: string): Promise<RerunObstacle | undefined>
 }
 
+/** A probe can make many requests, so it may take longer than a call for a lease. */
+const PROBE_WAIT_MS = 10_000
+
 export const consoleFor = (jobs: Jobs): JobConsole => ({
   survey: (prefix, limit) => surveyJobs(jobs, prefix, limit),
-  storeProblems: () => findStoreProblems(jobs),
+  storeProblems: () => findStoreProblems(jobs, PROBE_WAIT_MS),
   rerun: (key, time, by) => rerunJob(jobs, key, time, by),
 })

@@ -10,13 +10,13 @@ export const hidesLeases = (problems: readonly StoreProblem[]): boolean =>
   problems.some((problem) => problem.hidesLeases)
 
 /** Never rejects. Warnings would not do instead: each is reported once, and nothing reports its end. */
-export async function findStoreProblems({ sideRecords, host }: Jobs): Promise<StoreProblem[]> {
+export async function findStoreProblems({ sideRecords, host }: Jobs, minWaitMs = 0): Promise<StoreProblem[]> {
   const { store } = sideRecords.registry.dispatcher
   const options = { namespace: host.settings.namespace, incidentsOnly: true } satisfies Partial<ProbeOptions>
   const probe = async (call: ProbeOptions) => store.probe(Object.assign(call, options))
   // A probe can need rights that reading does not, so only its silence is a problem.
   const found = await sideRecords
-    .call('check the store', (call) => probe(call).catch(() => undefined))
+    .call('check the store', (call) => probe(call).catch(() => undefined), Math.max(sideRecords.patienceMs, minWaitMs))
     .then(
       (result): StoreProblem[] => result?.findings.filter(({ isIncident }) => isIncident) ?? [],
       (error): StoreProblem[] => [{ message: errorMessage(error) }],

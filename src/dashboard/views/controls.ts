@@ -33,7 +33,11 @@ export function confirmation(job: Job, { key, query }: ViewContext): Content {
   if (!action || (name === 'rerun' && !time)) return undefined
   const reason = query.get('reason')?.trim()
   const undone = name === 'trigger' && timeToRerun(job)
-  const caution = undone && html`<p>This does not redo the run for ${fullTime(+undone, zoneOf(job))}.</p>`
+  const { count = 1 } = (time && job.runs.find(({ slot }) => Number(slot) === +time)) ?? {}
+  const caution = [
+    undone && html`<p>This does not redo the run for ${fullTime(+undone, zoneOf(job))}.</p>`,
+    count > 1 && html`<p>This redoes only one of the ${count} missed times, but its success ends the problem.</p>`,
+  ]
   const target = link({ job: key, action: name, reason, 'planned-at': time?.toJSON() })
   // Without a plugin, Fastify refuses the default encoding of forms.
   const body = html`<p>${action.effect}</p>${caution}${reason && html`<p>Reason: ${reason}</p>`}

@@ -223,3 +223,48 @@ test('a semaphore is one row, also without its first permit or a listing', async
     await Promise.all(permits.map((permit) => permit.release()))
   }
 })
+
+test('the confirmation of a rerun says that it leaves the other missed times undone', async (t) => {
+  const { leases, get } = await setUp(t, { authorize() {} })
+  const slot = new Date('2026-03-01T02:00:00Z')
+  const job = { key: 'b', schedule: { cron: '0 2 * * *', timeZone: 'UTC' }, state: 'overdue', problem: 'overdue' }
+  leases.history = async () => ({ ...job, runs: [{ slot, outcome: 'missed', count: 3 }] })
+  assert.match(await get({ job: 'b', confirm: 'rerun', 'planned-at': slot.toJSON() }), /only one of the 3 missed times/)
+})
+
+test('a slow probe neither holds up the pages nor is a problem, and they share it', async (t) => {
+  const store = memoryStore()
+  let answer: () => void
+  const answered = new Promise<void>((resolve) => (answer = resolve))
+  let probes = 0
+  const probe = async (call) => {
+    if (!call.incidentsOnly) return store.probe(call)
+    probes++
+    await answered
+    return { findings: [{ level: 'warning', isIncident: true, message: '<b>full: redis://u:hunter2@db' }] }
+  }
+  const slow = new Proxy(store, { get: (_, name) => (name === 'probe' ? probe : store[name]) })
+  await using leases = createLeases(slow, { ttlMs: 1_500, onWarning() {} })
+  t.after(() => answer())
+  await leases.once('a', { slot: 'first' }, () => {})
+  const handler = fetchDashboard(leases, { refreshMs: 100 })
+  const get = async (query = '') => (await handler(new Request(`http://localhost/?${query}`))).text()
+  const pages = await Promise.all(['', 'job=a', 'view=leases', 'lease=a'].map(get))
+  assert.doesNotMatch(pages.join(), /store has a problem/)
+  await until('it is shown', async () => (await get()).includes('No problems'))
+  assert.equal(probes, 1)
+  answer()
+  await until('the finding is shown', async () => (await get()).includes('&#60;b&#62;full: redis://***@db'))
+})
+
+test('a paused job whose run may be alive elsewhere gets no rerun', async (t) => {
+  const { leases, get } = await setUp(t, { authorize() {} })
+  const storeProblems = async () => [{ hidesLeases: true, message: 'other locks' }]
+  Object.defineProperty(leases, CONSOLE, { value: { ...leases[CONSOLE], storeProblems } })
+  const job = { key: 'b', schedule: { cron: '0 2 * * *', timeZone: 'UTC' }, state: 'paused' }
+  const [pause, runs] = [{ by: 'ada', since: new Date(0) }, [{ slot: new Date(0), outcome: 'unknown' }]]
+  leases.history = async () => ({ ...job, pause, runs })
+  const page = await get('job=b')
+  assert.match(page, /Paused by ada.*may still be running.*holdfast resume/s)
+  assert.doesNotMatch(page, /planned-at/)
+})
