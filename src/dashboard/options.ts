@@ -1,3 +1,4 @@
+import { STORE_PLACEHOLDER } from '../display/shell.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import * as check from '../util/validate.js'
 
@@ -16,13 +17,13 @@ export interface DashboardOptions<R = unknown> {
   readonly expect?: readonly string[]
   /** The shortest time between two reads of the same data. Default 5,000. */
   readonly refreshMs?: number
-  /** Added to the commands that the page suggests, such as `['--namespace', 'billing']`. */
+  /** Added to the commands that the page suggests, such as `['--store', url]`. Default: a placeholder URL. */
   readonly commandArgs?: readonly string[]
 }
 
 export interface Settings extends Required<Pick<DashboardOptions, 'prefix' | 'expect' | 'refreshMs'>> {
   readonly title: string | undefined
-  readonly commandArgs: readonly string[] | undefined
+  readonly commandArgs: readonly string[]
   readonly hasButtons: boolean
 }
 
@@ -30,7 +31,9 @@ const OPTIONS = ['authorize', 'title', 'prefix', 'expect', 'refreshMs', 'command
 
 export function resolveSettings(caller: string, options: AllowUndefined<DashboardOptions<never>>): Settings {
   check.knownOptions(caller, options, OPTIONS)
-  const { authorize, title, prefix = '', expect = [], refreshMs = 5_000, commandArgs } = options
+  const { authorize, title, prefix = '', expect = [], refreshMs = 5_000 } = options
+  // Without a store, a pasted command would act on the user's default file.
+  const { commandArgs = ['--store', STORE_PLACEHOLDER] } = options
   if (authorize !== undefined) check.callable('authorize', authorize)
   if (title !== undefined) check.text('title', title, 4096)
   if (prefix !== '') check.text('prefix', prefix, 1024)

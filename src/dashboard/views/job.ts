@@ -94,8 +94,7 @@ function replicaList(job: Job, wall: number): Content {
 const isRerun = ([purpose]: readonly unknown[]): boolean => purpose === 'to rerun'
 
 function suggestions(job: Job, { settings: { commandArgs }, wall }: ViewContext): Content {
-  const suggest = (command: string, ...flags: string[]) =>
-    keyCommand(command, job.key, [...(commandArgs ?? []), ...flags])
+  const suggest = (command: string, ...flags: string[]) => keyCommand(command, job.key, [...commandArgs, ...flags])
   const specific = (job.isUnverified ? [] : remedies(job, suggest, wall)).filter(([, line]) =>
     line?.startsWith('holdfast '),
   )
@@ -103,10 +102,7 @@ function suggestions(job: Job, { settings: { commandArgs }, wall }: ViewContext)
     .filter(([name]) => name !== 'rerun')
     .filter(([name, { appliesTo }]) => appliesTo(job) && !specific.some(([, line]) => line === suggest(name)))
     .map(([name]) => [`to ${name}`, suggest(name)] as const)
-  return commands(
-    [...specific.filter(isRerun), ...general, ...specific.filter((each) => !isRerun(each))],
-    !!commandArgs,
-  )
+  return commands([...specific.filter(isRerun), ...general, ...specific.filter((each) => !isRerun(each))])
 }
 
 export function jobView(details: JobDetails, context: ViewContext): View {

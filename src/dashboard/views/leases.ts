@@ -106,7 +106,7 @@ export function leaseView({ items, problems }: Listing<Entry> & Checked, { key, 
   }
   const { waiters = [], slotOf } = first
   const suggest = (command: string, ...flags: string[]) =>
-    keyCommand(command, slotOf === undefined ? first.key : key, [...(settings.commandArgs ?? []), ...flags])
+    keyCommand(command, slotOf === undefined ? first.key : key, [...settings.commandArgs, ...flags])
   const suggestions = [
     [semaphore ? 'to watch the first of these permits' : 'to watch', suggest('show', '--watch')],
     ['to take it from its holder', slotOf === undefined ? suggest('revoke') : undefined],
@@ -114,11 +114,6 @@ export function leaseView({ items, problems }: Listing<Entry> & Checked, { key, 
   const queue = waiters.length > MAX_NAMED && html`<ol>${waiters.map((each) => html`<li>${each}</li>`)}</ol>`
   return {
     title: key,
-    content: [
-      heading,
-      leaseTable(items.map(leaseRow), items),
-      card('Queue', queue),
-      commands(suggestions, !!settings.commandArgs),
-    ],
+    content: [heading, leaseTable(items.map(leaseRow), items), card('Queue', queue), commands(suggestions)],
   }
 }

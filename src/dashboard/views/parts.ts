@@ -51,15 +51,14 @@ export const table = (heads: readonly string[], rows: readonly (readonly Content
     ${rows.map((row) => html`<tr>${row.map((cell, i) => html`<td data-label="${heads[i]}">${cell}</td>`)}</tr>`)}
   </tbody></table>`
 
-export function commands(all: readonly (readonly [string, string | undefined])[], namesStore: boolean): Content {
+export function commands(all: readonly (readonly [string, string | undefined])[]): Content {
   const copyable = (purpose: string, line: string) =>
     html`<div class="command"><code>${line}</code><button class="copy" aria-label="Copy: ${purpose}">Copy</button>
     </div>`
   return card('Commands', [
     fields(all.map(([purpose, line]) => [purpose, line && copyable(purpose, line)])),
-    !namesStore && note("Add the application's --store and --namespace."),
     all.some(([, line]) => line?.includes(STORE_PLACEHOLDER)) &&
-      note(`Replace ${STORE_PLACEHOLDER} with the URL, which has credentials that this page does not show.`),
+      note(`Replace ${STORE_PLACEHOLDER} with the store's URL. Add --namespace if the application has one.`),
   ])
 }
 

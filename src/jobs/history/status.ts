@@ -55,7 +55,7 @@ export interface JobStatus {
   readonly triggers?: readonly JobTrigger[]
   /** Absent if the job is healthy or paused. Unlike `state`, it stays during the next run. Alert on this. */
   readonly problem?: JobProblem
-  /** Set if `nextRunAt` is not overdue yet, but over a minute later than jitter and the job's own runs explain. */
+  /** Set if `nextRunAt` is not overdue yet, but over a minute later than jitter, limits and its own runs explain. */
   readonly isLate?: true
   /** The last ten, newest first. */
   readonly runs: readonly JobRun[]

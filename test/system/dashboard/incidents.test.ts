@@ -238,6 +238,7 @@ test('every suggested command works when it is pasted', async (t) => {
   await using _again = await app.acquire('lock')
   const [inApp] = await fromPage({ lease: 'lock' }, inApplication(app, { commandArgs }))
   assert.match(inApp, /--store YOUR_STORE_URL /)
+  assert.deepEqual((await fromPage({ lease: 'lock' }, inApplication(app)))[0], inApp)
 })
 
 /** Runs commands with a `--store` for each URL of the variable, and pastes what they suggest. */
@@ -281,6 +282,16 @@ test('the commands that cron and a refused run suggest work when they are pasted
   await once()
   await paste(await paste(await once(), /holdfast trigger .*/), /holdfast history .*/)
   await until('the trigger has run', async () => !!(await app.history('rare')).runs[0].trigger)
+})
+
+test("the commands that are suggested for a reader's slot and a missing -- work when they are pasted", async () => {
+  const { run, paste } = terminal([TABLE], '--namespace', 'slots')
+  await using app = await open(TABLE, 'slots')
+  await using reader = await app.readWrite('shared').read.acquire({ ttlMs: 30_000 })
+  await paste(await run('revoke', 'shared'), /holdfast revoke .*/)
+  await reader.renew().catch(() => {})
+  assert.equal(reader.signal.reason?.reason, 'revoked')
+  assert.equal(await paste(await run('run', 'key', 'ls', '-d', '/'), /holdfast run .*/), '/\n')
 })
 
 test('the commands that are suggested for a quorum, also by torture, work when they are pasted', async (t) => {
