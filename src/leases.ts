@@ -44,7 +44,6 @@ import { type LeaseTracer, SET_TRACER } from './core/tracing.js'
 import { type TryRunResult, tryRun } from './core/try-run.js'
 import { LeaseError } from './errors.js'
 import { type ClearHistoryOptions, clearHistory } from './jobs/clear.js'
-import { CONSOLE, consoleFor, type JobConsole } from './jobs/console.js'
 import {
   type PauseOptions,
   pauseJob,
@@ -59,6 +58,7 @@ import type { JobEvent } from './jobs/history/events.js'
 import { isHistoryLease } from './jobs/history/format.js'
 import type { JobStatus } from './jobs/history/status.js'
 import { Jobs } from './jobs/jobs.js'
+import { OPERATOR_API, type OperatorApi, operatorApiFor } from './jobs/operator-api.js'
 import { detailLevel, type HistoryOptions, listJobs, readReplicas, readStatus } from './jobs/queries.js'
 import type { Replica } from './jobs/replicas/status.js'
 import { type OnceOptions, type OnceResult, once } from './jobs/run/once.js'
@@ -378,8 +378,8 @@ export class Leases implements AsyncDisposable {
   }
 
   /** Internal. Use `holdfast/dashboard`. */
-  get [CONSOLE](): JobConsole {
-    return consoleFor(this.#jobs)
+  get [OPERATOR_API](): OperatorApi {
+    return operatorApiFor(this.#jobs)
   }
 
   /**

@@ -3,8 +3,8 @@ import { isScheduled, UNVERIFIED } from '../display/job-reasons.js'
 import { timeToRerun } from '../display/remedies.js'
 import type { Leases } from '../index.js'
 import type { RerunObstacle } from '../jobs/control/rerun.js'
-import { consoleOf } from './console.js'
 import { isRunning, type Job } from './health.js'
+import { operatorApiOf } from './operator-api.js'
 
 export interface Action {
   readonly label: string
@@ -47,7 +47,7 @@ export const ACTIONS = {
     async perform(leases, key, by, query) {
       const time = plannedAtOf(query)
       if (!time) throw new TypeError('planned-at must be a time such as 2026-03-04T01:30:00.000Z')
-      const obstacle = await consoleOf(leases).rerun(key, time, by)
+      const obstacle = await operatorApiOf(leases).rerun(key, time, by)
       return obstacle && NOT_RERUN[obstacle]
     },
   },

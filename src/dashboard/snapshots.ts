@@ -8,8 +8,8 @@ import type { Survey, UncheckedJob } from '../jobs/survey.js'
 import { systemEnvironment } from '../runtime/environment.js'
 import { BoundedMap } from '../util/bounded-map.js'
 import { Steps } from '../util/steps.js'
-import { consoleOf, listsNames } from './console.js'
 import { type Job, withDoubt } from './health.js'
+import { listsNames, operatorApiOf } from './operator-api.js'
 import type { Settings } from './options.js'
 import { SharedRead, type Snapshot } from './shared-read.js'
 
@@ -136,14 +136,16 @@ export class Snapshots {
 
   /** Resolves with `undefined` if the store cannot list jobs. */
   #survey(prefix: string): Promise<Survey | undefined> {
-    return consoleOf(this.#leases)
+    return operatorApiOf(this.#leases)
       .survey(prefix, MAX_LISTED)
       .catch((error) => (hasCode(error, 'ERR_LEASE_UNSUPPORTED') ? undefined : Promise.reject(error)))
   }
 
   /** All pages share one probe. While it is slow, they show its previous result. */
   async #problems(): Promise<readonly StoreProblem[]> {
-    const { last } = await this.#share('problems', () => consoleOf(this.#leases).storeProblems()).get(PROBE_PATIENCE_MS)
+    const { last } = await this.#share('problems', () => operatorApiOf(this.#leases).storeProblems()).get(
+      PROBE_PATIENCE_MS,
+    )
     return last?.value ?? []
   }
 

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { fetchDashboard } from '../../../src/dashboard/index.js'
 import { MAX_LISTED } from '../../../src/dashboard/snapshots.js'
 import { createLeases } from '../../../src/index.js'
-import { CONSOLE } from '../../../src/jobs/console.js'
+import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { RARELY } from '../../support/dashboard/incidents.js'
@@ -130,7 +130,7 @@ test('a store without histories still shows its leases', async (t) => {
 test('an endless list of a version without surveys is cut, and does not look healthy', async (t) => {
   const { leases, get } = await setUp(t)
   const job = await leases.history('a')
-  Object.defineProperty(leases, CONSOLE, { value: undefined })
+  Object.defineProperty(leases, OPERATOR_API, { value: undefined })
   leases.jobs = async function* () {
     while (true) yield job
   }
@@ -159,7 +159,7 @@ test('absent replicas are a problem, and unknown ones are shown as unknown', asy
     const { leases, get } = await setUp(t)
     const items = [{ ...(await leases.history('a')), replicas: { state, list: [] } }]
     const survey = async () => ({ items, unchecked: [], isTruncated: false })
-    Object.defineProperty(leases, CONSOLE, { value: { ...leases[CONSOLE], survey } })
+    Object.defineProperty(leases, OPERATOR_API, { value: { ...leases[OPERATOR_API], survey } })
     return (await get()).match(/needs attention|No replica is running|replicas unknown/g)
   }
   assert.deepEqual(await list('absent'), ['needs attention', 'No replica is running'])
@@ -260,7 +260,7 @@ test('a slow probe neither holds up the pages nor is a problem, and they share i
 test('a paused job whose run may be alive elsewhere gets no rerun', async (t) => {
   const { leases, get } = await setUp(t, { authorize() {} })
   const storeProblems = async () => [{ hidesLeases: true, message: 'other locks' }]
-  Object.defineProperty(leases, CONSOLE, { value: { ...leases[CONSOLE], storeProblems } })
+  Object.defineProperty(leases, OPERATOR_API, { value: { ...leases[OPERATOR_API], storeProblems } })
   const job = { key: 'b', schedule: { cron: '0 2 * * *', timeZone: 'UTC' }, state: 'paused' }
   const [pause, runs] = [{ by: 'ada', since: new Date(0) }, [{ slot: new Date(0), outcome: 'unknown' }]]
   leases.history = async () => ({ ...job, pause, runs })

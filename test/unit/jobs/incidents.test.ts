@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { formatJobTable } from '../../../src/cli/output/jobs.js'
 import { countReplicas } from '../../../src/display/replica-counts.js'
 import { createLeases } from '../../../src/index.js'
-import { CONSOLE } from '../../../src/jobs/console.js'
+import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { RARELY } from '../../support/dashboard/incidents.js'
@@ -82,13 +82,13 @@ test('however often and wherever a failed time is rerun, it succeeds once', asyn
     const presses = []
     for (let round = 0; round < 40; round++) {
       for (const { leases } of round === 0 ? replicas : [replicas[round % 2]])
-        presses.push(leases[CONSOLE].rerun('job', TWO, 'ada'))
+        presses.push(leases[OPERATOR_API].rerun('job', TWO, 'ada'))
       await fleet.env.advance(700)
     }
     const results = await finish(fleet, Promise.all(presses))
     assert.equal(results.filter((result) => result === undefined).length, 1)
     assert.deepEqual(fleet.started(), ['2026-03-01T02:00', '2026-03-01T02:00'])
-    assert.equal(await finish(fleet, replicas[0].leases[CONSOLE].rerun('job', new Date(0), 'ada')), 'unlisted')
+    assert.equal(await finish(fleet, replicas[0].leases[OPERATOR_API].rerun('job', new Date(0), 'ada')), 'unlisted')
     for (const result of results) obstacles.add(result)
   }
   assert.deepEqual(obstacles, new Set([undefined, 'queued', 'running', 'succeeded']))
@@ -104,7 +104,7 @@ test('a missed time can be rerun once, also after later misses have joined its e
   replica.schedule(DAILY)
   await fleet.env.advance(MINUTE)
   const rerun = async (hours: number) => {
-    const result = replica.leases[CONSOLE].rerun('job', new Date(+TWO + hours * HOUR), 'ada')
+    const result = replica.leases[OPERATOR_API].rerun('job', new Date(+TWO + hours * HOUR), 'ada')
     await fleet.env.advance(MINUTE)
     return result
   }
@@ -123,7 +123,7 @@ test('a rerun is refused at every moment of a retry', async () => {
   await fleet.until(+TWO + 400)
   const presses = []
   for (let after = 0; after < 5; after += fleet.starts.length - 1) {
-    presses.push(operator.leases[CONSOLE].rerun('job', TWO, 'ada'))
+    presses.push(operator.leases[OPERATOR_API].rerun('job', TWO, 'ada'))
     await fleet.env.advance(500)
   }
   const results = await finish(fleet, Promise.all(presses))
@@ -140,7 +140,7 @@ test('a rerun whose reply is lost is not mistaken for a rival', async () => {
   await fleet.until(+TWO + MINUTE)
   let writes = 0
   fleet.intercept = ({ method, name }) => method === 'writeRecord' && /control$/.test(name) && !writes++ && 'lose-reply'
-  assert.equal(await finish(fleet, replica.leases[CONSOLE].rerun('job', TWO, 'ada')), undefined)
+  assert.equal(await finish(fleet, replica.leases[OPERATOR_API].rerun('job', TWO, 'ada')), undefined)
   await fleet.env.advance(MINUTE)
   assert.deepEqual([writes, fleet.starts.length], [2, 2])
 })
@@ -152,7 +152,7 @@ test('the limit of a survey drops no schedule, and healthy keys before failed or
     await leases.once(key, { slot: 's' }, () => assert.notEqual(key, 'failed')).catch(() => {})
   await leases.pauseJob('paused')
   const survey = async (limit: number) => {
-    const { items, unchecked, isTruncated } = await leases[CONSOLE].survey('', limit)
+    const { items, unchecked, isTruncated } = await leases[OPERATOR_API].survey('', limit)
     return [...[items, unchecked].map((jobs) => jobs.map(({ key }) => key).join(' ')), isTruncated]
   }
   await until('all are registered', async () => (await survey(8))[0] === 'a b c failed paused z1 z2 z3')

@@ -4,11 +4,11 @@ import type { Jobs } from './jobs.js'
 import { findStoreProblems, type StoreProblem } from './store-problems.js'
 import { type Survey, surveyJobs } from './survey.js'
 
-/** Names the property of `Leases` that has its `JobConsole`. It is a global symbol, so that all copies agree. */
-export const CONSOLE: unique symbol = Symbol.for('holdfast.console')
+/** Names the property of `Leases` that has its `OperatorApi`. It is a global symbol, so that all copies agree. */
+export const OPERATOR_API: unique symbol = Symbol.for('holdfast.operatorApi')
 
 /** The dashboard can come from another version of the package, so these members must keep their names and meaning. */
-export interface JobConsole {
+export interface OperatorApi {
   survey(prefix: string, limit: number): Promise<Survey>
   storeProblems(): Promise<StoreProblem[]>
   rerun(key: string, time: Date, by: string): Promise<RerunObstacle | undefined>
@@ -17,7 +17,7 @@ export interface JobConsole {
 /** A probe can make many requests, so it may take longer than a call for a lease. */
 const PROBE_WAIT_MS = 10_000
 
-export const consoleFor = (jobs: Jobs): JobConsole => ({
+export const operatorApiFor = (jobs: Jobs): OperatorApi => ({
   survey: (prefix, limit) => surveyJobs(jobs, prefix, limit),
   storeProblems: () => findStoreProblems(jobs, PROBE_WAIT_MS),
   rerun: (key, time, by) => rerunJob(jobs, key, time, by),

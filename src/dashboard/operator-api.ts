@@ -1,16 +1,16 @@
 /** Reaches the parts of `Leases` that are not public. It may come from another copy or version of this package. */
 import type { JobStatus, Leases } from '../index.js'
-import type { CONSOLE, JobConsole } from '../jobs/console.js'
+import type { OPERATOR_API, OperatorApi } from '../jobs/operator-api.js'
 import type { JOBS } from '../jobs/shared.js'
 
-export const consoleOf = (leases: Leases): JobConsole =>
-  leases[Symbol.for('holdfast.console') as typeof CONSOLE] ?? forVersion5(leases)
+export const operatorApiOf = (leases: Leases): OperatorApi =>
+  leases[Symbol.for('holdfast.operatorApi') as typeof OPERATOR_API] ?? forVersion5(leases)
 
 export const listsNames = (leases: Leases): boolean =>
   leases[Symbol.for('holdfast.jobs') as typeof JOBS].host.traits.listsNames
 
 /** Version 0.5.0 lists in the order of keys, and cannot make a trigger conditional. */
-const forVersion5 = (leases: Leases): JobConsole => ({
+const forVersion5 = (leases: Leases): OperatorApi => ({
   async survey(prefix, limit) {
     const items: JobStatus[] = []
     for await (const job of leases.jobs(prefix, { details: true })) {
