@@ -20,7 +20,12 @@ const waiting = () => longClaim({ key, queue: true })
 const reservations = (path: string) =>
   withRaw(path, (raw) => raw.prepare("SELECT 1 FROM holdfast_leases WHERE namespace = ''").all().length)
 
-const startLooper = (path: string) => fork(new URL('../../support/sqlite/looper.js', import.meta.url), [path])
+/** The process must end before its directory is removed, or it creates its files again. */
+function startLooper(path: string) {
+  const looper = fork(new URL('../../support/sqlite/looper.js', import.meta.url), [path])
+  const exited = once(looper, 'exit')
+  return Object.assign(looper, { [Symbol.asyncDispose]: () => Promise.all([looper.kill('SIGKILL'), exited]) })
+}
 
 const withStores = (body: (path: string, open: (environment?: Environment) => Store) => Promise<void>) =>
   withSandbox(async (directory) => {
@@ -42,10 +47,9 @@ const passOver = (path: string, count: number) =>
     return reservations(path) === count
   })
 
-test('a waiter gets turns while another process keeps the key busy', async (t) => {
+test('a waiter gets turns while another process keeps the key busy', async () => {
   await withStores(async (path, open) => {
-    const looper = startLooper(path)
-    t.after(() => looper.kill())
+    await using looper = startLooper(path)
     let grants = 0
     looper.on('message', () => grants++)
     await using leases = createLeases(open())
@@ -159,12 +163,11 @@ test('a reservation holds back only callers that wait for the same key, and only
 })
 
 for (const signal of ['SIGKILL', 'SIGSTOP'] as const) {
-  test(`a waiter that gets ${signal} delays the others only briefly`, async (t) => {
+  test(`a waiter that gets ${signal} delays the others only briefly`, async () => {
     await withStores(async (path, open) => {
       const store = open()
       const held = await hold(store, longClaim({ key }))
-      const looper = startLooper(path)
-      t.after(() => looper.kill('SIGKILL'))
+      await using looper = startLooper(path)
       await passOver(path, 1)
       // The signal must not arrive while the waiter has the file locked.
       withRaw(path, (raw) => {
