@@ -4,6 +4,7 @@ import { timeToRerun } from '../display/remedies.js'
 import type { Leases } from '../index.js'
 import type { RerunObstacle } from '../jobs/control/rerun.js'
 import { isRunning, type Job } from './health.js'
+import { link } from './html.js'
 import { operatorApiOf } from './operator-api.js'
 
 export interface Action {
@@ -37,7 +38,6 @@ export function plannedAtOf(query: URLSearchParams): Date | undefined {
 }
 
 export const ACTIONS = {
-  // A server of an older version must refuse this request, so it is not a parameter of `trigger`.
   rerun: {
     label: 'Rerun',
     effect:
@@ -80,3 +80,22 @@ export const ACTIONS = {
 
 export const findAction = (name: string | null): Action | undefined =>
   Object.entries(ACTIONS).find(([each]) => each === name)?.[1]
+
+/**
+ * The address of a POST. A rerun is sent as a `trigger`, so that `authorize()` judges it as one. Version 0.5.0 would
+ * ignore the planned time and run the job for the present, but it refuses a request that repeats a parameter.
+ */
+export const addressOf = (key: string, name: string, reason: string | undefined, time: Date | undefined): string =>
+  time
+    ? `${link({ job: key, action: 'trigger' })}${`&planned-at=${time.toJSON()}`.repeat(2)}`
+    : link({ job: key, action: name, reason })
+
+/** Returns `undefined` if a parameter has no single meaning, because `authorize()` may have judged it by another. */
+export function requestedAction(key: string, query: URLSearchParams): Action | undefined {
+  const isClear = [...query].every(([name, value]) =>
+    name === 'planned-at' ? value === query.get(name) : query.getAll(name).length === 1,
+  )
+  const name = query.get('action')
+  if (!isClear || query.get('job') !== key || name === 'rerun') return undefined
+  return findAction(name === 'trigger' && query.has('planned-at') ? 'rerun' : name)
+}

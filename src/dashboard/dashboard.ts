@@ -4,7 +4,7 @@ import type { LeaseError, Leases } from '../index.js'
 import { nextLoopIteration } from '../runtime/environment.js'
 import { errorMessage } from '../util/error-message.js'
 import * as check from '../util/validate.js'
-import { findAction } from './actions.js'
+import { requestedAction } from './actions.js'
 import { serveAsset } from './assets.js'
 import { link } from './html.js'
 import { isSameOrigin, type Reply, reply, textReply, type Visit } from './http.js'
@@ -97,10 +97,8 @@ export class Dashboard {
     }
     if (operator === true) return refuse(403, "authorize() must return the operator's name, but returned true")
     if (typeof operator !== 'string' || operator.trim() === '') return refuse(403, 'you may not control this job')
-    const action = findAction(query.get('action'))
-    // `authorize` may have judged the request by these parameters, so each must have one meaning.
-    const isClear = query.get('job') === key && new Set(query.keys()).size === query.size
-    if (!action || !isClear) return refuse(400, 'the request must name one job and one action')
+    const action = requestedAction(key, query)
+    if (!action) return refuse(400, 'the request must name one job and one action')
     const reason = await action.perform(this.#leases, key, operator, query).finally(() => this.snapshots.expire(key))
     return reason ? refuse(409, reason) : reply(303, '', { location: link({ job: key, done: 1 }) })
   }

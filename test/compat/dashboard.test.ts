@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { MINUTE } from '../support/simulation/fleet.js'
 import { mixedFleet } from './mixed-fleet.js'
 import { assertPreserved } from './snapshot.js'
-import { bothOrders, type Version } from './versions.js'
+import { bothOrders, current, releases, type Version } from './versions.js'
 
 const ORIGIN = 'http://localhost'
 
@@ -24,6 +24,9 @@ async function deployment(version: Version) {
   }
   return { fleet, mount }
 }
+
+const formOf = (page: string) =>
+  /<form(?=[^>]* method="post")[^>]* action="([^"]+)"/.exec(page)[1].replace(/&amp;|&#38;/g, '&')
 
 const PAGES = [
   ...['', '?q=idle', '?show=running', '?show=paused', '?show=problems', '?view=leases', '?view=leases&q=none'],
@@ -64,8 +67,7 @@ for (const [first, second] of bothOrders('dashboard')) {
     const press = async (action: string, key: string, more = '') => {
       const [show, act] = [await mount(first), await mount(second)]
       const page = await (await show(`?job=${key}&confirm=${action}${more}`)).text()
-      const [, target] = /<form(?=[^>]* method="post")[^>]* action="([^"]+)"/.exec(page)
-      const response = await act(target.replace(/&amp;|&#38;/g, '&'), 'POST')
+      const response = await act(formOf(page), 'POST')
       assert.equal(response.status, 303, action)
       assert.equal((await show(response.headers.get('location'))).status, 200)
       await fleet.env.advance(MINUTE)
@@ -78,3 +80,15 @@ for (const [first, second] of bothOrders('dashboard')) {
     assert.equal((await press('stop', 'app:running')).runs[0].stoppedBy, 'ana')
   })
 }
+
+test('authorize() judges a rerun as a trigger, and a release without reruns does not run the job instead', async () => {
+  const { fleet, mount } = await deployment(current)
+  const page = await (await mount(current))('?job=app:idle&confirm=rerun&planned-at=2026-01-01T00:00:00.000Z')
+  const target = formOf(await page.text())
+  const authorize = ({ url }) => new URL(url).searchParams.get('action') !== 'trigger' && 'ana'
+  assert.equal((await (await mount(current, { authorize }))(target, 'POST')).status, 403)
+  assert.match(await (await (await mount(current))(target, 'POST')).text(), /no longer shows how that time ended/)
+  assert.equal((await (await mount(releases('dashboard')[0]))(target, 'POST')).status, 400)
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual((await fleet.history('app:idle')).runs, [])
+})

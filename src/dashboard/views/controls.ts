@@ -2,7 +2,7 @@
 import { zoneOf } from '../../display/job-fields.js'
 import { timeToRerun } from '../../display/remedies.js'
 import { fullTime } from '../../display/wall-time.js'
-import { ACTIONS, findAction, plannedAtOf } from '../actions.js'
+import { ACTIONS, addressOf, findAction, plannedAtOf } from '../actions.js'
 import type { Job } from '../health.js'
 import { type Content, html, link } from '../html.js'
 import type { ViewContext } from './layout.js'
@@ -38,7 +38,7 @@ export function confirmation(job: Job, { key, query }: ViewContext): Content {
     undone && html`<p>This does not redo the run for ${fullTime(+undone, zoneOf(job))}.</p>`,
     count > 1 && html`<p>This redoes only one of the ${count} missed times, but its success ends the problem.</p>`,
   ]
-  const target = link({ job: key, action: name, reason, 'planned-at': time?.toJSON() })
+  const target = addressOf(key, name, reason, time)
   // Without a plugin, Fastify refuses the default encoding of forms.
   const body = html`<p>${action.effect}</p>${caution}${reason && html`<p>Reason: ${reason}</p>`}
     <form class="row" method="post" enctype="text/plain" action="${target}">

@@ -264,7 +264,7 @@ test('the banner names missing grants and a missing locks=table, and spares a ro
   assert.doesNotMatch(await shows(wrong, /locks=table.*may still be running/s), /Rerun|planned-at|nobody/)
   const plannedAt = (await app.history('export')).runs[0].slot.toJSON()
   const post = { method: 'POST', headers: { 'sec-fetch-site': 'same-origin' } }
-  const refusal = await fetch(`${wrong.url()}&action=rerun&planned-at=${plannedAt}`, post)
+  const refusal = await fetch(`${wrong.url()}&action=trigger&planned-at=${plannedAt}`, post)
   assert.match(`${refusal.status} ${await refusal.text()}`, /^409 .*may still be running/s)
   await wrong.click('a:text-is("Leases")')
   assert.doesNotMatch(await shows(wrong, /locks=table/), /No key is held/)

@@ -78,7 +78,7 @@ for (const kind of ['Redis', 'PostgreSQL'])
     )
     const press = async (leases, time = PLANNED.toJSON()) => {
       const post = { method: 'POST', headers: { origin: 'http://localhost' } }
-      const request = new Request(`http://localhost/?job=invoices&action=rerun&planned-at=${time}`, post)
+      const request = new Request(`http://localhost/?job=invoices&action=trigger&planned-at=${time}`, post)
       return (await fetchDashboard(leases, { authorize: () => 'ada' })(request)).status
     }
     const statuses = await Promise.all([first, second, first, second].map((leases) => press(leases)))
