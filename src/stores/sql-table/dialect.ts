@@ -11,6 +11,7 @@ import type {
   Key,
   LossReason,
   RenewOutcome,
+  Store,
 } from '../../store.js'
 import { keyId } from '../shared/key-id.js'
 import type { Usage } from '../shared/other-clients.js'
@@ -107,6 +108,7 @@ export interface TableBackend<Reply = unknown> {
   isLockWait(error: unknown): boolean
   /** Returns such an error if the backend already knows that a lock is in the way of the key. */
   knownLock?(key: Key): Error | undefined
+  readonly onWarning?: Store['onWarning']
 }
 
 /**

@@ -110,6 +110,7 @@ export class TableStore implements Store {
     this.traits = tableTraits(settings.maxTtlMs)
     this.tuning = { ...connectTuning(settings.connectTimeoutMs), handsOver: true }
     this.onWarning = subscribe
+    backend.onWarning?.(({ code, message }) => warn(code, message))
     this.#backend = backend
     this.#clock = clock
     this.#connections = connections

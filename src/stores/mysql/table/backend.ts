@@ -8,6 +8,7 @@ import { type KnownServer, TableExecutor } from './executor.js'
 import { LastPoll } from './last-poll.js'
 import { isLockWait } from './lock-waits.js'
 import { LockedGaps } from './locked-gaps.js'
+import { PromotionWatch } from './promotions.js'
 import { TableServerInspector } from './server-info.js'
 
 export function mysqlTableBackend(
@@ -20,7 +21,8 @@ export function mysqlTableBackend(
   const gaps = client.pool && new LockedGaps(client.pool, environment.clock)
   const lastPoll = new LastPoll(environment.clock)
   const inspector = new TableServerInspector(isDedicated, environment.clock)
-  const shared = { environment, lastPoll, running, isDedicated, gaps, inspector }
+  const watch = new PromotionWatch(location)
+  const shared = { environment, lastPoll, watch, running, isDedicated, gaps, inspector }
   return {
     name: 'mysql-table',
     location,
@@ -33,5 +35,6 @@ export function mysqlTableBackend(
     isConnectionLimit: isServerLimit,
     isLockWait,
     knownLock: (key) => gaps?.knownLock(key),
+    onWarning: watch.warnings.subscribe,
   }
 }

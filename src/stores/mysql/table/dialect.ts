@@ -28,7 +28,7 @@ import { emptyIfMissing, isMissingTable, type TableExecutor, UNSUPPORTED } from 
 import type { LastPoll } from './last-poll.js'
 import type { Statement } from './lock-waits.js'
 import type { LockedGaps } from './locked-gaps.js'
-import { knownPromotions, recordPrimary } from './promotions.js'
+import { knownPromotions, type PromotionWatch, recordPrimary } from './promotions.js'
 import type { TableServerInspector } from './server-info.js'
 import * as sql from './statements.js'
 
@@ -53,6 +53,7 @@ interface Shared {
   readonly inspector: TableServerInspector
   readonly environment: Environment
   readonly lastPoll: LastPoll
+  readonly watch: PromotionWatch
   readonly running: RunningAcquisitions
   /** Whether statements may change the session's `LAST_INSERT_ID()`, which an application could be about to read. */
   readonly isDedicated: boolean
@@ -65,6 +66,7 @@ export class MysqlTableDialect implements TableDialect {
   readonly #inspector: TableServerInspector
   readonly #environment: Environment
   readonly #lastPoll: LastPoll
+  readonly #watch: PromotionWatch
   readonly #running: RunningAcquisitions
   readonly #isDedicated: boolean
   readonly #gaps: LockedGaps | undefined
@@ -72,13 +74,14 @@ export class MysqlTableDialect implements TableDialect {
 
   constructor(
     executor: TableExecutor,
-    { inspector, environment, lastPoll, running, isDedicated, gaps }: Shared,
+    { inspector, environment, lastPoll, watch, running, isDedicated, gaps }: Shared,
     connection?: PooledConnection<TableReply>,
   ) {
     this.#executor = executor
     this.#inspector = inspector
     this.#environment = environment
     this.#lastPoll = lastPoll
+    this.#watch = watch
     this.#running = running
     this.#isDedicated = isDedicated
     this.#gaps = gaps
@@ -130,6 +133,7 @@ export class MysqlTableDialect implements TableDialect {
       if (writers.size === 0) return
       await pauseAfterConflict(this.#environment.clock, rounds)
       promotions ??= await recordPrimary(this.#executor, primary !== undefined, this.#newVersion())
+      this.#watch.beforeGrants(writers, rows, primary, promotions)
       const version = await this.#writeGrants([...writers.values()], rows, promotions)
       if (undecided().length === 0) return
       const seen = rows

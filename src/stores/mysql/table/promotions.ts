@@ -3,7 +3,10 @@
  * count and the `server_id` of the primary. A server that has replicated another's ID has been promoted since.
  */
 
-import { MAX_PROMOTIONS } from '../../sql-table/promotions.js'
+import type { Claim } from '../../../store.js'
+import { optionName } from '../../../util/message-style.js'
+import { StoreWarnings } from '../../../util/warnings.js'
+import { MAX_PROMOTIONS, PROMOTION_US } from '../../sql-table/promotions.js'
 import type { TableExecutor } from './executor.js'
 import * as sql from './statements.js'
 
@@ -25,4 +28,43 @@ export async function recordPrimary(executor: TableExecutor, exists: boolean, ve
   // If the row has changed, another client has written the same values.
   await executor.write(sql.updatePrimary(row, count, row.serverId))
   return count
+}
+
+/** A promotion advances only the clock, so it has no effect on a key whose counter is further ahead. */
+export class PromotionWatch {
+  readonly warnings = new StoreWarnings()
+  readonly #location: string
+  /** The count at the store's first grant. The former primaries of those promotions are presumably gone. */
+  #earlier: bigint | undefined
+
+  constructor(location: string) {
+    this.#location = location
+  }
+
+  /** `claims` and `rows` are by ID, and `count` is the present number of promotions. */
+  beforeGrants(
+    claims: ReadonlyMap<string, Claim>,
+    rows: ReadonlyMap<string, sql.LeaseRow>,
+    primary: sql.LeaseRow | undefined,
+    count: bigint,
+  ): void {
+    this.#earlier ??= primary?.fence ?? count
+    if (!primary || count <= this.#earlier) return
+    const clock = BigInt(primary.readAtUs) + count * PROMOTION_US
+    for (const [id, { key, fenceFloor }] of claims) {
+      const row = rows.get(id)
+      if ([fenceFloor, row?.fence ?? 0n, row?.fenceFloor ?? 0n].some((counter) => counter > clock)) this.#warn(key.name)
+    }
+  }
+
+  #warn(key: string): void {
+    const floor = optionName('fenceFloor')
+    this.warnings.warn(
+      'HOLDFAST_FENCE_WENT_BACK',
+      `${this.#location}: a replica was promoted, but that has not advanced the fencing token of ` +
+        `${JSON.stringify(key)}, which ${floor} has put far ahead of the server's clock. Unless replication was ` +
+        'synchronous, the former primary may have granted higher tokens, and guards then accept its holders instead ' +
+        `of the current ones. Stop that server, and raise ${floor} above its tokens.`,
+    )
+  }
 }
