@@ -6,12 +6,13 @@ import { FAULTS, KINDS } from '../../src/torture/names.js'
 import type { Summary } from '../../src/torture/result.js'
 import { inParallel, markdown, readResult, select, torture } from './torture/runs.js'
 
-export const summary = '[KIND…] [--cycles 300] [--seed 1] [--jobs 14] [--out DIR] [--tables]: faults on real servers'
+export const summary = '[KIND…] [--cycles 300] [--seed 1] [--jobs 2] [--out DIR] [--tables]: faults on real servers'
 
 const OPTIONS = {
   cycles: { type: 'string', default: '300' },
   seed: { type: 'string', default: '1' },
-  jobs: { type: 'string', default: `${KINDS.length}` },
+  /** Two cores can run five of the stores other than ZooKeeper, Kubernetes, MongoDB and DynamoDB. */
+  jobs: { type: 'string', default: '2' },
   out: { type: 'string', default: 'torture-results' },
   /** Only prints the tables, from the files of earlier runs. */
   tables: { type: 'boolean' },

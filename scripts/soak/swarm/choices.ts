@@ -27,6 +27,7 @@ export interface LeaseContext {
   readonly latencyMs: number
   readonly maxConnections?: number | undefined
   readonly traits: StoreTraits
+  readonly isSynchronous: boolean
 }
 
 const excluded = (reason: string, names: string) => Object.fromEntries(names.split(/\s+/).map((name) => [name, reason]))
@@ -112,8 +113,10 @@ export const LEASES_OPTIONS: Choices<LeaseContext> = {
   driftRatio: () => [0.001, 0.1],
   marginMs: () => [0, 50],
   lockDelayMs: ({ traits, ttlMs, maxTtlMs }) => [100, 500].filter((ms) => traits.lockDelay && ttlMs + ms <= maxTtlMs),
-  // JSON has no big integers.
-  fenceFloor: ({ traits }) => when(traits.fenceFloor, '1000', `${2n ** 53n + 1n}`),
+  // JSON has no big integers. Above the high floor, a MySQL replica that is promoted with lag warns of lower tokens.
+  // That floor would also outlast its round, so it is left out whatever the round's fault.
+  fenceFloor: ({ traits, kind, isSynchronous }) =>
+    when(traits.fenceFloor, '1000', ...when(kind !== 'mysql-table' || isSynchronous, `${2n ** 53n + 1n}`)),
   fenceScope: () => ['swarm'],
   waitForStore: () => [true],
   reentrant: () => [true],

@@ -17,8 +17,8 @@ const EXPLAINED: Readonly<Record<string, (plan: WorkerPlan, isStarting: boolean)
   HOLDFAST_RESTART_GRACE: (_, isStarting) => isStarting,
   // The previous round on these servers drew other parameters.
   HOLDFAST_CONFIG_MISMATCH: ({ round }) => round % ROUNDS_PER_SITE > 0,
-  // A renewal can wait for another statement, and take two round trips itself.
-  HOLDFAST_SLOW_HEARTBEAT: ({ latencyMs, ttlMs }) => 4 * latencyMs > ttlMs / 10,
+  // A renewal can wait for another statement, and take two round trips itself. Processing adds a little to those four.
+  HOLDFAST_SLOW_HEARTBEAT: ({ latencyMs, ttlMs }) => 4 * latencyMs >= ttlMs / 10,
   // Two callers of one process share these keys, and some holds outlast a TTL.
   HOLDFAST_SELF_DEADLOCK: ({ workloads }) => workloads.includes('keys'),
   // With skewed clocks, the `once` workload passes `everyMs`, and calls at any point of a period.
