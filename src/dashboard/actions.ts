@@ -96,6 +96,7 @@ export function requestedAction(key: string, query: URLSearchParams): Action | u
     name === 'planned-at' ? value === query.get(name) : query.getAll(name).length === 1,
   )
   const name = query.get('action')
+  // Under the name `rerun`, a request would get past an `authorize()` that denies triggers.
   if (!isClear || query.get('job') !== key || name === 'rerun') return undefined
   return findAction(name === 'trigger' && query.has('planned-at') ? 'rerun' : name)
 }

@@ -108,6 +108,7 @@ export interface TableBackend<Reply = unknown> {
   isLockWait(error: unknown): boolean
   /** Returns such an error if the backend already knows that a lock is in the way of the key. */
   knownLock?(key: Key): Error | undefined
+  /** Subscribes to the warnings of the backend's own checks. The store reports each code once. */
   readonly onWarning?: Store['onWarning']
 }
 

@@ -124,6 +124,14 @@ test('a warning fails a round unless the configuration explains it, or a stall c
   assert.equal(verdict('FENCE_WENT_BACK', 0, { from: 0, until: 2_000 }), 'fail')
 })
 
+test('a slow heartbeat is explained only if four round trips take a tenth of the TTL', () => {
+  const count = (latencyMs) => {
+    const plan = { ...PLAN, clients: PLAN.clients.map((client) => ({ ...client, ttlMs: 4_000, latencyMs })) }
+    return unexplainedWarnings(plan, [{ worker: 0, at: 2_000, code: 'HOLDFAST_SLOW_HEARTBEAT', message: '' }], 0).length
+  }
+  assert.deepEqual([count(99), count(100)], [1, 0])
+})
+
 test('a hold keeps its key for minHoldMs, and ends at maxHoldMs', () => {
   const count = (first, next) =>
     brokenLimits(PLAN, [

@@ -30,12 +30,12 @@ export async function recordPrimary(executor: TableExecutor, exists: boolean, ve
   return count
 }
 
-/** A promotion advances only the clock, so it has no effect on a key whose counter is further ahead. */
+/** Warns once of a key whose counter is so far ahead that a promotion, which advances only the clock, misses it. */
 export class PromotionWatch {
   readonly warnings = new StoreWarnings()
   readonly #location: string
-  /** The count at the store's first grant. The former primaries of those promotions are presumably gone. */
-  #earlier: bigint | undefined
+  /** Only later promotions give a warning. The former primaries of earlier ones are presumably gone. */
+  #countAtFirstGrant: bigint | undefined
 
   constructor(location: string) {
     this.#location = location
@@ -48,8 +48,8 @@ export class PromotionWatch {
     primary: sql.LeaseRow | undefined,
     count: bigint,
   ): void {
-    this.#earlier ??= primary?.fence ?? count
-    if (!primary || count <= this.#earlier) return
+    this.#countAtFirstGrant ??= primary?.fence ?? count
+    if (!primary || count <= this.#countAtFirstGrant) return
     const clock = BigInt(primary.readAtUs) + count * PROMOTION_US
     for (const [id, { key, fenceFloor }] of claims) {
       const row = rows.get(id)
@@ -64,7 +64,7 @@ export class PromotionWatch {
       `${this.#location}: a replica was promoted, but that has not advanced the fencing token of ` +
         `${JSON.stringify(key)}, which ${floor} has put far ahead of the server's clock. Unless replication was ` +
         'synchronous, the former primary may have granted higher tokens, and guards then accept its holders instead ' +
-        `of the current ones. Stop that server, and raise ${floor} above its tokens.`,
+        `of the current ones. Other keys may be affected too. Stop that server, and raise ${floor} above its tokens.`,
     )
   }
 }
