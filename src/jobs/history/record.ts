@@ -30,8 +30,11 @@ const idOf = (run: Unordered<StoredRun>): string =>
   run.outcome === 'missed' ? `missed ${run.first}` : `${run.attempt} ${slotId(run)}`
 const isUnrecordedStart = (run: StoredRun): boolean => run.outcome === 'running' && run.startedAt === undefined
 const isSameCalendar = (a: Calendar, b: Calendar): boolean => a.cron === b.cron && a.timeZone === b.timeZone
+/** Every read compares each pair of runs, so this avoids hashing a slot's name unless one was shortened. */
 const isSameRun = (a: Unordered<StoredRun>, b: StoredRun): boolean =>
-  a.attempt > 0 && typeof a.slot === 'number' ? a.slot === b.slot && a.attempt === b.attempt : idOf(a) === idOf(b)
+  a.attempt > 0 && a.digest === undefined && b.digest === undefined
+    ? a.slot === b.slot && a.attempt === b.attempt
+    : idOf(a) === idOf(b)
 const newer = <T extends { order: number }>(a: T | undefined, b: T | undefined): T | undefined =>
   a && (!b || a.order >= b.order) ? a : b
 
