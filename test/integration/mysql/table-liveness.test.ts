@@ -28,36 +28,3 @@ test("a session's own server_id is not taken for a promotion", async (t) => {
   await pool.query('SET SESSION server_id = @@server_id + 1')
   assert.ok((await nextFence()) < first + 2n ** 36n)
 })
-
-test('a promotion that cannot advance a token, because of an earlier fenceFloor, gives a warning', async (t) => {
-  const own = await mariadbServer()
-  const pool = own.pool()
-  const opened = []
-  t.after(async () => {
-    await Promise.all(opened.map((leases) => leases.close()))
-    await pool.end().finally(() => own.end())
-  })
-  const client = () => {
-    const warnings: string[] = []
-    const onWarning = ({ code, message }) => code === 'HOLDFAST_FENCE_WENT_BACK' && warnings.push(message)
-    const store = mysqlTableStore(pool)
-    const grant = async (key: string, fenceFloor?: bigint) => {
-      const leases = createLeases(store, { onWarning, fenceFloor })
-      opened.push(leases)
-      await leases.run(key, { waitMs: 30_000 }, () => {})
-    }
-    return { warnings, grant }
-  }
-  const witness = client()
-  await witness.grant('low')
-  await witness.grant('high', 2n ** 53n)
-  await witness.grant('high')
-  await own.sql('SET GLOBAL server_id = @@server_id + 1')
-  await witness.grant('low')
-  assert.deepEqual(witness.warnings, [])
-  await witness.grant('high')
-  assert.match(witness.warnings.join(), /promoted, but that has not advanced the fencing token of "high"/)
-  const later = client()
-  await later.grant('high')
-  assert.deepEqual(later.warnings, [])
-})

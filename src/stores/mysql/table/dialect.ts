@@ -130,23 +130,17 @@ export class MysqlTableDialect implements TableDialect {
       // A poll was read before this call began, so no TTL may be counted from it.
       if (rows !== polled) for (const attempt of batch) attempt.first ??= rows.get(attempt.id)
       const writers = selectWriters(undecided(), rows)
-      if (writers.size === 0) return
+      if (writers.size === 0) break
       await pauseAfterConflict(this.#environment.clock, rounds)
       promotions ??= await recordPrimary(this.#executor, primary !== undefined, this.#newVersion())
-      this.#watch.beforeGrants(writers, rows, primary, promotions)
       const version = await this.#writeGrants([...writers.values()], rows, promotions)
-      if (undecided().length === 0) return
+      if (undecided().length === 0) break
       const seen = rows
       rows = await this.#readBack([...writers.keys()], primary)
-      for (const attempt of writers.values()) {
-        const row = rows.get(attempt.id)
-        if (!row) continue
-        // Another call's write can be visible before a semi-synchronous replica has it. Our own has waited.
-        const wasRenewed = seen.get(attempt.id)?.holding?.fence === row.fence
-        if (row.version === version || (wasRenewed && isRenewedSince(attempt.first ?? row, row, attempt)))
-          attempt.result = { kind: 'granted', fence: row.fence }
-      }
+      for (const attempt of writers.values()) confirmGrant(attempt, version, seen.get(attempt.id), rows.get(attempt.id))
     }
+    for (const { key, result } of batch)
+      if (result?.kind === 'granted') this.#watch.onGrant(key, result.fence, primary, promotions ?? 0n)
   }
 
   /** This read reaches the primary, so it also reveals a promotion that a replica without `read_only` has hidden. */
@@ -190,10 +184,17 @@ export class MysqlTableDialect implements TableDialect {
     const [seen, version] = [{ ...claim, id, row }, this.#newVersion()]
     const reply = await this.#executor.write(sql.grant([seen], version, this.#isDedicated, promotions, 'held'))
     if (reply.affectedRows === 0) return null
-    if (this.#isDedicated && reply.insertId) return { kind: 'granted', fence: sql.grantedFence(seen, reply.insertId) }
+    const fence =
+      this.#isDedicated && reply.insertId ? sql.grantedFence(seen, reply.insertId) : await this.#fenceOf(id, version)
+    this.#watch.onGrant(claim.key, fence, rows.get(sql.PRIMARY_ID), promotions)
+    return { kind: 'granted', fence }
+  }
+
+  /** Reads the token of a grant that has written `version`. */
+  async #fenceOf(id: string, version: string): Promise<bigint> {
     // A lock wait must not reach the caller, who would conclude that nothing was written.
     const [written] = await this.#rows(sql.readCommitted([id])).catch(() => [])
-    if (written?.version === version) return { kind: 'granted', fence: written.fence }
+    if (written?.version === version) return written.fence
     throw new StoreError(`${this.#executor.location}: a grant could not be confirmed`, 'unknown')
   }
 
@@ -424,6 +425,15 @@ function refusalOf({ owner }: Claim, row: sql.LeaseRow | undefined): TableGrant 
   const { state, label, remainingMs } = row.holding
   if (state === 'held' && row.owner === sql.ownerHash(owner)) return undefined
   return { kind: 'held', retryAfterMs: remainingMs, ...(label ? { holder: label } : {}) }
+}
+
+/** Decides an attempt that wrote `version`, if the `row` that was read back shows its grant or renewal. */
+function confirmGrant(attempt: Attempt, version: string, seen?: sql.LeaseRow, row?: sql.LeaseRow): void {
+  if (!row) return
+  // Another call's write can be visible before a semi-synchronous replica has it. Our own has waited.
+  const wasRenewed = seen?.holding?.fence === row.fence
+  if (row.version === version || (wasRenewed && isRenewedSince(attempt.first ?? row, row, attempt)))
+    attempt.result = { kind: 'granted', fence: row.fence }
 }
 
 /**

@@ -3,12 +3,15 @@
  * count and the `server_id` of the primary. A server that has replicated another's ID has been promoted since.
  */
 
-import type { Claim } from '../../../store.js'
+import type { Key } from '../../../store.js'
 import { optionName } from '../../../util/message-style.js'
 import { StoreWarnings } from '../../../util/warnings.js'
 import { MAX_PROMOTIONS, PROMOTION_US } from '../../sql-table/promotions.js'
 import type { TableExecutor } from './executor.js'
 import * as sql from './statements.js'
+
+/** More than the server's clock advances between the read and the write of a grant. */
+const MAX_GRANT_US = 600_000_000n
 
 /** Returns `undefined` unless the row was read from the server that it names, and that server is writable. */
 export const knownPromotions = (row: sql.LeaseRow | undefined): bigint | undefined =>
@@ -41,20 +44,14 @@ export class PromotionWatch {
     this.#location = location
   }
 
-  /** `claims` and `rows` are by ID, and `count` is the present number of promotions. */
-  beforeGrants(
-    claims: ReadonlyMap<string, Claim>,
-    rows: ReadonlyMap<string, sql.LeaseRow>,
-    primary: sql.LeaseRow | undefined,
-    count: bigint,
-  ): void {
+  /**
+   * Examines the token, because the key's row does not show a counter that pruning has moved. `primary` was read before
+   * the grant, and `count` is the number of promotions that the grant used.
+   */
+  onGrant(key: Key, fence: bigint, primary: sql.LeaseRow | undefined, count: bigint): void {
     this.#countAtFirstGrant ??= primary?.fence ?? count
     if (!primary || count <= this.#countAtFirstGrant) return
-    const clock = BigInt(primary.readAtUs) + count * PROMOTION_US
-    for (const [id, { key, fenceFloor }] of claims) {
-      const row = rows.get(id)
-      if ([fenceFloor, row?.fence ?? 0n, row?.fenceFloor ?? 0n].some((counter) => counter > clock)) this.#warn(key.name)
-    }
+    if (fence > BigInt(primary.readAtUs) + MAX_GRANT_US + count * PROMOTION_US) this.#warn(key.name)
   }
 
   #warn(key: string): void {
