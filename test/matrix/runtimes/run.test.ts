@@ -85,8 +85,10 @@ describe('holdfast run', { concurrency: 3 }, () => {
   for (const runtime of [BUN, DENO]) {
     isolatedTest(`${runtime.name}: a command that kills holdfast at once does not survive it`, async (cli) => {
       const args = ['run', 'k', '--', 'sh', '-c', 'kill -9 $PPID; echo pid $$; exec sleep 300']
-      const [, command] = await project.holdfast(cli, runtime, args).waitForOutput(/^pid (\d+)\n|exited unexpectedly/m)
-      if (command) await eventually('the command is dead', () => !alive(Number(command)))
+      const holder = project.holdfast(cli, runtime, args)
+      await holder.waitForOutput(/exited unexpectedly/)
+      // The command may die before it prints its ID, but it keeps the output open for as long as it lives.
+      await eventually('the command is dead', () => holder.process.stdout.readableEnded)
     })
 
     isolatedTest(`${runtime.name}: the connection that the watchdog inherits stays non-blocking`, async (cli) => {

@@ -171,11 +171,20 @@ export class CliFixture {
   }
 }
 
+/** Enough for exec on a busy machine. */
+const EXEC_MS = 2_000
+const NEVER_SET = new Int32Array(new SharedArrayBuffer(4))
+
 /** Guards against PID reuse: only processes whose HOME is the fixture's directory belong to it. */
 function isOurs(pid: number, directory: string): boolean {
   if (process.platform !== 'linux') return ps(pid, '-wwE', '-o', 'command=').includes(`HOME=${directory}`)
   try {
-    return readFileSync(`/proc/${pid}/environ`, 'latin1').includes(`HOME=${directory}`)
+    // The environment is empty during exec. It stays so in a process that was started without one.
+    for (const until = performance.now() + EXEC_MS; ; Atomics.wait(NEVER_SET, 0, 0, 1)) {
+      const environment = readFileSync(`/proc/${pid}/environ`, 'latin1')
+      if (environment !== '' || !alive(pid) || performance.now() > until)
+        return environment.includes(`HOME=${directory}`)
+    }
   } catch {
     return false
   }
