@@ -4,6 +4,7 @@ import { after, afterEach, beforeEach, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases } from '../../../src/index.js'
 import { mysqlTableStore } from '../../../src/stores/mysql.js'
+import { mysqlDatabase, tableClients } from '../../support/checks/table-liveness.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 
 const server = await mariadbServer()
@@ -85,3 +86,25 @@ test('a handover to a local waiter gives the warning', async () => {
   await next
   assertWarned(witness, 'high')
 })
+
+for (const isShared of [false, true])
+  for (const fenceFloor of [undefined, FLOOR]) {
+    const where = isShared ? "on the application's pool" : 'from a URL'
+    test(`at 60 ms, a busy store ${where} grants, and ${fenceFloor ? 'warns once' : 'is silent'}`, async (t) => {
+      const { open, warnings } = tableClients(t, mysqlDatabase(server))
+      const { leases, query } = await open({ roundTripMs: 60, isShared, fenceFloor, ttlMs: 30_000 })
+      const fences = new Map<string, bigint>()
+      const loops = [...'aabbcc'].map(async (key, loop) => {
+        for (let round = 0; round < 5; round++) {
+          if (loop === 0 && round === 2) await promote()
+          await leases.run(key, WAIT, async ({ fence }) => {
+            assert.ok(fence > (fences.get(key) ?? 0n))
+            fences.set(key, fence)
+            await query('SELECT 1')
+          })
+        }
+      })
+      await Promise.all(loops)
+      assert.equal(warnings.filter(({ code }) => code === 'HOLDFAST_FENCE_WENT_BACK').length, fenceFloor ? 1 : 0)
+    })
+  }
