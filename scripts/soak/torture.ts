@@ -11,7 +11,7 @@ export const summary = '[KIND…] [--cycles 300] [--seed 1] [--jobs 2] [--out DI
 const OPTIONS = {
   cycles: { type: 'string', default: '300' },
   seed: { type: 'string', default: '1' },
-  /** Two cores can run five of the stores other than ZooKeeper, Kubernetes, MongoDB and DynamoDB. */
+  /** The default suits two cores. Without ZooKeeper, Kubernetes, MongoDB and DynamoDB, they can run five at once. */
   jobs: { type: 'string', default: '2' },
   out: { type: 'string', default: 'torture-results' },
   /** Only prints the tables, from the files of earlier runs. */

@@ -113,8 +113,8 @@ export const LEASES_OPTIONS: Choices<LeaseContext> = {
   driftRatio: () => [0.001, 0.1],
   marginMs: () => [0, 50],
   lockDelayMs: ({ traits, ttlMs, maxTtlMs }) => [100, 500].filter((ms) => traits.lockDelay && ttlMs + ms <= maxTtlMs),
-  // JSON has no big integers. Above the high floor, a MySQL replica that is promoted with lag warns of lower tokens.
-  // That floor would also outlast its round, so it is left out whatever the round's fault.
+  // JSON has no big integers. With the high floor, a MySQL table's tokens can go back after an asynchronous failover.
+  // The floor stays in the table for later rounds, so even a round without a failover must not draw it.
   fenceFloor: ({ traits, kind, isSynchronous }) =>
     when(traits.fenceFloor, '1000', ...when(kind !== 'mysql-table' || isSynchronous, `${2n ** 53n + 1n}`)),
   fenceScope: () => ['swarm'],

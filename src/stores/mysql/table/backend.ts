@@ -21,8 +21,8 @@ export function mysqlTableBackend(
   const gaps = client.pool && new LockedGaps(client.pool, environment.clock)
   const lastPoll = new LastPoll(environment.clock)
   const inspector = new TableServerInspector(isDedicated, environment.clock)
-  const watch = new PromotionWatch(location)
-  const shared = { environment, lastPoll, watch, running, isDedicated, gaps, inspector }
+  const promotionWatch = new PromotionWatch(location)
+  const shared = { environment, lastPoll, promotionWatch, running, isDedicated, gaps, inspector }
   return {
     name: 'mysql-table',
     location,
@@ -35,6 +35,6 @@ export function mysqlTableBackend(
     isConnectionLimit: isServerLimit,
     isLockWait,
     knownLock: (key) => gaps?.knownLock(key),
-    onWarning: watch.warnings.subscribe,
+    onWarning: promotionWatch.warnings.subscribe,
   }
 }

@@ -53,7 +53,7 @@ interface Shared {
   readonly inspector: TableServerInspector
   readonly environment: Environment
   readonly lastPoll: LastPoll
-  readonly watch: PromotionWatch
+  readonly promotionWatch: PromotionWatch
   readonly running: RunningAcquisitions
   /** Whether statements may change the session's `LAST_INSERT_ID()`, which an application could be about to read. */
   readonly isDedicated: boolean
@@ -66,7 +66,7 @@ export class MysqlTableDialect implements TableDialect {
   readonly #inspector: TableServerInspector
   readonly #environment: Environment
   readonly #lastPoll: LastPoll
-  readonly #watch: PromotionWatch
+  readonly #promotionWatch: PromotionWatch
   readonly #running: RunningAcquisitions
   readonly #isDedicated: boolean
   readonly #gaps: LockedGaps | undefined
@@ -74,14 +74,14 @@ export class MysqlTableDialect implements TableDialect {
 
   constructor(
     executor: TableExecutor,
-    { inspector, environment, lastPoll, watch, running, isDedicated, gaps }: Shared,
+    { inspector, environment, lastPoll, promotionWatch, running, isDedicated, gaps }: Shared,
     connection?: PooledConnection<TableReply>,
   ) {
     this.#executor = executor
     this.#inspector = inspector
     this.#environment = environment
     this.#lastPoll = lastPoll
-    this.#watch = watch
+    this.#promotionWatch = promotionWatch
     this.#running = running
     this.#isDedicated = isDedicated
     this.#gaps = gaps
@@ -140,7 +140,7 @@ export class MysqlTableDialect implements TableDialect {
       for (const attempt of writers.values()) confirmGrant(attempt, version, seen.get(attempt.id), rows.get(attempt.id))
     }
     for (const { key, result } of batch)
-      if (result?.kind === 'granted') this.#watch.onGrant(key, result.fence, primary, promotions ?? 0n)
+      if (result?.kind === 'granted') this.#promotionWatch.onGrant(key, result.fence, primary, promotions ?? 0n)
   }
 
   /** This read reaches the primary, so it also reveals a promotion that a replica without `read_only` has hidden. */
@@ -186,7 +186,7 @@ export class MysqlTableDialect implements TableDialect {
     if (reply.affectedRows === 0) return null
     const fence =
       this.#isDedicated && reply.insertId ? sql.grantedFence(seen, reply.insertId) : await this.#fenceOf(id, version)
-    this.#watch.onGrant(claim.key, fence, rows.get(sql.PRIMARY_ID), promotions)
+    this.#promotionWatch.onGrant(claim.key, fence, rows.get(sql.PRIMARY_ID), promotions)
     return { kind: 'granted', fence }
   }
 

@@ -10,8 +10,8 @@ import { MAX_PROMOTIONS, PROMOTION_US } from '../../sql-table/promotions.js'
 import type { TableExecutor } from './executor.js'
 import * as sql from './statements.js'
 
-/** More than the server's clock advances between the read and the write of a grant. */
-const MAX_GRANT_US = 600_000_000n
+/** Ten minutes. A grant reads the server's clock before it writes, so even an ordinary token is a little ahead. */
+const CLOCK_MARGIN_US = 600_000_000n
 
 /** Returns `undefined` unless the row was read from the server that it names, and that server is writable. */
 export const knownPromotions = (row: sql.LeaseRow | undefined): bigint | undefined =>
@@ -51,7 +51,7 @@ export class PromotionWatch {
   onGrant(key: Key, fence: bigint, primary: sql.LeaseRow | undefined, count: bigint): void {
     this.#countAtFirstGrant ??= primary?.fence ?? count
     if (!primary || count <= this.#countAtFirstGrant) return
-    if (fence > BigInt(primary.readAtUs) + MAX_GRANT_US + count * PROMOTION_US) this.#warn(key.name)
+    if (fence > BigInt(primary.readAtUs) + CLOCK_MARGIN_US + count * PROMOTION_US) this.#warn(key.name)
   }
 
   #warn(key: string): void {
