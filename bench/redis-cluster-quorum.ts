@@ -1,5 +1,5 @@
-import { type RedisServer, redisServer } from '../src/torture/servers/redis.js'
-import { redisCluster } from '../src/torture/servers/redis-cluster.js'
+import { type RedisServer, redisServer } from '../src/verification/torture/servers/redis.js'
+import { redisCluster } from '../src/verification/torture/servers/redis-cluster.js'
 import { commandCounts, executed, serverCpuUs } from './support/redis-counters.js'
 import { portsOf } from './support/relay.js'
 import { middle } from './support/rounds.js'

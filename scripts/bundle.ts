@@ -24,7 +24,7 @@ export const BUNDLE_OPTIONS = {
 } as const satisfies BuildOptions
 
 /** `file` is relative to `dist/src`. */
-const isInLibrary = (file: string): boolean => !['..', 'cli', 'torture'].includes(file.split(sep)[0] ?? '')
+const isInLibrary = (file: string): boolean => !/^(?:\.\.|cli|verification\/torture)\//.test(file.replaceAll(sep, '/'))
 
 /** Makes a program load the CommonJS build, instead of containing another copy. Adds its imports to `internals`. */
 const shareLibrary = (root: string, internals: Set<string>): Plugin => ({

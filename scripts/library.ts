@@ -99,7 +99,7 @@ export async function buildLibrary(root: string, internals: ReadonlySet<string>)
   const reexports = [...internals].toSorted().map((file) => `export * as '${file}' from './${file}'\n`)
   writeFileSync(internal, reexports.join(''))
   await Promise.all([
-    merge('lib', { in: join(compiled, 'thread/worker/main.js'), out: 'heartbeat-thread' }, requireBuiltins),
+    merge('lib', { in: join(compiled, 'connect/thread/worker/main.js'), out: 'heartbeat-thread' }, requireBuiltins),
     merge('cjs', { in: internal, out: 'internal' }, toCommonJs),
   ])
   rmSync(internal)

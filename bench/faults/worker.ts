@@ -1,6 +1,6 @@
 /** A torture worker for the peer library that the first argument names. */
 import { Redis } from 'ioredis'
-import { serveWorker } from '../../src/torture/worker/serve.js'
+import { serveWorker } from '../../src/verification/torture/worker/serve.js'
 import { PEERS } from './peers.js'
 
 serveWorker(async ({ urls, namespace: key, ttlMs }) => {

@@ -2,10 +2,10 @@
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases, type Leases } from '../../src/index.js'
-import { openWorkerStore } from '../../src/torture/worker/holdfast-client.js'
-import type { Instruction, WorkerConfig } from '../../src/torture/worker/protocol.js'
-import { redirectSockets } from '../../src/torture/worker/redirect.js'
 import { errorMessage } from '../../src/util/error-message.js'
+import { openWorkerStore } from '../../src/verification/torture/worker/holdfast-client.js'
+import type { Instruction, WorkerConfig } from '../../src/verification/torture/worker/protocol.js'
+import { redirectSockets } from '../../src/verification/torture/worker/redirect.js'
 
 export type Timings = Partial<Record<'lease' | 'once' | 'historyStart' | 'history' | 'first', number>>
 export type Report = Timings | { readonly error: string }

@@ -2,7 +2,7 @@
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { tcpProxy } from '../../src/faults/index.js'
+import { tcpProxy } from '../../src/verification/faults/index.js'
 import { establishedPostgres } from '../../test/support/servers/postgres.js'
 import { redisServer } from '../../test/support/servers/redis.js'
 import { SCHEDULERS, type SchedulerId } from '../contestants/schedulers.js'

@@ -1,4 +1,4 @@
-import { everyOrder, type Scope } from '../../src/simulation/index.js'
+import { everyOrder, type Scope } from '../../src/verification/simulation/index.js'
 
 export const summary = 'explore all interleavings of two processes on three members [depth: 9] [depth with faults: 6]'
 

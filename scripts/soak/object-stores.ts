@@ -7,8 +7,8 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { azureObjects, gcsObjects, type Objects, objectGuard } from '../../src/fencing/index.js'
 import { StaleFenceError } from '../../src/index.js'
-import { freePort } from '../../src/torture/servers/ports.js'
-import { launch } from '../../src/torture/servers/process.js'
+import { freePort } from '../../src/verification/torture/servers/ports.js'
+import { launch } from '../../src/verification/torture/servers/process.js'
 import { gcsServer } from '../../test/support/servers/gcs.js'
 
 export const summary =

@@ -2,8 +2,8 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { CONSENSUS_KINDS, REPLICATION_FAULTS, REPLICATION_MODES } from '../../src/torture/names.js'
-import type { Summary } from '../../src/torture/result.js'
+import { CONSENSUS_KINDS, REPLICATION_FAULTS, REPLICATION_MODES } from '../../src/verification/torture/names.js'
+import type { Summary } from '../../src/verification/torture/result.js'
 import { inParallel, markdown, readResult, select, torture } from './torture/runs.js'
 
 export const summary =

@@ -1,8 +1,8 @@
 /** Stages the disputed Redlock cases on real Redis servers, and compares each outcome with the simulator's. */
 
-import { SCENARIOS, type Scenario } from '../../src/simulation/scenarios/index.js'
-import { shutDown } from '../../src/torture/servers/process.js'
 import { errorMessage } from '../../src/util/error-message.js'
+import { SCENARIOS, type Scenario } from '../../src/verification/simulation/scenarios/index.js'
+import { shutDown } from '../../src/verification/torture/servers/process.js'
 import { CASES, DIFFERENCES, type Observation } from './redlock-cases/cases.js'
 import { StagingError } from './redlock-cases/stage.js'
 

@@ -3,8 +3,8 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { overloadCaveat } from '../../src/cli/torture/service-summary.js'
-import { type FaultName, type Kind, LASTING_FAULTS } from '../../src/torture/names.js'
-import type { Summary } from '../../src/torture/result.js'
+import { type FaultName, type Kind, LASTING_FAULTS } from '../../src/verification/torture/names.js'
+import type { Summary } from '../../src/verification/torture/result.js'
 import { inParallel, markdown, readResult, select, torture } from './torture/runs.js'
 
 export const summary =

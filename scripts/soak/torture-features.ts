@@ -2,9 +2,9 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { type FaultName, KINDS } from '../../src/torture/names.js'
-import type { Summary } from '../../src/torture/result.js'
-import { schedule } from '../../src/torture/schedule.js'
+import { type FaultName, KINDS } from '../../src/verification/torture/names.js'
+import type { Summary } from '../../src/verification/torture/result.js'
+import { schedule } from '../../src/verification/torture/schedule.js'
 import { inParallel, markdown, readResult, select, torture } from './torture/runs.js'
 
 export const summary =

@@ -2,8 +2,8 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { FAULTS, KINDS } from '../../src/torture/names.js'
-import type { Summary } from '../../src/torture/result.js'
+import { FAULTS, KINDS } from '../../src/verification/torture/names.js'
+import type { Summary } from '../../src/verification/torture/result.js'
 import { inParallel, markdown, readResult, select, torture } from './torture/runs.js'
 
 export const summary = '[KIND…] [--cycles 300] [--seed 1] [--jobs 2] [--out DIR] [--tables]: faults on real servers'

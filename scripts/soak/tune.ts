@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import type { TuneReport } from '../../src/cli/tune/report.js'
-import { tcpProxy } from '../../src/faults/index.js'
+import { tcpProxy } from '../../src/verification/faults/index.js'
 import { CliFixture } from '../../test/support/cli/fixture.js'
 import { establishedRedis } from '../../test/support/servers/redis.js'
 

@@ -1,4 +1,4 @@
-import { SeededRandom } from '../../src/simulation/index.js'
+import { SeededRandom } from '../../src/verification/simulation/index.js'
 import { zookeeperServer } from '../../test/support/servers/zookeeper.js'
 import { fuzz } from '../../test/support/zookeeper/fuzz.js'
 

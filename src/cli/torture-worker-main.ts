@@ -1,8 +1,8 @@
 /** The entry point of the worker processes of `holdfast torture`. */
 
-import { holdfastClient, openWorkerStore } from '../torture/worker/holdfast-client.js'
-import { serveWorker } from '../torture/worker/serve.js'
 import { setMessageStyle } from '../util/message-style.js'
+import { holdfastClient, openWorkerStore } from '../verification/torture/worker/holdfast-client.js'
+import { serveWorker } from '../verification/torture/worker/serve.js'
 import { CLI_STYLE } from './output/cli-style.js'
 
 setMessageStyle(CLI_STYLE)

@@ -78,6 +78,6 @@ export function registerDrivers(drivers: Drivers): void {
  */
 export function serveHeartbeatThread(): boolean {
   if (!isHeartbeatThread()) return false
-  void import('../thread/worker/main.js')
+  void import('./thread/worker/main.js')
   return true
 }

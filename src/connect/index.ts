@@ -62,7 +62,7 @@ export async function connect(
   const { quorum = {}, heartbeat, maxBlockedMs, workerFile, ...leasesOptions } = options
   if (members.length > 1) validateQuorum(members, quorum?.allowFewer === true)
   if (heartbeat === 'thread') {
-    const { connectThread } = await import('../thread/connect.js')
+    const { connectThread } = await import('./thread/connect.js')
     return connectThread({ members, quorum, maxBlockedMs }, leasesOptions, workerFile)
   }
   return createLeases(await openMembers(members, { trustRestart: false }, quorum), leasesOptions)

@@ -6,7 +6,7 @@ import type { CallOptions, Store } from '../store.js'
 
 /**
  * Members that need code of their own to cross threads. Two synchronous ones are left out: only the CLI uses `carrier`,
- * and `explainTimeout` only adds to a message. `thread/connect.ts` derives `plainKeyOf` from the URL.
+ * and `explainTimeout` only adds to a message. `connect/thread/connect.ts` derives `plainKeyOf` from the URL.
  */
 type Special = 'watch' | 'onWarning' | 'close' | 'carrier' | 'explainTimeout' | 'plainKeyOf'
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { sleep } from '../../src/index.js'
-import { connect, Link, SimulatedServer, virtualEnvironment } from '../../src/simulation/index.js'
+import { connect, Link, SimulatedServer, virtualEnvironment } from '../../src/verification/simulation/index.js'
 import { current, releases } from './versions.js'
 
 /** Set `RACE_SEEDS` for a longer search after changing the rules for split votes. */

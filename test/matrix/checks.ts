@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { conformance, type Harness } from '../../src/conformance/index.js'
+import { conformance, type Harness } from '../../src/verification/conformance/index.js'
 import { CliFixture } from '../support/cli/fixture.js'
 import { until } from '../support/waiting/until.js'
 

@@ -4,7 +4,7 @@ import { cpSync, existsSync, readFileSync, renameSync, rmSync, writeFileSync } f
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { connect } from '../../src/connect/index.js'
-import { freePort } from '../../src/torture/servers/ports.js'
+import { freePort } from '../../src/verification/torture/servers/ports.js'
 import { cliFixture } from '../support/cli/fixture.js'
 import { assertSharedAndDrained, unpack } from '../support/frameworks/project.js'
 import { consumerTool, pack, ROOT, run, writeFiles } from '../support/host/packaging.js'

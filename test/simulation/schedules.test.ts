@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { ASSUMPTIONS, check, play, type Setting, scheduleOf } from '../../src/simulation/index.js'
+import { ASSUMPTIONS, check, play, type Setting, scheduleOf } from '../../src/verification/simulation/index.js'
 import { IS_SAMPLE } from '../support/host/sample.js'
 import { simulate } from '../support/simulation/simulated-schedules.js'
 

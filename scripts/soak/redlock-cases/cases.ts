@@ -1,9 +1,9 @@
 /** The simulator's scenarios on real servers. Each describes what it observed in the simulator's words. */
 
-import { History } from '../../../src/simulation/history.js'
-import { Resource } from '../../../src/simulation/resource.js'
-import type { RedisServer } from '../../../src/torture/servers/redis.js'
-import { delay, now } from '../../../src/torture/time.js'
+import { History } from '../../../src/verification/simulation/history.js'
+import { Resource } from '../../../src/verification/simulation/resource.js'
+import type { RedisServer } from '../../../src/verification/torture/servers/redis.js'
+import { delay, now } from '../../../src/verification/torture/time.js'
 import { ensure, grantedBy, onStage, type Setup, type Stage, TTL_MS } from './stage.js'
 
 export interface Observation {

@@ -2,11 +2,11 @@
 import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
-import { type TcpProxy, tcpProxy } from '../../../src/faults/tcp-proxy.js'
-import { launchRedis } from '../../../src/torture/deployments/redis.js'
-import { spawnOwned, stopChild } from '../../../src/torture/servers/process.js'
-import { DURABLE_ARGS, type RedisServer } from '../../../src/torture/servers/redis.js'
-import { delay, until } from '../../../src/torture/time.js'
+import { type TcpProxy, tcpProxy } from '../../../src/verification/faults/tcp-proxy.js'
+import { launchRedis } from '../../../src/verification/torture/deployments/redis.js'
+import { spawnOwned, stopChild } from '../../../src/verification/torture/servers/process.js'
+import { DURABLE_ARGS, type RedisServer } from '../../../src/verification/torture/servers/redis.js'
+import { delay, until } from '../../../src/verification/torture/time.js'
 import type { Command, Reply } from './client.js'
 
 /** Long enough for a busy machine to restart a server within one lease. */

@@ -1,9 +1,9 @@
 /** What the swarm draws for each URL parameter and option, or why it draws nothing. A test keeps the lists complete. */
 import { ADAPTERS } from '../../../src/connect/store-url.js'
-import type { SeededRandom } from '../../../src/simulation/random.js'
 import type { StoreTraits } from '../../../src/store.js'
-import type { FaultName, LaunchKind } from '../../../src/torture/names.js'
 import { errorMessage } from '../../../src/util/error-message.js'
+import type { SeededRandom } from '../../../src/verification/simulation/random.js'
+import type { FaultName, LaunchKind } from '../../../src/verification/torture/names.js'
 
 /** A function returns the values that are valid in a round. A string says why no value is drawn by this table. */
 export type Choices<Context> = Readonly<Record<string, string | ((context: Context) => readonly unknown[])>>

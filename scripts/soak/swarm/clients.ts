@@ -1,7 +1,7 @@
 /** Draws what distinguishes the workers of a round. */
-import type { SeededRandom } from '../../../src/simulation/random.js'
-import { WORKERS } from '../../../src/torture/history.js'
-import type { LaunchKind } from '../../../src/torture/names.js'
+import type { SeededRandom } from '../../../src/verification/simulation/random.js'
+import { WORKERS } from '../../../src/verification/torture/history.js'
+import type { LaunchKind } from '../../../src/verification/torture/names.js'
 import { callTimeoutsOf, pick } from './choices.js'
 
 const TTLS_MS = [1_000, 1_500, 2_000, 3_000, 4_000, 5_000, 8_000]

@@ -2,11 +2,11 @@
 import { openMembers } from '../../../src/connect/open.js'
 import { parseStoreUrl } from '../../../src/connect/store-url.js'
 import { DEFAULTS } from '../../../src/core/options.js'
-import { SeededRandom } from '../../../src/simulation/random.js'
 import type { StoreTraits } from '../../../src/store.js'
-import type { Deployment } from '../../../src/torture/deployments/deployment.js'
-import { serverFault, unavailableFaults } from '../../../src/torture/faults.js'
-import { WORKERS } from '../../../src/torture/history.js'
+import { SeededRandom } from '../../../src/verification/simulation/random.js'
+import type { Deployment } from '../../../src/verification/torture/deployments/deployment.js'
+import { serverFault, unavailableFaults } from '../../../src/verification/torture/faults.js'
+import { WORKERS } from '../../../src/verification/torture/history.js'
 import {
   ALL_FAULTS,
   CONSENSUS_KINDS,
@@ -14,7 +14,7 @@ import {
   LAUNCH_KINDS,
   type LaunchKind,
   REPLICATION_MODES,
-} from '../../../src/torture/names.js'
+} from '../../../src/verification/torture/names.js'
 import {
   CALL_OPTIONS,
   callTimeoutsOf,

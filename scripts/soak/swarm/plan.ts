@@ -1,6 +1,6 @@
 /** The servers and the configuration of a round. */
 import { DEFAULTS } from '../../../src/core/options.js'
-import type { FaultName, LaunchKind, ReplicationMode } from '../../../src/torture/names.js'
+import type { FaultName, LaunchKind, ReplicationMode } from '../../../src/verification/torture/names.js'
 import type { Client, Spread } from './clients.js'
 import type { PulseName } from './storm.js'
 

@@ -1,8 +1,15 @@
 /** Makes the calls on free keys, and checks that the work gets done whenever no fault prevents it. */
-import type { Coordinator } from '../../../src/torture/coordinator.js'
-import { type Call, type CheckName, type Hold, type Span, workerName } from '../../../src/torture/history.js'
-import { delay, now } from '../../../src/torture/time.js'
+
 import { formatDuration } from '../../../src/util/format-duration.js'
+import type { Coordinator } from '../../../src/verification/torture/coordinator.js'
+import {
+  type Call,
+  type CheckName,
+  type Hold,
+  type Span,
+  workerName,
+} from '../../../src/verification/torture/history.js'
+import { delay, now } from '../../../src/verification/torture/time.js'
 import { BUSY_KEY, BUSY_TTLS } from './application.js'
 import { type Plan, planOf, timesOf } from './plan.js'
 import { type Delay, missedTimeout } from './stalls.js'

@@ -1,5 +1,5 @@
 /** Gives some workers a release of holdfast, as during an upgrade. */
-import type { SeededRandom } from '../../../src/simulation/random.js'
+import type { SeededRandom } from '../../../src/verification/simulation/random.js'
 import { pick } from './choices.js'
 import { CAS_KINDS, type Client } from './clients.js'
 import { loader, optionsOf } from './library.js'

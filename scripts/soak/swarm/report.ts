@@ -1,5 +1,5 @@
 /** Prints each round, and what a run has covered. */
-import { workerName } from '../../../src/torture/history.js'
+import { workerName } from '../../../src/verification/torture/history.js'
 import type { Client } from './clients.js'
 import type { Plan } from './plan.js'
 import type { Outcome } from './round.js'

@@ -1,7 +1,7 @@
 /** Measures when the machine kept the round's processes from running, to tell that from a fault of the product. */
 import { readdirSync, readFileSync } from 'node:fs'
-import type { Span } from '../../../src/torture/history.js'
-import { now } from '../../../src/torture/time.js'
+import type { Span } from '../../../src/verification/torture/history.js'
+import { now } from '../../../src/verification/torture/time.js'
 
 const TICK_MS = 20
 const MIN_STALL_MS = 10

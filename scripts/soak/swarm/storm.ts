@@ -1,12 +1,12 @@
 /** Brief faults that overlap each other. They last about as long as a timeout, so that retries cross late replies. */
-import type { SeededRandom } from '../../../src/simulation/random.js'
-import type { Coordinator } from '../../../src/torture/coordinator.js'
-import type { Deployment } from '../../../src/torture/deployments/deployment.js'
-import type { Replication } from '../../../src/torture/deployments/replication.js'
-import type { LaunchKind } from '../../../src/torture/names.js'
-import { type Endpoint, type Peer, UNDISTURBED } from '../../../src/torture/servers/network.js'
-import { delay, now } from '../../../src/torture/time.js'
-import type { WorkerProcess } from '../../../src/torture/worker-process.js'
+import type { SeededRandom } from '../../../src/verification/simulation/random.js'
+import type { Coordinator } from '../../../src/verification/torture/coordinator.js'
+import type { Deployment } from '../../../src/verification/torture/deployments/deployment.js'
+import type { Replication } from '../../../src/verification/torture/deployments/replication.js'
+import type { LaunchKind } from '../../../src/verification/torture/names.js'
+import { type Endpoint, type Peer, UNDISTURBED } from '../../../src/verification/torture/servers/network.js'
+import { delay, now } from '../../../src/verification/torture/time.js'
+import type { WorkerProcess } from '../../../src/verification/torture/worker-process.js'
 import { pick } from './choices.js'
 
 /** Begins a fault whose delay is `ms`, and returns the function that ends it. */

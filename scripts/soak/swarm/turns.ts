@@ -1,5 +1,5 @@
 /** Finds the workers and workloads that have got no lease. */
-import { type Hold, WORKERS, workerName } from '../../../src/torture/history.js'
+import { type Hold, WORKERS, workerName } from '../../../src/verification/torture/history.js'
 import type { Workload } from './plan.js'
 
 export const ALL_WORKERS = Array.from({ length: WORKERS }, (_, index) => index)

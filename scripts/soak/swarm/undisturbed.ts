@@ -1,5 +1,5 @@
 /** What a round must also get right until its first disturbance: warnings, and the limits of a hold. */
-import { conflicts, type Hold, workerName } from '../../../src/torture/history.js'
+import { conflicts, type Hold, workerName } from '../../../src/verification/torture/history.js'
 import { type Plan, planOf, ROUNDS_PER_SITE, timesOf, type WorkerPlan } from './plan.js'
 import type { Problem } from './progress.js'
 import { missedTimeout } from './stalls.js'

@@ -1,11 +1,11 @@
 /** A worker process. Its arguments are the directory of the package whose public API it tests, and the plan. */
 
 import type { Leases } from '../../../src/leases.js'
-import { workerName } from '../../../src/torture/history.js'
-import { now } from '../../../src/torture/time.js'
-import type { LockClient, WorkerConfig } from '../../../src/torture/worker/protocol.js'
-import { reportStoreError, send, serveWorker } from '../../../src/torture/worker/serve.js'
 import { errorMessage } from '../../../src/util/error-message.js'
+import { workerName } from '../../../src/verification/torture/history.js'
+import { now } from '../../../src/verification/torture/time.js'
+import type { LockClient, WorkerConfig } from '../../../src/verification/torture/worker/protocol.js'
+import { reportStoreError, send, serveWorker } from '../../../src/verification/torture/worker/serve.js'
 import { BUSY_KEY, openApplication } from './application.js'
 import { loader, optionsOf } from './library.js'
 import { type Plan, planOf } from './plan.js'

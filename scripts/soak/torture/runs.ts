@@ -5,7 +5,7 @@ import { basename } from 'node:path'
 import { createInterface } from 'node:readline'
 import { text } from 'node:stream/consumers'
 import { fileURLToPath } from 'node:url'
-import type { Summary } from '../../../src/torture/result.js'
+import type { Summary } from '../../../src/verification/torture/result.js'
 
 const CLI = fileURLToPath(new URL('../../../bundle/cli/main.js', import.meta.url))
 

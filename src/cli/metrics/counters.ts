@@ -1,4 +1,4 @@
-import { METRICS, type Metric, type Sample } from '../../metrics/table.js'
+import { METRICS, type Metric, type Sample } from '../../integrations/metrics/table.js'
 import { type Family, formatSeries, type Labels, type Values } from './textfile.js'
 
 /** Accumulates counters and histograms, and adds them to the values from previous runs. */

@@ -1,5 +1,5 @@
+import { JOB_GAUGES, JOB_METRICS } from '../../integrations/metrics/job-table.js'
 import type { JobHealth } from '../../jobs/history/events.js'
-import { JOB_GAUGES, JOB_METRICS } from '../../metrics/job-table.js'
 import { type Family, formatSeries } from './textfile.js'
 
 export const jobGauges = (jobs: readonly JobHealth[]): Family[] =>

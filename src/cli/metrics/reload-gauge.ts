@@ -1,4 +1,4 @@
-import type { Metric } from '../../metrics/table.js'
+import type { Metric } from '../../integrations/metrics/table.js'
 import { type Family, formatSeries } from './textfile.js'
 
 export const RELOAD_METRIC: Metric = {

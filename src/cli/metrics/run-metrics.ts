@@ -1,5 +1,5 @@
 import type { LeaseEvent } from '../../core/events.js'
-import { METRICS, type Metric, samplesOf } from '../../metrics/table.js'
+import { METRICS, type Metric, samplesOf } from '../../integrations/metrics/table.js'
 import type { Clock } from '../../runtime/environment.js'
 import { Counters } from './counters.js'
 import { type Family, formatSeries, type Labels, type Values } from './textfile.js'

@@ -1,8 +1,8 @@
 /** `holdfast simulate --seeds N` prints totals for each setting and a replay command for each failed check. */
 import { constants } from 'node:os'
 import { systemEnvironment } from '../../runtime/environment.js'
-import { NOTHING, sum } from '../../simulation/campaign.js'
-import type { CheckName, Setting } from '../../simulation/index.js'
+import { NOTHING, sum } from '../../verification/simulation/campaign.js'
+import type { CheckName, Setting } from '../../verification/simulation/index.js'
 import { EXIT, signalExitCode } from '../exit.js'
 import { print } from '../output/output.js'
 import { has, type Parsed } from '../parser/args.js'

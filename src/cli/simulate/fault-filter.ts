@@ -1,5 +1,5 @@
 /** Selects a subset of a schedule's faults, as in `--only 2,5,loss`. */
-import type { Schedule } from '../../simulation/index.js'
+import type { Schedule } from '../../verification/simulation/index.js'
 import { usageError } from '../exit.js'
 
 /** The fault numbers and network faults to keep. An empty list disables all faults. */

@@ -1,7 +1,7 @@
 /** Parses and validates the options of `holdfast simulate`. */
 
 import { availableParallelism } from 'node:os'
-import { type Setting, workloadOf } from '../../simulation/setting.js'
+import { type Setting, workloadOf } from '../../verification/simulation/setting.js'
 import { usageError } from '../exit.js'
 import { has, type Parsed } from '../parser/args.js'
 import { readFlags } from '../parser/flags.js'

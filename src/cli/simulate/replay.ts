@@ -1,7 +1,7 @@
 /** The recorded result of one schedule, and helpers for displaying it. */
 
-import type { Hold, Moment, Schedule, Violation, What, Write } from '../../simulation/index.js'
-import { workloadOf } from '../../simulation/setting.js'
+import type { Hold, Moment, Schedule, Violation, What, Write } from '../../verification/simulation/index.js'
+import { workloadOf } from '../../verification/simulation/setting.js'
 
 export interface Replay {
   readonly schedule: Schedule

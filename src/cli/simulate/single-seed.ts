@@ -1,8 +1,8 @@
 /** `holdfast simulate --seed S` prints the timeline of one schedule. */
 
 import { writeFileSync } from 'node:fs'
-import type { Schedule } from '../../simulation/index.js'
-import { workloadOf } from '../../simulation/setting.js'
+import type { Schedule } from '../../verification/simulation/index.js'
+import { workloadOf } from '../../verification/simulation/setting.js'
 import { EXIT, usageError } from '../exit.js'
 import { describeOpenError } from '../output/file-errors.js'
 import { print, printable, say } from '../output/output.js'

@@ -1,6 +1,6 @@
-import { CUT_DIRECTIONS } from '../../simulation/incidents.js'
-import type { Hold, What } from '../../simulation/index.js'
 import { maxOf } from '../../util/extremes.js'
+import { CUT_DIRECTIONS } from '../../verification/simulation/incidents.js'
+import type { Hold, What } from '../../verification/simulation/index.js'
 import {
   clientNames,
   createFenceRenumberer,

@@ -1,7 +1,7 @@
 /** Formats the totals of many schedules as a table or as JSON. */
 
-import type { Assumption, Setting, Tally, Violation } from '../../simulation/index.js'
-import { workloadOf } from '../../simulation/setting.js'
+import type { Assumption, Setting, Tally, Violation } from '../../verification/simulation/index.js'
+import { workloadOf } from '../../verification/simulation/setting.js'
 import { type Column, table } from '../output/layout.js'
 import { printable } from '../output/output.js'
 import { terminalSize } from '../output/screen.js'

@@ -12,7 +12,7 @@ import {
   shrink,
   type Tally,
   unexpected,
-} from '../../simulation/index.js'
+} from '../../verification/simulation/index.js'
 import { applyFaultFilter, type FaultFilter, listFaults } from './fault-filter.js'
 import type { Replay } from './replay.js'
 

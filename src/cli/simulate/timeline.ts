@@ -1,7 +1,7 @@
 /** Formats simulation events as a text timeline. */
 
-import type { Moment } from '../../simulation/index.js'
 import { maxOf } from '../../util/extremes.js'
+import type { Moment } from '../../verification/simulation/index.js'
 import { printable } from '../output/output.js'
 import { padToWidth } from '../output/width.js'
 import { wrap } from '../parser/help.js'

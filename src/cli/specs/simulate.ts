@@ -1,4 +1,4 @@
-import { ASSUMPTIONS, WORKLOAD_NAMES } from '../../simulation/setting.js'
+import { ASSUMPTIONS, WORKLOAD_NAMES } from '../../verification/simulation/setting.js'
 import { integer, listOf, oneOf } from '../parser/flags.js'
 import { type CommandSpec, type Flags, HELP, JSON_OPTION } from './spec.js'
 

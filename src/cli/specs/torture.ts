@@ -11,7 +11,7 @@ import {
   REPLICATION_MODES,
   WORKLOAD_CHOICES,
   WORKLOADS,
-} from '../../torture/names.js'
+} from '../../verification/torture/names.js'
 import { usageError } from '../exit.js'
 import { integer, listOf, oneOf, positiveDuration } from '../parser/flags.js'
 import { type CommandSpec, type Flags, HELP, JSON_OPTION } from './spec.js'

@@ -3,7 +3,7 @@
 import { formatExactDuration, parseDuration } from '../../connect/duration.js'
 import { DEFAULTS } from '../../core/options.js'
 import { systemEnvironment } from '../../runtime/environment.js'
-import { WORKERS } from '../../torture/history.js'
+import { WORKERS } from '../../verification/torture/history.js'
 import {
   CONSENSUS_KINDS,
   type FaultName,
@@ -11,7 +11,7 @@ import {
   type LaunchKind,
   REPLICATION_FAULTS,
   type ReplicationMode,
-} from '../../torture/names.js'
+} from '../../verification/torture/names.js'
 import { usageError } from '../exit.js'
 import { has, type Parsed } from '../parser/args.js'
 import { readFlags } from '../parser/flags.js'

@@ -1,8 +1,8 @@
 /** Describes the service's work for the terminal and the HTML report. */
 
-import { wasOverloaded } from '../../torture/service/checks.js'
-import type { ServiceResult } from '../../torture/service/result.js'
 import { formatDuration } from '../../util/format-duration.js'
+import { wasOverloaded } from '../../verification/torture/service/checks.js'
+import type { ServiceResult } from '../../verification/torture/service/result.js'
 
 type Second = ServiceResult['seconds'][number]
 

@@ -1,7 +1,7 @@
 /** The sentences and the table that the terminal summary and the HTML report share. */
 
-import type { Summary } from '../../torture/result.js'
 import { formatDuration } from '../../util/format-duration.js'
+import type { Summary } from '../../verification/torture/result.js'
 import { table } from '../output/layout.js'
 import { printable } from '../output/output.js'
 import { describeRules, overloadCaveat, PERIOD_COLUMNS, periodRows, workChart } from './service-summary.js'

@@ -3,7 +3,7 @@ import { execFile } from 'node:child_process'
 import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
-import { tcpProxy } from '../../../src/faults/index.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { portOf, withPort } from '../../support/servers/loopback-url.js'
 import { SERVERS } from './network-stores.js'
 

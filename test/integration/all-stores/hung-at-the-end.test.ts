@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { tcpProxy } from '../../../src/faults/index.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { isSampledStore } from '../../support/host/sample.js'
 import { runChild } from '../../support/processes/child.js'
 import { CAS_SERVERS } from '../../support/servers/cas.js'

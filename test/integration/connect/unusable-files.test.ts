@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { accessGuard } from '../../../src/cli/dashboard/access.js'
 import { connect } from '../../../src/connect/index.js'
-import { tcpProxy } from '../../../src/faults/index.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { makeCertificates } from '../../support/servers/certificates.js'
 
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-'))

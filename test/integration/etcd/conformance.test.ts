@@ -1,7 +1,7 @@
 /** Runs the conformance suite against a single member with TLS and authentication, and a three-member cluster. */
 
 import { after, describe, it } from 'node:test'
-import { conformance } from '../../../src/conformance/index.js'
+import { conformance } from '../../../src/verification/conformance/index.js'
 import { etcdHarness } from '../../support/etcd/harness.js'
 import { IS_SAMPLE } from '../../support/host/sample.js'
 import { etcdCluster } from '../../support/servers/etcd.js'

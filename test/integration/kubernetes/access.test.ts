@@ -4,7 +4,7 @@ import { copyFileSync, mkdirSync, readFileSync, renameSync, writeFileSync } from
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { kubernetesStore } from '../../../src/stores/kubernetes.js'
-import { freePort } from '../../../src/torture/servers/ports.js'
+import { freePort } from '../../../src/verification/torture/servers/ports.js'
 import { exampleText } from '../../support/cli/example-host.js'
 import { cliFixture, MAIN, ONE_LINE } from '../../support/cli/fixture.js'
 import { plainClaim } from '../../support/core/claims.js'

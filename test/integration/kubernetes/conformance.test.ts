@@ -1,8 +1,8 @@
 /** Runs the conformance suite against a real API server. */
 import { after, describe, it } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { conformance } from '../../../src/conformance/index.js'
 import { kubernetesStore } from '../../../src/stores/kubernetes.js'
+import { conformance } from '../../../src/verification/conformance/index.js'
 import { kubernetesServer } from '../../support/servers/kubernetes.js'
 
 const server = await kubernetesServer()

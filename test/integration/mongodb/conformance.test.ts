@@ -2,8 +2,8 @@
 import { after, describe, it } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { MongoClient } from 'mongodb'
-import { conformance } from '../../../src/conformance/index.js'
 import { mongodbStore } from '../../../src/stores/mongodb.js'
+import { conformance } from '../../../src/verification/conformance/index.js'
 import { mongodbServer } from '../../support/servers/mongodb.js'
 
 const server = await mongodbServer()

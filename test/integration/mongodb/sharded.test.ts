@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { after, describe, it, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { MongoClient } from 'mongodb'
-import { conformance } from '../../../src/conformance/index.js'
 import { connect } from '../../../src/connect/index.js'
 import { createLeases } from '../../../src/index.js'
 import { mongodbStore } from '../../../src/stores/mongodb.js'
+import { conformance } from '../../../src/verification/conformance/index.js'
 import { mongodbShardedCluster } from '../../support/servers/mongodb.js'
 
 const cluster = await mongodbShardedCluster()

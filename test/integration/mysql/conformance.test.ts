@@ -1,6 +1,6 @@
 /** The conformance suite against a real MariaDB server. */
 import { after, describe, it } from 'node:test'
-import { conformance } from '../../../src/conformance/index.js'
+import { conformance } from '../../../src/verification/conformance/index.js'
 import { mysqlHarness } from '../../support/mysql/harness.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 

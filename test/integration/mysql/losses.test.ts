@@ -7,7 +7,7 @@ import { StoreUnsafeError } from '../../../src/index.js'
 import { lockOperations } from '../../../src/stores/mysql/queries.js'
 import { type MysqlConnect, mysqlStore } from '../../../src/stores/mysql.js'
 import type { Session } from '../../../src/stores/sql-session/session.js'
-import { freePort } from '../../../src/torture/servers/ports.js'
+import { freePort } from '../../../src/verification/torture/servers/ports.js'
 import { mysqlFixture } from '../../support/mysql/fixture.js'
 import { cutOff, measureTakeovers } from '../../support/sql-session/takeover.js'
 

@@ -1,8 +1,8 @@
 /** The table store on MariaDB. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
-import { tcpProxy } from '../../../src/faults/index.js'
 import { mysqlTableStore } from '../../../src/stores/mysql.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { likeTidb } from '../../support/mysql/hosted.js'
 import {
   call,

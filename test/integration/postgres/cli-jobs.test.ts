@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
-import { tcpProxy } from '../../../src/faults/tcp-proxy.js'
+import { tcpProxy } from '../../../src/verification/faults/tcp-proxy.js'
 import { cliFixture } from '../../support/cli/fixture.js'
 import { registerEarlier } from '../../support/cli/jobs.js'
 import { establishedPostgres } from '../../support/servers/postgres.js'

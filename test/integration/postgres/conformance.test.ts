@@ -1,6 +1,6 @@
 /** The conformance suite against a real server, directly and through a pooler in session mode. */
 import { after, describe, it } from 'node:test'
-import { conformance } from '../../../src/conformance/index.js'
+import { conformance } from '../../../src/verification/conformance/index.js'
 import { IS_SAMPLE } from '../../support/host/sample.js'
 import { postgresHarness } from '../../support/postgres/harness.js'
 import { pgbouncer } from '../../support/servers/pgbouncer.js'

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
 import pg from 'pg'
-import { tcpProxy } from '../../../src/faults/index.js'
 import { createLeases } from '../../../src/index.js'
 import { postgresStore, postgresTableStore } from '../../../src/stores/postgres.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { postgresServer, postgresStandby } from '../../support/servers/postgres.js'
 
 const empty = await postgresServer()

@@ -1,6 +1,6 @@
 /** The conformance suite for the table store, with the pools and default settings that applications have. */
 import { after, describe, it } from 'node:test'
-import { conformance } from '../../../src/conformance/index.js'
+import { conformance } from '../../../src/verification/conformance/index.js'
 import { openPool, tableHarness } from '../../support/postgres/table.js'
 import { pgbouncer } from '../../support/servers/pgbouncer.js'
 import { postgresServer } from '../../support/servers/postgres.js'

@@ -1,7 +1,7 @@
 /** Runs the conformance suite on a quorum of three real Redis servers. */
 import { after } from 'node:test'
-import { tcpProxy } from '../../../src/faults/index.js'
 import type { Claim, Key } from '../../../src/store.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { conformanceSharedBy, killedHolder } from '../../support/redis/harness.js'
 import { openQuorum, QUORUM_LIBRARY, volatileServers, waitForAllVotes } from '../../support/redis/quorum.js'
 import { rawLease } from '../../support/redis/raw.js'

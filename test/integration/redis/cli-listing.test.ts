@@ -1,7 +1,7 @@
 /** `holdfast ls` on a distant Redis that has many other keys. */
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
-import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
+import { type TcpProxy, tcpProxy } from '../../../src/verification/faults/index.js'
 import { cliFixture, MAIN } from '../../support/cli/fixture.js'
 import { needsCommands } from '../../support/cli/tmux.js'
 import { BULK_SERVERS, type BulkServer } from '../../support/servers/bulk.js'

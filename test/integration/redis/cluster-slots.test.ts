@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { BUCKET_SLOTS, BUCKETS, bucketOf, crc16, SLOTS, TAGS } from '../../../src/stores/redis/cluster/slots.js'
-import { freePort } from '../../../src/torture/servers/ports.js'
+import { freePort } from '../../../src/verification/torture/servers/ports.js'
 import { redisServer } from '../../support/servers/redis.js'
 
 describe('slots', () => {

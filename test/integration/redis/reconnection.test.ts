@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Redis } from 'ioredis'
-import { tcpProxy } from '../../../src/faults/index.js'
 import { systemEnvironment } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { redisServer } from '../../support/servers/redis.js'
 
 test('a busy store reconnects less often as an outage lasts, and recovers afterwards', async (t) => {

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { after, type TestContext, test } from 'node:test'
 import { createLeases } from '../../../src/index.js'
 import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
-import { sentinelSet } from '../../../src/torture/servers/redis-sentinel.js'
+import { sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
 import { SENTINEL_CLIENTS } from '../../support/servers/redis-sentinel-clients.js'
 import { until } from '../../support/waiting/until.js'
 

@@ -1,10 +1,10 @@
 /** Clients that list one of three sentinels. To the remaining servers, paused ones look like a partition. */
 import assert from 'node:assert/strict'
 import { after, type TestContext, test } from 'node:test'
-import { tcpProxy } from '../../../src/faults/index.js'
 import { createLeases, type Lease } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
-import { MASTER, sentinelSet } from '../../../src/torture/servers/redis-sentinel.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
+import { MASTER, sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
 import { checkDistantLoad } from '../../support/checks/liveness-checks.js'
 import { acquireSoon } from '../../support/redis/context.js'
 import { SENTINEL_CLIENTS, type SentinelLibrary } from '../../support/servers/redis-sentinel-clients.js'

@@ -3,8 +3,6 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { after, describe, test } from 'node:test'
-import { tcpProxy } from '../../../src/faults/index.js'
-import { SeededRandom } from '../../../src/simulation/random.js'
 import { codeOf } from '../../../src/stores/zookeeper/client/errors.js'
 import {
   check,
@@ -18,6 +16,8 @@ import {
   setData,
 } from '../../../src/stores/zookeeper/client/messages.js'
 import { NEVER_CANCELLED } from '../../../src/util/cancellation.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
+import { SeededRandom } from '../../../src/verification/simulation/random.js'
 import { relay } from '../../support/network/relay.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { until } from '../../support/waiting/until.js'

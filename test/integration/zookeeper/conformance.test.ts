@@ -1,6 +1,6 @@
 /** Runs the conformance suite against a standalone server. */
 import { after, describe, it } from 'node:test'
-import { conformance } from '../../../src/conformance/index.js'
+import { conformance } from '../../../src/verification/conformance/index.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { zookeeperHarness } from '../../support/zookeeper/harness.js'
 

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
-import type { TcpProxy } from '../../../src/faults/index.js'
 import { getData } from '../../../src/stores/zookeeper/client/messages.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
+import type { TcpProxy } from '../../../src/verification/faults/index.js'
 import {
   assertChecksHostName,
   assertExitsAfter,

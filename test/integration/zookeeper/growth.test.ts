@@ -2,7 +2,6 @@
 import assert from 'node:assert/strict'
 import { after, describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { tcpProxy } from '../../../src/faults/index.js'
 import { createLeases } from '../../../src/index.js'
 import { Client } from '../../../src/stores/zookeeper/client/client.js'
 import {
@@ -12,6 +11,7 @@ import {
   type Request,
 } from '../../../src/stores/zookeeper/client/messages.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { until } from '../../support/waiting/until.js'
 import { rawClient } from '../../support/zookeeper/raw.js'

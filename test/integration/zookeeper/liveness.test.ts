@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
 import { createLeases, systemEnvironment } from '../../../src/index.js'
 import { deleteNode } from '../../../src/stores/zookeeper/client/messages.js'
 import { hashOwner, keyPath, recordPath } from '../../../src/stores/zookeeper/keys.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
+import { type TcpProxy, tcpProxy } from '../../../src/verification/faults/index.js'
 import {
   checkDistantLoad,
   checkSilentAddress,

@@ -8,7 +8,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSyn
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { freePort } from '../../../src/torture/servers/ports.js'
+import { freePort } from '../../../src/verification/torture/servers/ports.js'
 import { manifest, ROOT, run } from '../../support/host/packaging.js'
 import { codeBlocks } from '../../support/repository/markdown.js'
 import { until } from '../../support/waiting/until.js'

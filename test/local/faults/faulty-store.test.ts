@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { type Claim, type Store, StoreError } from '../../../src/index.js'
+import { type MemoryServer, memoryServer } from '../../../src/stores/memory.js'
 import {
   breakOff,
   delayReply,
@@ -13,10 +15,8 @@ import {
   loseRequest,
   pass,
   refuse,
-} from '../../../src/faults/index.js'
-import { type Claim, type Store, StoreError } from '../../../src/index.js'
-import { type VirtualEnvironment, virtualEnvironment } from '../../../src/simulation/index.js'
-import { type MemoryServer, memoryServer } from '../../../src/stores/memory.js'
+} from '../../../src/verification/faults/index.js'
+import { type VirtualEnvironment, virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { settling } from '../../support/core/fixture.js'
 

@@ -8,11 +8,11 @@ import { after, test } from 'node:test'
 import { Registry } from 'prom-client'
 import { connect } from '../../../src/connect/index.js'
 import { parseStoreUrl } from '../../../src/connect/store-url.js'
+import { threadStore } from '../../../src/connect/thread/connect.js'
 import { createLeases, type LeaseEvent, StoreUnsafeError, systemEnvironment } from '../../../src/index.js'
+import { prometheus } from '../../../src/integrations/metrics/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
-import { prometheus } from '../../../src/metrics/index.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
-import { threadStore } from '../../../src/thread/connect.js'
 import { CallContext } from '../../../src/util/cancellation.js'
 import { MEMBERS } from '../../../src/util/store-members.js'
 import { run } from '../../support/host/packaging.js'
@@ -72,7 +72,7 @@ test('bad input is rejected, and leaves no thread', async () => {
 
 test('without the option, none of the thread is loaded; with it, the process exits without close()', async () => {
   const hooks = `export function load(url, context, next) {
-    if (url.includes('/src/thread/') || url === 'node:worker_threads') throw new Error('loaded ' + url)
+    if (url.includes('/src/connect/thread/') || url === 'node:worker_threads') throw new Error('loaded ' + url)
     return next(url, context)
   }`
   const program = `

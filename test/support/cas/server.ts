@@ -1,8 +1,8 @@
 import { createLeases } from '../../../src/index.js'
 import { type Environment, sleep } from '../../../src/runtime/environment.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
 import type { Key } from '../../../src/store.js'
 import { type CasBackend, type CasEntry, casStore, keyHash } from '../../../src/stores/cas.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 /** An in-memory server for the compare-and-swap engine. */
 export function casServer({ clock }: Environment, clockResolutionMs = 0, reportsWrites = true) {

@@ -9,8 +9,8 @@ import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { createServer } from 'node:tls'
 import { fileURLToPath } from 'node:url'
-import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
 import type { Store } from '../../../src/index.js'
+import { type TcpProxy, tcpProxy } from '../../../src/verification/faults/index.js'
 import { firstOutput } from '../processes/child.js'
 
 const PROGRAM = fileURLToPath(new URL('../children/finishes-after-fault.js', import.meta.url))

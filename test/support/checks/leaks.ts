@@ -4,8 +4,8 @@
  */
 import { getEventListeners } from 'node:events'
 import { readdirSync } from 'node:fs'
-import { type FaultyStore, faultyStore } from '../../../src/faults/index.js'
 import { createLeases, type Leases, type Store } from '../../../src/index.js'
+import { type FaultyStore, faultyStore } from '../../../src/verification/faults/index.js'
 
 export interface Load {
   readonly cycles: number

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { TcpProxy } from '../../../src/faults/index.js'
 import { createLeases, type Environment, type Store, systemEnvironment } from '../../../src/index.js'
+import type { TcpProxy } from '../../../src/verification/faults/index.js'
 
 export type OpenStore = (environment: Environment) => Store | Promise<Store>
 

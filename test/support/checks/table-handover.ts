@@ -1,9 +1,9 @@
 /** A release and its successor's attempt, which the table stores combine in one write. */
 import assert from 'node:assert/strict'
 import { describe, type TestContext, test } from 'node:test'
-import { tcpProxy } from '../../../src/faults/index.js'
 import type { Claim } from '../../../src/store.js'
 import { reservationKey } from '../../../src/stores/sql-table/dialect.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { until } from '../waiting/until.js'
 import { type TableDatabase, tableClients } from './table-liveness.js'
 

@@ -1,7 +1,8 @@
 /** Ignores promises that the library returns, and prints the unhandled rejections. */
-import { faultyStore } from '../../../src/faults/index.js'
+
 import { createLeases } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
+import { faultyStore } from '../../../src/verification/faults/index.js'
 
 const unhandled: string[] = []
 process.on('unhandledRejection', (error) => unhandled.push((error as { code?: string }).code ?? String(error)))

@@ -1,7 +1,8 @@
 /** Runs the scenario named by the first argument, and must then exit without calling `close()`. */
-import { faultyStore } from '../../../src/faults/index.js'
+
 import { createLeases } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
+import { faultyStore } from '../../../src/verification/faults/index.js'
 
 const [scenario] = process.argv.slice(2)
 const store = faultyStore(memoryStore())

@@ -3,9 +3,9 @@
  * Usage: node holder.js FAULT [SQLITE_PATH]. Without a path, it uses the memory store.
  */
 import { performance } from 'node:perf_hooks'
-import { faultyStore } from '../../../src/faults/index.js'
 import { createLeases, LeaseLostError, type Store, sleep, systemEnvironment } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
+import { faultyStore } from '../../../src/verification/faults/index.js'
 
 const TTL_MS = 3000
 const [fault = '', path] = process.argv.slice(2)

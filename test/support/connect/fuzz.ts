@@ -4,8 +4,8 @@ import { formatExactDuration, parseDuration } from '../../../src/connect/duratio
 import { InputError } from '../../../src/connect/input-error.js'
 import { adapterFor, KNOWN_SCHEMES, parseStoreUrl } from '../../../src/connect/store-url.js'
 import { splitUrlList } from '../../../src/connect/url-list.js'
-import { SeededRandom } from '../../../src/simulation/random.js'
 import { redactUrl } from '../../../src/util/redact.js'
+import { SeededRandom } from '../../../src/verification/simulation/random.js'
 
 const SECRETS = ['zqzq', '48193']
 const NOISE = [...'@:/?#%&=,;+ \t\r\n\0"\'[]\\$é😀', '\ud800', '%00', '%ff', '%2F', '://', '__proto__']

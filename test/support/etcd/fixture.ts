@@ -1,9 +1,9 @@
 /** Provides one cluster per test file, and clients that are closed after each test. */
 
 import { after, type TestContext } from 'node:test'
-import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
 import { createLeases, type Leases, type LeasesOptions, type Store } from '../../../src/index.js'
 import { type EtcdOptions, etcdStore } from '../../../src/stores/etcd.js'
+import { type TcpProxy, tcpProxy } from '../../../src/verification/faults/index.js'
 import { withLongTimeout } from '../core/long-timeout.js'
 import { type EtcdCluster, type EtcdClusterOptions, etcdCluster } from '../servers/etcd.js'
 

@@ -1,8 +1,8 @@
 /** The conformance harness for an etcd cluster. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Harness } from '../../../src/conformance/index.js'
-import { tcpProxy } from '../../../src/faults/index.js'
 import { etcdStore } from '../../../src/stores/etcd.js'
+import type { Harness } from '../../../src/verification/conformance/index.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import type { EtcdCluster } from '../servers/etcd.js'
 
 export function etcdHarness(name: string, cluster: EtcdCluster): Omit<Harness, 'test'> {

@@ -1,8 +1,8 @@
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { tcpProxy } from '../../../src/faults/index.js'
 import { createLeases } from '../../../src/index.js'
 import { etcdStore } from '../../../src/stores/etcd.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { withLongTimeout } from '../core/long-timeout.js'
 import type { EtcdCluster } from '../servers/etcd.js'
 

@@ -1,10 +1,10 @@
 /** One server per test file, with clients that are closed after each test. */
 import { after, type TestContext } from 'node:test'
 import { type ConnectionOptions, createConnection } from 'mysql2/promise'
-import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
 import { createLeases, type Leases, type LeasesOptions, type Store } from '../../../src/index.js'
 import { lockOf } from '../../../src/stores/mysql/keys.js'
 import { type MysqlOptions, mysqlStore } from '../../../src/stores/mysql.js'
+import { type TcpProxy, tcpProxy } from '../../../src/verification/faults/index.js'
 import { withLongTimeout } from '../core/long-timeout.js'
 import { type MariadbServer, mariadbServer } from '../servers/mariadb.js'
 import { TRUST_RESTART } from './harness.js'

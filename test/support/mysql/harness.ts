@@ -1,9 +1,9 @@
 /** The conformance harness for MySQL and MariaDB. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createConnection } from 'mysql2/promise'
-import type { Harness } from '../../../src/conformance/index.js'
 import { lockOf } from '../../../src/stores/mysql/keys.js'
 import { type MysqlOptions, mysqlStore } from '../../../src/stores/mysql.js'
+import type { Harness } from '../../../src/verification/conformance/index.js'
 import type { MariadbServer } from '../servers/mariadb.js'
 import { lostReply } from '../sql-session/lost-reply.js'
 

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { after, afterEach, describe, type TestContext, test } from 'node:test'
 import type { Pool, PoolOptions } from 'mysql2/promise'
-import { tcpProxy } from '../../../src/faults/index.js'
 import { mysqlTableStore } from '../../../src/stores/mysql.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { assertIgnoresReplica } from '../checks/split-reads.js'
 import {
   assertBackendsBounded,

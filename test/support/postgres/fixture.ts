@@ -1,9 +1,9 @@
 /** One server per test file, with clients that are closed after each test. */
 import { after, type TestContext } from 'node:test'
 import type pg from 'pg'
-import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
 import { createLeases, type Leases, type LeasesOptions, type Store } from '../../../src/index.js'
 import { type PostgresOptions, postgresStore } from '../../../src/stores/postgres.js'
+import { type TcpProxy, tcpProxy } from '../../../src/verification/faults/index.js'
 import { withLongTimeout } from '../core/long-timeout.js'
 import { type PostgresServer, postgresServer } from '../servers/postgres.js'
 import { TRUST_RESTART } from './harness.js'

@@ -1,8 +1,8 @@
 /** The conformance harness for PostgreSQL. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Harness } from '../../../src/conformance/index.js'
 import { lockOf } from '../../../src/stores/postgres/keys.js'
 import { type PostgresOptions, postgresStore } from '../../../src/stores/postgres.js'
+import type { Harness } from '../../../src/verification/conformance/index.js'
 import type { PostgresServer } from '../servers/postgres.js'
 import { lostReply } from '../sql-session/lost-reply.js'
 

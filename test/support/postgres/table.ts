@@ -1,9 +1,9 @@
 /** Pools and the conformance harness for the PostgreSQL table store. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import pg from 'pg'
-import type { Harness } from '../../../src/conformance/index.js'
 import { rowId } from '../../../src/stores/postgres/table/encoding.js'
 import { postgresTableStore } from '../../../src/stores/postgres.js'
+import type { Harness } from '../../../src/verification/conformance/index.js'
 import type { PostgresServer } from '../servers/postgres.js'
 
 /** Opens a pool that needs no cleanup and survives the death of its server. */

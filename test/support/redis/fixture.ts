@@ -1,6 +1,5 @@
 /** A client that reaches a Redis server through its own fault-injecting proxy. */
 
-import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
 import {
   createLeases,
   type LeaseEvent,
@@ -10,6 +9,7 @@ import {
 } from '../../../src/index.js'
 import type { Store } from '../../../src/store.js'
 import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
+import { type TcpProxy, tcpProxy } from '../../../src/verification/faults/index.js'
 import type { RedisServer } from '../servers/redis.js'
 import type { ClientLibrary } from '../servers/redis-clients.js'
 import { until } from '../waiting/until.js'

@@ -1,6 +1,5 @@
 /** Quorum stores over real Redis servers, which are stopped when the test ends. */
 import type { TestContext } from 'node:test'
-import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
 import {
   type AcquireOptions,
   createLeases,
@@ -11,6 +10,7 @@ import {
 } from '../../../src/index.js'
 import { type QuorumOptions, quorumStore } from '../../../src/stores/quorum.js'
 import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
+import { type TcpProxy, tcpProxy } from '../../../src/verification/faults/index.js'
 import { establishedRedis, type RedisServer, redisServer } from '../servers/redis.js'
 import { CLIENTS } from '../servers/redis-clients.js'
 import { until } from '../waiting/until.js'

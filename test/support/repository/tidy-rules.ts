@@ -47,11 +47,16 @@ const DIRECTIONS: Record<string, { readonly values: readonly string[]; readonly 
   cli: { values: [...BELOW_CLI, 'display', 'dashboard', 'cli'] },
 }
 
+/** Each directory inside these is a layer of its own. */
+const GROUPS = ['integrations', 'verification']
+
 /** Returns the layer of a source file. The base layer is the public contract, `util/` and `runtime/`. */
 function layerOf(path: string): string {
-  const name = path.split('/')[1] ?? ''
+  const [, name = '', inner = ''] = path.split('/')
   if (['store.ts', 'errors.ts', 'util', 'runtime'].includes(name)) return 'base'
+  if (GROUPS.includes(name)) return inner
   if (path.startsWith('src/jobs/schedule/')) return 'cron'
+  if (path.startsWith('src/connect/thread/')) return 'thread'
   return name === 'index.ts' || name === 'leases.ts' ? 'leases' : name
 }
 

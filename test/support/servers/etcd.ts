@@ -8,8 +8,8 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import type { EtcdOptions } from '../../../src/stores/etcd.js'
-import { type EtcdMember, etcdMembers } from '../../../src/torture/servers/etcd.js'
-import { removeDataDirectory } from '../../../src/torture/servers/process.js'
+import { type EtcdMember, etcdMembers } from '../../../src/verification/torture/servers/etcd.js'
+import { removeDataDirectory } from '../../../src/verification/torture/servers/process.js'
 import { type Certificates, makeCertificates } from './certificates.js'
 
 const STARTED_WITHIN_MS = 30_000

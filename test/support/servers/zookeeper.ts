@@ -1,5 +1,8 @@
-import { freePort } from '../../../src/torture/servers/ports.js'
-import { type ZookeeperOptions as LaunchOptions, ZookeeperServer } from '../../../src/torture/servers/zookeeper.js'
+import { freePort } from '../../../src/verification/torture/servers/ports.js'
+import {
+  type ZookeeperOptions as LaunchOptions,
+  ZookeeperServer,
+} from '../../../src/verification/torture/servers/zookeeper.js'
 import { makeCertificates } from './certificates.js'
 
 export { ZookeeperServer }

@@ -3,9 +3,9 @@
  * Reads can be stale, and writes can be lost, late or repeated. Clients pause, crash, and lose the network.
  */
 import { createLeases, sleep } from '../../../src/index.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
-import { withoutStacks } from '../../../src/simulation/without-stacks.js'
 import { type CasBackend, casStore, keyHash } from '../../../src/stores/cas.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
+import { withoutStacks } from '../../../src/verification/simulation/without-stacks.js'
 
 const [TTL_MS, SKEW_MS, RESOLUTION_MS, FAULTS_MS, CLIENTS] = [2_000, 1_000, 1_000, 30_000, 4]
 

@@ -2,8 +2,8 @@
 
 import * as core from '../../../src/index.js'
 import * as cron from '../../../src/jobs/schedule/index.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../core/claims.js'
 
 // A schedule without a zone warns on a host that is not on UTC.

@@ -2,10 +2,11 @@
  * Simulates waiters that are cancelled during a handover. Actions use only a few distinct times so that they collide in
  * one tick, and each starts after a random number of microtasks.
  */
-import { delayReply, type FaultPlan, faultyStore, pass } from '../../../src/faults/index.js'
+
 import { createLeases, type Lease, type Leases, type Store } from '../../../src/index.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
+import { delayReply, type FaultPlan, faultyStore, pass } from '../../../src/verification/faults/index.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const WAITERS = 4
 const TIME_SLOTS = 5

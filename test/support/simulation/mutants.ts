@@ -6,7 +6,7 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
-import type * as Simulation from '../../../src/simulation/index.js'
+import type * as Simulation from '../../../src/verification/simulation/index.js'
 
 export const BUILT = fileURLToPath(new URL('../../../src', import.meta.url))
 
@@ -40,7 +40,7 @@ export async function mutate(edits: readonly Edit[]): Promise<{
     })
     writeFileSync(join(directory, 'package.json'), '{"type":"module"}')
     for (const edit of edits) writeFileSync(join(directory, 'src', edit.file), editedText(join(directory, 'src'), edit))
-    const module = pathToFileURL(join(directory, 'src/simulation/index.js'))
+    const module = pathToFileURL(join(directory, 'src/verification/simulation/index.js'))
     return { module, simulation: await import(module.href), end }
   } catch (error) {
     end()

@@ -1,9 +1,9 @@
 /** Handover scenarios for both session stores. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import type { TcpProxy } from '../../../src/faults/index.js'
 import { createLeases } from '../../../src/index.js'
 import type { Claim, Store } from '../../../src/store.js'
+import type { TcpProxy } from '../../../src/verification/faults/index.js'
 import { until } from '../waiting/until.js'
 import { call, claimOf, hold, times } from './scenarios.js'
 

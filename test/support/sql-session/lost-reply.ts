@@ -1,5 +1,5 @@
-import { tcpProxy } from '../../../src/faults/index.js'
 import type { Store } from '../../../src/store.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { plainClaim } from '../core/claims.js'
 
 /** The `lostReply` of a conformance harness. `open` creates a session store that connects to the given port. */

@@ -1,5 +1,9 @@
 /** The simulated servers of a plan, the links to them, and the faults of both. */
 import { StoreError } from '../../../src/errors.js'
+import type { Store } from '../../../src/store.js'
+import { type CasBackend, type CasEntry, casStore } from '../../../src/stores/cas.js'
+import { quorumStore } from '../../../src/stores/quorum.js'
+import { unlessAborted } from '../../../src/util/cancellation.js'
 import {
   connect,
   Link,
@@ -8,11 +12,7 @@ import {
   SimulatedServer,
   type VirtualEnvironment,
   type Weather,
-} from '../../../src/simulation/index.js'
-import type { Store } from '../../../src/store.js'
-import { type CasBackend, type CasEntry, casStore } from '../../../src/stores/cas.js'
-import { quorumStore } from '../../../src/stores/quorum.js'
-import { unlessAborted } from '../../../src/util/cancellation.js'
+} from '../../../src/verification/simulation/index.js'
 import type { Fault, Plan } from './plan.js'
 
 /** Half a second before a multiple of five seconds, at which every schedule is due. */

@@ -2,9 +2,9 @@
 
 import type { Store } from '../../../src/store.js'
 import { KeySpace } from '../../../src/stores/redis/keys.js'
-import { rawConnection } from '../../../src/torture/servers/resp.js'
-import { holdfastClient, openWorkerStore } from '../../../src/torture/worker/holdfast-client.js'
-import { serveWorker } from '../../../src/torture/worker/serve.js'
+import { rawConnection } from '../../../src/verification/torture/servers/resp.js'
+import { holdfastClient, openWorkerStore } from '../../../src/verification/torture/worker/holdfast-client.js'
+import { serveWorker } from '../../../src/verification/torture/worker/serve.js'
 
 export type Defect = 'unconditional release' | 'no grace period' | 'repeated fence'
 

@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { workChart } from '../../../src/cli/torture/service-summary.js'
 import { DEFAULTS } from '../../../src/index.js'
-import { launchDeployment } from '../../../src/torture/deployments/launch.js'
-import type { FaultName, LaunchKind } from '../../../src/torture/names.js'
-import { judge } from '../../../src/torture/result.js'
-import { runTorture } from '../../../src/torture/run.js'
+import { launchDeployment } from '../../../src/verification/torture/deployments/launch.js'
+import type { FaultName, LaunchKind } from '../../../src/verification/torture/names.js'
+import { judge } from '../../../src/verification/torture/result.js'
+import { runTorture } from '../../../src/verification/torture/run.js'
 
 const LATENCY_MS = 60
 

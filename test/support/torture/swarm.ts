@@ -4,8 +4,8 @@ import { fileURLToPath } from 'node:url'
 import { drawPlan, drawSite } from '../../../scripts/soak/swarm/draw.js'
 import { describeRound } from '../../../scripts/soak/swarm/report.js'
 import { runRound, untilConclusive } from '../../../scripts/soak/swarm/round.js'
-import { launchDeployment } from '../../../src/torture/deployments/launch.js'
-import type { LaunchKind } from '../../../src/torture/names.js'
+import { launchDeployment } from '../../../src/verification/torture/deployments/launch.js'
+import type { LaunchKind } from '../../../src/verification/torture/names.js'
 
 export const ROOT = new URL('../../../../', import.meta.url)
 

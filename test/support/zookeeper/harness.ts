@@ -1,9 +1,9 @@
 /** The conformance harness for a ZooKeeper server or ensemble. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Harness } from '../../../src/conformance/index.js'
-import { tcpProxy } from '../../../src/faults/index.js'
 import { keyPath } from '../../../src/stores/zookeeper/keys.js'
 import { type ZookeeperOptions, zookeeperStore } from '../../../src/stores/zookeeper.js'
+import type { Harness } from '../../../src/verification/conformance/index.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { plainClaim } from '../core/claims.js'
 import type { ZookeeperServer } from '../servers/zookeeper.js'
 import { rawClient } from './raw.js'

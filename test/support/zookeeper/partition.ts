@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { tcpProxy } from '../../../src/faults/index.js'
 import { createLeases, systemEnvironment } from '../../../src/index.js'
 import { getChildren, getData } from '../../../src/stores/zookeeper/client/messages.js'
 import { keyPath } from '../../../src/stores/zookeeper/keys.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import type { ZookeeperServer } from '../servers/zookeeper.js'
 import { rawClient } from './raw.js'
 

@@ -7,8 +7,8 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { RELOAD_METRIC } from '../../../src/cli/metrics/reload-gauge.js'
 import { RUN_METRICS } from '../../../src/cli/metrics/run-metrics.js'
-import { JOB_METRICS } from '../../../src/metrics/job-table.js'
-import { METRICS, type Metric } from '../../../src/metrics/table.js'
+import { JOB_METRICS } from '../../../src/integrations/metrics/job-table.js'
+import { METRICS, type Metric } from '../../../src/integrations/metrics/table.js'
 import { withPromtool } from '../../support/checks/promtool.js'
 
 const page = readFileSync(new URL('../../../../docs/reference/monitoring.md', import.meta.url), 'utf8')

@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { setTimeout as delay } from 'node:timers/promises'
 import { Registry } from 'prom-client'
 import { createLeases, type Lease, type LeaseEvent, LeaseLostError } from '../../../src/index.js'
-import { prometheus } from '../../../src/metrics/index.js'
+import { prometheus } from '../../../src/integrations/metrics/index.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
 
 export interface WorkerReport {

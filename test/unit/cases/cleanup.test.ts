@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { type AcquireOutcome, createLeases, type Store, StoreError, sleep } from '../../../src/index.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const key = { namespace: 'default', name: 'k' }
 const inspect = (store: Store) => store.inspect(key, { signal: new AbortController().signal })

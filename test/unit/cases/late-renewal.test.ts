@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { delayRequest, pass } from '../../../src/faults/index.js'
 import { createLeases } from '../../../src/index.js'
+import { delayRequest, pass } from '../../../src/verification/faults/index.js'
 import { fixture } from '../../support/core/fixture.js'
 
 for (const taken of [true, false]) {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { breakOff, delayReply, hang, pass, refuse } from '../../../src/faults/index.js'
 import { type AcquireOptions, createLeases, type Lease } from '../../../src/index.js'
+import { breakOff, delayReply, hang, pass, refuse } from '../../../src/verification/faults/index.js'
 import { fixture, onFixture } from '../../support/core/fixture.js'
 
 test('B010: signal, held and assertHeld() detect expiry synchronously after a blocked event loop', async () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { delayReply, pass } from '../../../src/faults/index.js'
 import { createLeases, type Lease } from '../../../src/index.js'
+import { delayReply, pass } from '../../../src/verification/faults/index.js'
 import { fixture, onFixture, settling } from '../../support/core/fixture.js'
 
 onFixture('B025: a late release response does not affect a newer lease of the same process', async (here) => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { duplicate, loseReply, loseRequest, pass } from '../../../src/faults/index.js'
 import { createLeases, LeaseLostError, StoreUnavailableError, sleep } from '../../../src/index.js'
+import { duplicate, loseReply, loseRequest, pass } from '../../../src/verification/faults/index.js'
 import { fixture, settling } from '../../support/core/fixture.js'
 import { runChild } from '../../support/processes/child.js'
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { breakOff, delayReply, delayRequest, loseReply, pass } from '../../../src/faults/index.js'
 import { sleep } from '../../../src/index.js'
+import { breakOff, delayReply, delayRequest, loseReply, pass } from '../../../src/verification/faults/index.js'
 import { fixture, settling } from '../../support/core/fixture.js'
 
 test('B060: a grant whose response was lost is released long before its TTL ends', async () => {

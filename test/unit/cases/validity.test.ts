@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { delayReply, pass } from '../../../src/faults/index.js'
 import { createLeases, type Store } from '../../../src/index.js'
+import { delayReply, pass } from '../../../src/verification/faults/index.js'
 import { fixture, onFixture } from '../../support/core/fixture.js'
 
 test('B002: after a wait, the TTL counts from the successful request', async () => {

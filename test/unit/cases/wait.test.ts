@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { delayReply, loseReply, loseRequest, pass } from '../../../src/faults/index.js'
 import { createLeases, sleep } from '../../../src/index.js'
+import { delayReply, loseReply, loseRequest, pass } from '../../../src/verification/faults/index.js'
 import { fixture, onFixture, settling } from '../../support/core/fixture.js'
 
 test('B040: if a client disappears after any call, its key becomes available within one TTL', async () => {

@@ -4,7 +4,7 @@ import { MAX_JOBS, MAX_LINE_LENGTH, parseCrontab } from '../../../src/cli/cron/c
 import { deriveKey, splitInput } from '../../../src/cli/cron/crontab-command.js'
 import { formatDryRun } from '../../../src/cli/cron/dry-run.js'
 import { LinePrefixer } from '../../../src/cli/cron/line-prefixer.js'
-import { SeededRandom } from '../../../src/simulation/random.js'
+import { SeededRandom } from '../../../src/verification/simulation/random.js'
 
 const wallMs = Date.UTC(2026, 2, 27, 12)
 const parse = (text: string, isSystem = false, flags = {}) =>

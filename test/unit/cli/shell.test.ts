@@ -12,7 +12,7 @@ import { findCommand } from '../../../src/cli/parser/commands.js'
 import { forceRevokeAdvice, resolveTarget, revokeAdvice, suggestCommand } from '../../../src/cli/stores/target.js'
 import { checkNames } from '../../../src/cli/warnings.js'
 import { shellLine } from '../../../src/display/shell.js'
-import { SeededRandom } from '../../../src/simulation/random.js'
+import { SeededRandom } from '../../../src/verification/simulation/random.js'
 
 const home = mkdtempSync(join(tmpdir(), 'holdfast-shell-'))
 const [directory, script] = [join(home, 'empty'), join(home, 'script')]

@@ -2,11 +2,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { recommend } from '../../../src/cli/tune/recommend.js'
 import { summarize } from '../../../src/cli/tune/renewals.js'
-import { faultyStore } from '../../../src/faults/index.js'
 import { etcdStore } from '../../../src/stores/etcd.js'
 import { observedStore } from '../../../src/stores/observed.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
+import { faultyStore } from '../../../src/verification/faults/index.js'
 
 const REDIS = { name: 'redis', traits: { expiry: 'server-clock', ttlMaxMs: 30_000 } } as const
 const LIMITED = { ...REDIS, traits: { ...REDIS.traits, ttlMaxMs: 4_000 } }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { checkNames } from '../../../src/conformance/index.js'
+import { checkNames } from '../../../src/verification/conformance/index.js'
 import { collect } from './collect.js'
 import { wrong } from './wrong-stores.js'
 

@@ -1,12 +1,12 @@
 /** Tests the suite against stores that mishandle a lost reply or a cancelled request. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { LossyLink } from '../../../src/conformance/index.js'
 import { StoreError } from '../../../src/errors.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
 import type { CallOptions, Store } from '../../../src/store.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { awaitResponse } from '../../../src/util/cancellation.js'
+import type { LossyLink } from '../../../src/verification/conformance/index.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { collect } from './collect.js'
 import { wrong } from './wrong-stores.js'
 

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { checkNames, conformance, type Harness } from '../../../src/conformance/index.js'
 import type { Store } from '../../../src/store.js'
 import { memoryStore } from '../../../src/stores/memory.js'
+import { checkNames, conformance, type Harness } from '../../../src/verification/conformance/index.js'
 import { type Clients, collect } from './collect.js'
 
 const check = 'release: frees the key at once, and the answer says so'

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { ADAPTERS, parameterFor } from '../../../src/connect/store-url.js'
-import { KINDS } from '../../../src/torture/names.js'
 import { redactText } from '../../../src/util/redact.js'
+import { KINDS } from '../../../src/verification/torture/names.js'
 import { CAS_SERVERS } from '../../support/servers/cas.js'
 
 const root = new URL('../../../../', import.meta.url)
@@ -24,7 +24,7 @@ for (const [name, adapter] of stores) {
   test(`${name} is exported, launched by torture, and in the tests of all stores`, () => {
     assert.equal(manifest.exports[`./${name}`]?.module, `./dist/bundle/lib/${name}.js`)
     assert.deepEqual(manifest.typesVersions['*'][name], [`./dist/types/stores/${name}.d.ts`])
-    assert.ok(KINDS.includes(name), 'missing from src/torture/names.ts')
+    assert.ok(KINDS.includes(name), 'missing from src/verification/torture/names.ts')
     const assertUses = (file: string, text: string) =>
       assert.ok(read(`test/integration/all-stores/${file}.ts`).includes(text), `${file}.ts lacks ${text}`)
     assertUses('in-application.test', `${name}Store(`)

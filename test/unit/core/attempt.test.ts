@@ -3,7 +3,7 @@ import test from 'node:test'
 import { Attempt, type AttemptResult, Owner } from '../../../src/core/attempt.js'
 import { Dispatcher } from '../../../src/core/dispatcher.js'
 import { type AcquireOutcome, type Store, StoreError, StoreUnsafeError } from '../../../src/index.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 
 const KEY = { namespace: 'default', name: 'k' }

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { delayReply, pass } from '../../../src/faults/index.js'
 import { createLeases, type Store, StoreError, sleep } from '../../../src/index.js'
 import { MAX_TTL_ADVICE } from '../../../src/stores/shared/options.js'
+import { delayReply, pass } from '../../../src/verification/faults/index.js'
 import { type Fixture, fixture } from '../../support/core/fixture.js'
 
 const onFixture = (name: string, body: (fixture: Fixture) => Promise<void>) =>

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createLeases, StoreError, sleep } from '../../../src/index.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { Handovers } from '../../../src/stores/shared/handovers.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { settling } from '../../support/core/fixture.js'
 

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createLeases, type Store, StoreError } from '../../../src/index.js'
 import { sleep } from '../../../src/runtime/environment.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const background = { signal: new AbortController().signal }
 

@@ -7,10 +7,10 @@ import {
   type Store,
   type StoreTraits,
 } from '../../../src/index.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { commonTtlLimits, MAX_TTL_ADVICE, ttlLimits } from '../../../src/stores/shared/options.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const HOUR = 3_600_000
 

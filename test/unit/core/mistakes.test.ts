@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createLeases } from '../../../src/index.js'
-import { prometheus } from '../../../src/metrics/prometheus.js'
-import { runCoordinator } from '../../../src/node-cron/index.js'
-import { openTelemetry } from '../../../src/opentelemetry/index.js'
+import { prometheus } from '../../../src/integrations/metrics/prometheus.js'
+import { runCoordinator } from '../../../src/integrations/node-cron/index.js'
+import { openTelemetry } from '../../../src/integrations/opentelemetry/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
-import { testLeases } from '../../../src/testing/index.js'
+import { testLeases } from '../../../src/verification/testing/index.js'
 import { onFixture } from '../../support/core/fixture.js'
 
 const work = () => assert.fail('the work must not run')

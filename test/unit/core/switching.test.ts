@@ -1,13 +1,13 @@
 /** Calls that programs bring along from other lock libraries. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { faultyStore } from '../../../src/faults/index.js'
 import { createLeases, sleep } from '../../../src/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
-import { testLeases } from '../../../src/testing/index.js'
+import { faultyStore } from '../../../src/verification/faults/index.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
+import { testLeases } from '../../../src/verification/testing/index.js'
 import { OPTION_NAMES } from '../../support/core/option-names.js'
 
 function setUp(seed = 1) {

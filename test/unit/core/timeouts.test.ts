@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createLeases, type LeasesOptions, type Store } from '../../../src/index.js'
 import { sleep } from '../../../src/runtime/environment.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 /** A store that keeps the next `stalls` acquisitions and renewals in a queue, as a pool without connections does. */
 function stallingStore(options: LeasesOptions = {}) {

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { beforeEach, test } from 'node:test'
-import { faultyStore } from '../../../src/faults/index.js'
 import { createLeases, type LeaseLostError, type LeasesOptions, type StoreTraits } from '../../../src/index.js'
 import { PAUSE_RESOLUTION_MS, PauseLog } from '../../../src/runtime/pause-log.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer, memoryStore } from '../../../src/stores/memory.js'
+import { faultyStore } from '../../../src/verification/faults/index.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 beforeEach(() => void delete process.env.HOLDFAST_TTL_WARNINGS)
 

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createLeases } from '../../../src/index.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 /** A store whose first `refusals` answers are uncertain. */
 function unsureStore(refusals: number) {

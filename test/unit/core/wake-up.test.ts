@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createLeases, StoreError, sleep } from '../../../src/index.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { silenceError } from '../../../src/util/timeout-error.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const EXPLICIT = { option: 'connectTimeoutMs', ms: 30_000 }
 

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Registry } from 'prom-client'
 import { StoreError } from '../../../src/index.js'
-import { prometheus } from '../../../src/metrics/index.js'
+import { prometheus } from '../../../src/integrations/metrics/index.js'
 import { createFleet, DAY, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const fail = () => Promise.reject(new RangeError('secret'))

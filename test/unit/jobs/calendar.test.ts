@@ -4,8 +4,8 @@ import { test } from 'node:test'
 import { planSlot } from '../../../src/jobs/run/slot-plan.js'
 import { Calendar } from '../../../src/jobs/schedule/calendar.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
-import { SeededRandom } from '../../../src/simulation/random.js'
-import { testLeases } from '../../../src/testing/index.js'
+import { SeededRandom } from '../../../src/verification/simulation/random.js'
+import { testLeases } from '../../../src/verification/testing/index.js'
 
 const MINUTE = 60_000
 const NEW_YEAR = '2027-01-01T00:00Z'

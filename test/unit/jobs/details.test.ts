@@ -6,7 +6,7 @@ import { setTimeout } from 'node:timers/promises'
 import { StoreError } from '../../../src/index.js'
 import { encodeKeys, hashesOf, hasKey } from '../../../src/jobs/replicas/format.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
-import { testLeases } from '../../../src/testing/index.js'
+import { testLeases } from '../../../src/verification/testing/index.js'
 import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const MINUTELY = { cron: '* * * * *', onError() {} }

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { JOBS } from '../../../src/jobs/shared.js'
-import { testLeases } from '../../../src/testing/index.js'
+import { testLeases } from '../../../src/verification/testing/index.js'
 
 const work = () => {}
 

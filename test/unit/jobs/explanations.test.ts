@@ -5,7 +5,7 @@ import { explain } from '../../../src/display/job-reasons.js'
 import { HistoryRecord } from '../../../src/jobs/history/record.js'
 import { statusOf } from '../../../src/jobs/history/status.js'
 import { SlotRecord } from '../../../src/jobs/slot-record.js'
-import { testLeases } from '../../../src/testing/index.js'
+import { testLeases } from '../../../src/verification/testing/index.js'
 
 const NOW = 200_000
 

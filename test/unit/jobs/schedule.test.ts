@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { explain } from '../../../src/display/job-reasons.js'
 import { StoreError } from '../../../src/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
-import { testLeases } from '../../../src/testing/index.js'
+import { testLeases } from '../../../src/verification/testing/index.js'
 import { settling } from '../../support/core/fixture.js'
 import { createFleet, DAY, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 

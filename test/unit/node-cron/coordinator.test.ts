@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { breakOff, faultyStore, pass } from '../../../src/faults/index.js'
 import { createLeases, type Store, sleep } from '../../../src/index.js'
-import { type RunCoordinatorOptions, runCoordinator } from '../../../src/node-cron/index.js'
-import { testLeases } from '../../../src/testing/index.js'
+import { type RunCoordinatorOptions, runCoordinator } from '../../../src/integrations/node-cron/index.js'
+import { breakOff, faultyStore, pass } from '../../../src/verification/faults/index.js'
+import { testLeases } from '../../../src/verification/testing/index.js'
 import { fixture } from '../../support/core/fixture.js'
 
 const tick = (minute: number) => `mail:daily:2030-01-01T00:0${minute}:00.000Z`

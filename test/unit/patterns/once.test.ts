@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { coreOf } from '../../../src/core/lease.js'
-import { breakOff, delayReply, pass } from '../../../src/faults/index.js'
 import { AcquireTimeoutError, type Leases, StoreUnavailableError, sleep } from '../../../src/index.js'
 import { SlotRecord } from '../../../src/jobs/slot-record.js'
+import { breakOff, delayReply, pass } from '../../../src/verification/faults/index.js'
 import { onFixture } from '../../support/core/fixture.js'
 
 const mustNotRun = () => assert.fail('the work ran')

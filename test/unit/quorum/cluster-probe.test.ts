@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { sleep } from '../../../src/index.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { probeCluster } from '../../../src/stores/redis/cluster/probe.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 function setUp() {
   const env = virtualEnvironment('probe')

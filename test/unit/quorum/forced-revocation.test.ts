@@ -1,10 +1,10 @@
 /** The members' tokens for a lease differ, so the token that a quorum shows depends on who has replied. */
 import assert from 'node:assert/strict'
-import { faultyStore } from '../../../src/faults/index.js'
 import { createLeases } from '../../../src/index.js'
 import { sleep } from '../../../src/runtime/environment.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
+import { faultyStore } from '../../../src/verification/faults/index.js'
 import { call, hold, key, unevenServers } from './fixture.js'
 import { virtualTest } from './virtual-test.js'
 

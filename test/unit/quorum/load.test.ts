@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { delayReply, faultyStore } from '../../../src/faults/index.js'
 import { createLeases } from '../../../src/index.js'
 import type { Clock } from '../../../src/runtime/environment.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
+import { delayReply, faultyStore } from '../../../src/verification/faults/index.js'
 import { virtualTest } from './virtual-test.js'
 
 test('the tuning is the most restrictive among the members', () => {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { sleep } from '../../../src/index.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { cluster } from './cluster.js'
 import { call } from './fixture.js'

@@ -1,9 +1,9 @@
 /** Revocation without force on a quorum whose members differ in what they can enforce. */
 import assert from 'node:assert/strict'
-import { faultyStore } from '../../../src/faults/index.js'
 import { StoreError } from '../../../src/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
+import { faultyStore } from '../../../src/verification/faults/index.js'
 import { call, hold, key } from './fixture.js'
 import { virtualTest } from './virtual-test.js'
 

@@ -1,11 +1,11 @@
 /** When concurrent contenders split the vote, exactly one of them must still acquire the key. */
 import assert from 'node:assert/strict'
-import { delayReply, delayRequest, faultyStore, hang, pass } from '../../../src/faults/index.js'
 import { createLeases, type Lease, sleep } from '../../../src/index.js'
 import type { Store } from '../../../src/store.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { awaitResponse } from '../../../src/util/cancellation.js'
+import { delayReply, delayRequest, faultyStore, hang, pass } from '../../../src/verification/faults/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { cluster } from './cluster.js'
 import { virtualTest } from './virtual-test.js'

@@ -1,9 +1,16 @@
 /** Tests the outcome that a caller gets when members reply late or never. */
 import assert from 'node:assert/strict'
-import { delayRequest, type FaultPlan, faultyStore, hang, pass, refuse } from '../../../src/faults/index.js'
 import { createLeases } from '../../../src/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
+import {
+  delayRequest,
+  type FaultPlan,
+  faultyStore,
+  hang,
+  pass,
+  refuse,
+} from '../../../src/verification/faults/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { virtualTest } from './virtual-test.js'
 

@@ -3,6 +3,10 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { stat } from 'node:fs/promises'
 import { test } from 'node:test'
+import { createLeases, type Store, StoreUnsafeError, sleep } from '../../../src/index.js'
+import { memoryServer, memoryStore } from '../../../src/stores/memory.js'
+import { quorumStore } from '../../../src/stores/quorum.js'
+import { markPermanent } from '../../../src/util/permanent-error.js'
 import {
   delayReply,
   delayRequest,
@@ -11,12 +15,8 @@ import {
   hang,
   pass,
   refuse,
-} from '../../../src/faults/index.js'
-import { createLeases, type Store, StoreUnsafeError, sleep } from '../../../src/index.js'
-import type { VirtualEnvironment } from '../../../src/simulation/index.js'
-import { memoryServer, memoryStore } from '../../../src/stores/memory.js'
-import { quorumStore } from '../../../src/stores/quorum.js'
-import { markPermanent } from '../../../src/util/permanent-error.js'
+} from '../../../src/verification/faults/index.js'
+import type { VirtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { virtualTest } from './virtual-test.js'
 

@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { test } from 'node:test'
 import { senderTime } from '../../../src/cli/watchdog/protocol.js'
+import { SharedState } from '../../../src/connect/thread/shared-state.js'
+import { FollowerClock } from '../../../src/connect/thread/worker/follower-clock.js'
 import { systemEnvironment } from '../../../src/runtime/environment.js'
 import { SuspendMeter } from '../../../src/runtime/system-clock.js'
-import { SharedState } from '../../../src/thread/shared-state.js'
-import { FollowerClock } from '../../../src/thread/worker/follower-clock.js'
 
 const ENVIRONMENT = new URL('../../../src/runtime/environment.js', import.meta.url)
 

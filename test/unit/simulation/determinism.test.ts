@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { createLeases, LeaseError, type LeaseEvent, sleep } from '../../../src/index.js'
+import { memoryServer } from '../../../src/stores/memory.js'
 import {
   delayReply,
   delayRequest,
@@ -9,10 +11,8 @@ import {
   loseReply,
   loseRequest,
   pass,
-} from '../../../src/faults/index.js'
-import { createLeases, LeaseError, type LeaseEvent, sleep } from '../../../src/index.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
-import { memoryServer } from '../../../src/stores/memory.js'
+} from '../../../src/verification/faults/index.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 /** Runs three clients with faulty connections and drifting clocks, and returns their timestamped events. */
 async function trace(seed: number): Promise<string[]> {

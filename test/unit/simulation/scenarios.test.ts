@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
 import type { Store } from '../../../src/index.js'
-import { SCENARIOS, type Tampering } from '../../../src/simulation/index.js'
-import { REDLOCK_SCENARIOS } from '../../../src/simulation/scenarios/index.js'
+import { SCENARIOS, type Tampering } from '../../../src/verification/simulation/index.js'
+import { REDLOCK_SCENARIOS } from '../../../src/verification/simulation/scenarios/index.js'
 
 const page = readFileSync(new URL('../../../../docs/concepts/redlock-safety.md', import.meta.url), 'utf8')
 

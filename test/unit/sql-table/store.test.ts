@@ -3,11 +3,11 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createLeases, StoreError } from '../../../src/index.js'
 import { sleep } from '../../../src/runtime/environment.js'
-import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import type { TableClaim, TableDialect, TableGrant } from '../../../src/stores/sql-table/dialect.js'
 import { resolveTableOptions } from '../../../src/stores/sql-table/options.js'
 import { TableStore } from '../../../src/stores/sql-table/store.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { Reservations } from './reservations.js'
 
 const unexpected = () => assert.fail('unexpected statement')

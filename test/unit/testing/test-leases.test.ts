@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
-import { testLeases } from '../../../src/testing/index.js'
+import { testLeases } from '../../../src/verification/testing/index.js'
 
 test('a key held by the other process is renewed, and passes to a waiter on release', async () => {
   const { leases, hold, advance, runUntil } = testLeases({ namespace: 'app' })

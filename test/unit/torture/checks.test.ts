@@ -3,11 +3,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { renderReport } from '../../../src/cli/torture/report/html.js'
 import { formatSummary } from '../../../src/cli/torture/summary.js'
-import { History, type Hold } from '../../../src/torture/history.js'
-import { FAULTS, WORKLOADS } from '../../../src/torture/names.js'
-import { Resources } from '../../../src/torture/resources.js'
-import { judge } from '../../../src/torture/result.js'
-import { schedule } from '../../../src/torture/schedule.js'
+import { History, type Hold } from '../../../src/verification/torture/history.js'
+import { FAULTS, WORKLOADS } from '../../../src/verification/torture/names.js'
+import { Resources } from '../../../src/verification/torture/resources.js'
+import { judge } from '../../../src/verification/torture/result.js'
+import { schedule } from '../../../src/verification/torture/schedule.js'
 
 const BASE = { worker: 0, workload: 'lease', key: 'k', slot: undefined, state: 'released' } as const
 const hold = (fence: bigint, from: number, until: number, more: Partial<Hold> = {}): Hold => ({

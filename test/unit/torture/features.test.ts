@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { renderReport } from '../../../src/cli/torture/report/html.js'
-import type { Coordinator, Holder, Trap } from '../../../src/torture/coordinator.js'
-import type { Deployment } from '../../../src/torture/deployments/deployment.js'
-import { History, type Hold, type JobRecord } from '../../../src/torture/history.js'
-import { probeReadWrite } from '../../../src/torture/read-write.js'
-import { judge } from '../../../src/torture/result.js'
-import { now, until } from '../../../src/torture/time.js'
-import type { Side } from '../../../src/torture/worker/protocol.js'
+import type { Coordinator, Holder, Trap } from '../../../src/verification/torture/coordinator.js'
+import type { Deployment } from '../../../src/verification/torture/deployments/deployment.js'
+import { History, type Hold, type JobRecord } from '../../../src/verification/torture/history.js'
+import { probeReadWrite } from '../../../src/verification/torture/read-write.js'
+import { judge } from '../../../src/verification/torture/result.js'
+import { now, until } from '../../../src/verification/torture/time.js'
+import type { Side } from '../../../src/verification/torture/worker/protocol.js'
 
 const BASE = { worker: 0, workload: 'read-write', key: 'k', fence: null, slot: undefined, state: 'released' } as const
 const hold = (from: number, until: number, more: Partial<Hold> = {}): Hold => ({

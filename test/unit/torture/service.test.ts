@@ -3,11 +3,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { renderReport } from '../../../src/cli/torture/report/html.js'
 import { formatSummary } from '../../../src/cli/torture/summary.js'
-import { violationsSoFar } from '../../../src/torture/checks.js'
-import { defaultFaults } from '../../../src/torture/faults.js'
-import { type Call, History, type Hold, type Period } from '../../../src/torture/history.js'
-import { FAULTS } from '../../../src/torture/names.js'
-import { judge } from '../../../src/torture/result.js'
+import { violationsSoFar } from '../../../src/verification/torture/checks.js'
+import { defaultFaults } from '../../../src/verification/torture/faults.js'
+import { type Call, History, type Hold, type Period } from '../../../src/verification/torture/history.js'
+import { FAULTS } from '../../../src/verification/torture/names.js'
+import { judge } from '../../../src/verification/torture/result.js'
 
 const range = (length: number) => Array.from({ length }, (_, index) => index)
 const hold = (

@@ -14,8 +14,8 @@ import { ADAPTERS } from '../../../src/connect/store-url.js'
 import { ACQUIRE_OPTIONS } from '../../../src/core/options.js'
 import { createLeases } from '../../../src/leases.js'
 import { memoryStore } from '../../../src/stores/memory.js'
-import { History } from '../../../src/torture/history.js'
-import { LAUNCH_KINDS } from '../../../src/torture/names.js'
+import { History } from '../../../src/verification/torture/history.js'
+import { LAUNCH_KINDS } from '../../../src/verification/torture/names.js'
 import { storeFactories, UNKNOWN, validOptions } from '../../support/core/store-factories.js'
 
 /** These are only parsed. */

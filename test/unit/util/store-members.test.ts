@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { faultyStore } from '../../../src/faults/faulty-store.js'
 import type { Store } from '../../../src/store.js'
 import { observedStore } from '../../../src/stores/observed.js'
 import { MEMBERS } from '../../../src/util/store-members.js'
+import { faultyStore } from '../../../src/verification/faults/faulty-store.js'
 
 const ALL = Object.keys(MEMBERS)
 const REQUIRED = ['name', 'traits', 'acquire', 'renew', 'release', 'inspect', 'probe', 'close']

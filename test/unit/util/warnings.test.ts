@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { faultyStore } from '../../../src/faults/index.js'
 import { createLeases, type LeaseWarning, type Store } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { observedStore } from '../../../src/stores/observed.js'
 import { StoreWarnings } from '../../../src/util/warnings.js'
+import { faultyStore } from '../../../src/verification/faults/index.js'
 
 function fixture() {
   const { warn, subscribe } = new StoreWarnings()

@@ -1,6 +1,7 @@
 /** Renders a run as one HTML file that needs no network. `page.js` draws the charts. */
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
+import { formatDuration } from '../../../util/format-duration.js'
 import {
   CHECKS,
   type History,
@@ -11,11 +12,10 @@ import {
   THREAD_CHECKS,
   WORKERS,
   workerName,
-} from '../../../torture/history.js'
-import { ALL_WORKLOADS } from '../../../torture/names.js'
-import { failoverMs, type Summary } from '../../../torture/result.js'
-import { LEADER_KEY } from '../../../torture/worker/protocol.js'
-import { formatDuration } from '../../../util/format-duration.js'
+} from '../../../verification/torture/history.js'
+import { ALL_WORKLOADS } from '../../../verification/torture/names.js'
+import { failoverMs, type Summary } from '../../../verification/torture/result.js'
+import { LEADER_KEY } from '../../../verification/torture/worker/protocol.js'
 import { REPORT_ASSETS } from '../../programs.js'
 import { describeRules, PERIOD_COLUMNS, periodRows } from '../service-summary.js'
 import { caveats, describeRun, describeVerdict, FAULT_COLUMNS, faultRows, notes, plural } from '../summary.js'

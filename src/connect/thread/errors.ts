@@ -1,0 +1,49 @@
+/** Sends errors between threads. Structured cloning alone loses their classes and properties. */
+import { LeaseError, StoreError, StoreUnsafeError } from '../../errors.js'
+import { isPermanent, markPermanent } from '../../util/permanent-error.js'
+
+/** Subclasses come first. An error of any other class arrives as its nearest base class. */
+const CLASSES = [StoreError, StoreUnsafeError, LeaseError, AggregateError, TypeError, RangeError, Error]
+/** Causes can form a cycle. */
+const MAX_DEPTH = 6
+
+export interface EncodedError {
+  /** The position in `CLASSES`. */
+  readonly kind: number
+  readonly message: string
+  readonly stack: string | undefined
+  /** `name`, `code`, `effect` and every other property that is not an object. */
+  readonly fields: object
+  readonly isPermanent: boolean
+  readonly cause: EncodedError | undefined
+  readonly errors: readonly EncodedError[] | undefined
+}
+
+export function encodeError(thrown: unknown, depth = MAX_DEPTH): EncodedError {
+  const error: Error & { errors?: unknown } = thrown instanceof Error ? thrown : new Error(String(thrown))
+  const { name, message, stack, cause, errors } = error
+  const fields = Object.entries({ ...error, name }).filter(([, value]) =>
+    ['string', 'number', 'bigint', 'boolean'].includes(typeof value),
+  )
+  return {
+    kind: CLASSES.findIndex((each) => error instanceof each),
+    message,
+    stack,
+    fields: Object.fromEntries(fields),
+    isPermanent: isPermanent(error),
+    cause: depth > 0 && cause !== undefined ? encodeError(cause, depth - 1) : undefined,
+    errors: Array.isArray(errors)
+      ? errors.flatMap((each) => (depth > 0 ? encodeError(each, depth - 1) : []))
+      : undefined,
+  }
+}
+
+export function decodeError({ kind, message, stack, fields, isPermanent, cause, errors }: EncodedError): Error {
+  const error: Error = Reflect.construct(
+    Error,
+    [message, cause && { cause: decodeError(cause) }],
+    CLASSES[kind] ?? Error,
+  )
+  Object.assign(error, fields, { stack }, errors && { errors: errors.map(decodeError) })
+  return isPermanent ? markPermanent(error) : error
+}

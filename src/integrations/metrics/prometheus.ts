@@ -1,0 +1,71 @@
+import type { Leases } from '../../leases.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
+import * as check from '../../util/validate.js'
+import { jobsOf } from './job-table.js'
+import { ignoresCollect, isRegistry, loadPromClient, type PrometheusRegistry } from './prom-client.js'
+import { RegistryMetrics } from './registry-metrics.js'
+
+export interface PrometheusOptions {
+  /**
+   * Adds a `key` label to every metric, with the value that this function returns. Map keys to a few groups, as in
+   * `(key) => key.split(':')[0]`: each distinct value creates about 70 time series that last until the process exits.
+   * By default there is no `key` label.
+   */
+  readonly keyLabel?: (key: string) => string
+}
+
+const metricsByRegistry = new WeakMap<PrometheusRegistry, RegistryMetrics>()
+
+/**
+ * Reports lease metrics to a `prom-client` registry, by default the global one. If several `Leases` share a registry,
+ * their values are summed. Registering the same instance twice has no effect.
+ * @returns A function that stops reporting. Recorded values are kept.
+ * @throws {LeaseError} `ERR_LEASE_UNSUPPORTED` if prom-client is not installed or the metric names are already in use.
+ * @example
+ * ```ts
+ * import { createLeases } from 'holdfast'
+ * import { memoryStore } from 'holdfast/memory'
+ * import { prometheus } from 'holdfast/metrics'
+ * import { register } from 'prom-client'
+ *
+ * const leases = createLeases(memoryStore())
+ * prometheus(leases, register)
+ * console.log(await register.metrics())
+ * ```
+ */
+export function prometheus(
+  leases: Leases,
+  register?: PrometheusRegistry,
+  options: AllowUndefined<PrometheusOptions> = {},
+): () => void {
+  const { keyLabel } = options
+  validateArguments(leases, register, keyLabel)
+  const client = loadPromClient()
+  if (ignoresCollect(client))
+    jobsOf(leases)?.host.settings.warn(
+      'HOLDFAST_OLD_PROM_CLIENT',
+      "prom-client is older than version 13, so holdfast's gauges are never set: npm install prom-client@15",
+    )
+  const registry = register ?? client.register
+  let metrics = metricsByRegistry.get(registry)
+  if (!metrics?.isRegisteredIn(registry)) {
+    metrics = new RegistryMetrics(client, registry, keyLabel !== undefined)
+    metricsByRegistry.set(registry, metrics)
+  }
+  if (metrics.hasKeyLabel !== (keyLabel !== undefined)) {
+    throw new TypeError(
+      'keyLabel must be set for all Leases that share a registry or for none, because a metric has fixed label names',
+    )
+  }
+  return metrics.attach(leases, keyLabel)
+}
+
+function validateArguments(leases: unknown, register: unknown, keyLabel: unknown): void {
+  check.leases(leases, ['observe', 'heldKeys'])
+  if (register !== undefined && !isRegistry(register)) {
+    throw new TypeError(`register must be a prom-client Registry, but got ${typeof register}`)
+  }
+  if (keyLabel !== undefined && typeof keyLabel !== 'function') {
+    throw new TypeError(`keyLabel must be a function that maps a key to a string, but got ${typeof keyLabel}`)
+  }
+}

@@ -1,0 +1,71 @@
+/** OpenTelemetry metrics and spans for leases. See `docs/reference/monitoring.md`. */
+
+import { SET_TRACER } from '../../core/tracing.js'
+import type { Leases } from '../../leases.js'
+import { suppressStoreTraces } from '../../runtime/untraced.js'
+import type { AllowUndefined } from '../../util/allow-undefined.js'
+import * as check from '../../util/validate.js'
+import { loadApi, type Meter, type Tracer } from './api.js'
+import { reportMetrics } from './instruments.js'
+import { createTracer } from './spans.js'
+
+export interface OpenTelemetryOptions {
+  /** Default: a meter of the global provider, even if that is registered later. */
+  readonly meter?: Meter
+  /** Default: a tracer of the global provider, even if that is registered later. */
+  readonly tracer?: Tracer
+  /** Adds a `key` attribute to every metric. Map keys to a few groups, since each value adds series. Default: none. */
+  readonly keyLabel?: (key: string) => string
+}
+
+const stops = new WeakMap<Leases, () => void>()
+
+/**
+ * Reports lease metrics, and spans for waiting and holding, to OpenTelemetry. Spans that the work of `run()` starts are
+ * children of the hold span, and the stores' own requests are no longer traced. A second call for the same instance
+ * replaces the first.
+ * @returns A function that stops reporting. Spans that have started still end.
+ * @throws {LeaseError} `ERR_LEASE_UNSUPPORTED` if `@opentelemetry/api` is not installed, or is older than 1.3.
+ * @example
+ * ```ts
+ * import { createLeases } from 'holdfast'
+ * import { memoryStore } from 'holdfast/memory'
+ * import { openTelemetry } from 'holdfast/opentelemetry'
+ *
+ * await using leases = createLeases(memoryStore())
+ * openTelemetry(leases)
+ * await leases.run('report', () => console.log('traced'))
+ * ```
+ */
+export function openTelemetry(leases: Leases, options: AllowUndefined<OpenTelemetryOptions> = {}): () => void {
+  validateArguments(leases, options)
+  const api = loadApi()
+  const stopMetrics = reportMetrics(api, leases, options.meter, options.keyLabel)
+  stops.get(leases)?.()
+  leases[SET_TRACER](createTracer(api, options.tracer))
+  const stopSuppressing = suppressStoreTraces({
+    // An instrumentation carries the context through a pool's queue only if the context has a span.
+    active: () => api.trace.setSpanContext(api.context.active(), api.INVALID_SPAN_CONTEXT),
+    with: (context, work) => api.context.with(context, work),
+  })
+  const stop = () => {
+    if (stops.get(leases) !== stop) return
+    stops.delete(leases)
+    stopMetrics()
+    stopSuppressing()
+    leases[SET_TRACER](undefined)
+  }
+  stops.set(leases, stop)
+  return stop
+}
+
+function validateArguments(leases: Leases, options: AllowUndefined<OpenTelemetryOptions>): void {
+  check.leases(leases, [SET_TRACER])
+  check.knownOptions('openTelemetry', options, ['meter', 'tracer', 'keyLabel'])
+  const { meter, tracer, keyLabel } = options
+  if (meter !== undefined && typeof meter?.createHistogram !== 'function')
+    throw new TypeError("meter must be an OpenTelemetry Meter, such as provider.getMeter('holdfast')")
+  if (tracer !== undefined && typeof tracer?.startSpan !== 'function')
+    throw new TypeError("tracer must be an OpenTelemetry Tracer, such as provider.getTracer('holdfast')")
+  if (keyLabel !== undefined) check.callable('keyLabel', keyLabel)
+}

@@ -1,0 +1,15 @@
+import type { Store } from '../../store.js'
+import type { CheckContext } from './context.js'
+import type { Harness } from './harness.js'
+
+/**
+ * Tests one property of a store. If a precondition does not hold (a lease did not expire, for example), the check ends
+ * without failing, because another check covers that property.
+ */
+export interface Check {
+  /** Public API: harnesses skip checks by name, so a name must never change. */
+  readonly name: string
+  /** Returns whether the check applies, given the store's traits and the harness. Default: always. */
+  readonly applies?: (store: Store, harness: Harness) => boolean
+  readonly run: (context: CheckContext) => Promise<void>
+}

@@ -1,0 +1,111 @@
+import assert from 'node:assert/strict'
+import { createLeases, type Leases } from '../../../leases.js'
+import { sleep } from '../../../runtime/environment.js'
+import type { Key, Store } from '../../../store.js'
+import { observedStore } from '../../../stores/observed.js'
+import type { Check } from '../check.js'
+import { type CheckContext, InconclusiveError } from '../context.js'
+
+const CLIENTS = 4
+/** A queued waiter otherwise polls only often enough to keep its entry, which takes seconds with a long TTL. */
+const MAX_POLL_MS = 200
+
+export const contentionChecks: readonly Check[] = [
+  {
+    name: 'contention: of many attempts at once exactly one is granted',
+    async run(context) {
+      const stores = await openSeveral(context)
+      for (let round = 0; round < 10; round++) {
+        const key = context.key()
+        assert.equal(await countGrants(context, stores, key), 1, 'exactly one concurrent attempt must be granted')
+      }
+    },
+  },
+  {
+    name: 'contention: at the moment of expiry at most one attempt is granted (B150)',
+    async run(context) {
+      const stores = await openSeveral(context)
+      const [first] = stores as [Store]
+      for (let round = 0; round < 2; round++) {
+        const hold = await context.holdBriefly(first, context.key())
+        await context.wait(hold.grantedTtlMs - 5)
+        const { clock } = context.environment
+        const winnerExpiresAt = clock.now() + context.longTtlMs
+        let grants = 0
+        for (let attempt = 0; attempt < 10; attempt++) {
+          grants += await countGrants(context, stores, hold.key)
+          await context.wait(2)
+        }
+        const message = `${grants} claims were granted after one lease expired`
+        const lateByMs = clock.now() - winnerExpiresAt
+        if (grants > 1 && lateByMs >= 0) throw new InconclusiveError(lateByMs, new Error(message))
+        assert.ok(grants <= 1, message)
+      }
+    },
+  },
+  {
+    name: 'contention: many waiters are all served, one at a time',
+    async run(context) {
+      await serve(context, await openSeveral(context), 24)
+    },
+  },
+  {
+    name: 'contention: many waiters are all served without any hint',
+    applies: (store) => store.watch !== undefined,
+    async run(context) {
+      const stores = await openSeveral(context)
+      await serve(context, stores.map(withoutWatch), 8)
+    },
+  },
+]
+
+async function openSeveral(context: CheckContext): Promise<Store[]> {
+  return Promise.all(Array.from({ length: CLIENTS }, () => context.open()))
+}
+
+/** Sends four concurrent claims through each client, and returns how many were granted. */
+async function countGrants(context: CheckContext, stores: readonly Store[], key: Key): Promise<number> {
+  const clients = [...stores, ...stores, ...stores, ...stores]
+  // With a short TTL, a stall could let the first lease expire and a second be granted.
+  const ttlMs = context.longTtlMs
+  const outcomes = await Promise.all(clients.map((store) => store.acquire(context.claim(key, { ttlMs }), context.call)))
+  return outcomes.filter(({ kind }) => kind === 'granted').length
+}
+
+/** Runs competing `leases.run()` calls over the clients, and asserts that all complete without overlap. */
+async function serve(context: CheckContext, stores: readonly Store[], waiters: number): Promise<void> {
+  const { environment } = context
+  const { namespace, name } = context.key()
+  const ttlMs = context.longTtlMs
+  const leases = stores.map((store) => createLeases(store, { namespace, ttlMs, environment }))
+  let inside = 0
+  let served = 0
+  const work = async (): Promise<void> => {
+    inside++
+    assert.equal(inside, 1, 'two callers hold the key at once')
+    await sleep(environment.clock, 1, { keepAlive: true })
+    inside--
+    served++
+  }
+  const all = Array.from({ length: waiters }, (_, i) =>
+    (leases[i % leases.length] as Leases).run(name, { waitMs: Math.max(60_000, 12 * ttlMs) }, work),
+  )
+  const results = await context.during(Promise.allSettled(all))
+  await context.during(Promise.all(leases.map((each) => each.close())))
+  const failure = results.find((result) => result.status === 'rejected')
+  if (failure) throw failure.reason
+  assert.equal(served, waiters)
+}
+
+function withoutWatch(store: Store): Store {
+  const plain = observedStore(store, () => {})
+  delete plain.watch
+  return {
+    ...plain,
+    async acquire(claim, call) {
+      const outcome = await plain.acquire(claim, call)
+      if (outcome.kind !== 'held' || !outcome.queued) return outcome
+      return { ...outcome, retryAfterMs: Math.min(outcome.retryAfterMs ?? MAX_POLL_MS, MAX_POLL_MS) }
+    },
+  }
+}

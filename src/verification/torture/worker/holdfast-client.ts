@@ -1,0 +1,80 @@
+/** The workloads, written against holdfast's public API. Each uses its own name as the key. */
+import { openMembers } from '../../../connect/open.js'
+import { parseStoreUrl } from '../../../connect/store-url.js'
+import { threadStore } from '../../../connect/thread/connect.js'
+import { LeaseError } from '../../../errors.js'
+import { createLeases, type Leases } from '../../../leases.js'
+import { slotKeys } from '../../../patterns/shared-keys.js'
+import { systemEnvironment } from '../../../runtime/environment.js'
+import type { Store } from '../../../store.js'
+import { deferred } from '../../../util/async.js'
+import type { Workload } from '../names.js'
+import { Replica } from './job.js'
+import { type LockClient, SEMAPHORE_LIMIT, type Section, type Side, type WorkerConfig } from './protocol.js'
+import { reportStoreError } from './serve.js'
+import { RETAIN_MS, serviceOf } from './service.js'
+
+const SLOT_MS = 250
+
+type Attempt = (leases: Leases, section: Section, signal: AbortSignal, side: Side) => Promise<unknown>
+
+const ATTEMPTS: Record<Exclude<Workload, 'schedule'>, Attempt> = {
+  lease: (leases, section, signal) => leases.run('lease', { signal }, section),
+
+  /** Serves one term, because a candidate backs off after a series of short ones. */
+  async election(leases, section, signal) {
+    const { promise, resolve } = deferred()
+    signal.addEventListener('abort', resolve)
+    const election = leases.elect('election', (lease) => section(lease).then(resolve))
+    await promise
+    signal.removeEventListener('abort', resolve)
+    await election.stop()
+  },
+
+  /** Waits for the key, so that a successor often arrives with the slot that the disturbed holder began. */
+  once(leases, section, signal) {
+    const slot = Math.floor(systemEnvironment().clock.wall() / SLOT_MS) * SLOT_MS
+    const options = { slot: new Date(slot), retainMs: RETAIN_MS, waitMs: Infinity, signal }
+    return leases.once('once', options, (lease) => section(lease, slot))
+  },
+
+  semaphore: (leases, section, signal) =>
+    leases.semaphore('semaphore', { limit: SEMAPHORE_LIMIT }).run({ signal }, section),
+
+  'read-write': (leases, section, signal, side) => leases.readWrite('read-write')[side].run({ signal }, section),
+}
+
+type StoreConfig = Pick<WorkerConfig, 'urls' | 'ttlMs' | 'isService' | 'maxBlockedMs'>
+
+export function openWorkerStore({ urls, ttlMs, isService, maxBlockedMs }: StoreConfig): Promise<Store> {
+  const members = urls.map(parseStoreUrl).filter((member) => member.kind !== 'refuse')
+  const timeout = isService ? {} : { memberTimeoutMs: Math.floor(ttlMs / 5) }
+  const quorum = { allowFewer: true, ...timeout }
+  if (maxBlockedMs) return threadStore({ members, quorum, maxBlockedMs })
+  return openMembers(members, { trustRestart: false }, quorum)
+}
+
+export function holdfastClient(store: Store, config: WorkerConfig): LockClient {
+  const { namespace, label, ttlMs, isService, jobPeriodMs } = config
+  // With such a short TTL, the default timeouts would be too tight for a busy machine.
+  const timeout = isService ? {} : { callTimeoutMs: Math.floor(ttlMs / 2) }
+  const leases = createLeases(store, { namespace, label, ttlMs, ...timeout, onWarning() {} })
+  leases.observe((event) => {
+    if ('error' in event && event.error) reportStoreError(event.error)
+  })
+  const replica = jobPeriodMs ? new Replica(leases, jobPeriodMs) : undefined
+  return {
+    attempt: async (workload, section, signal, side) =>
+      workload === 'schedule' ? replica?.run(section, signal) : ATTEMPTS[workload](leases, section, signal, side),
+    isExpected: (error) => error instanceof LeaseError,
+    async isLocked(key) {
+      const keys = key === 'read-write' ? [key, ...slotKeys(key)] : [key]
+      return (await Promise.all(keys.map((each) => leases.inspect(each)))).some((holding) => holding !== null)
+    },
+    serve: serviceOf(leases, label),
+    async close() {
+      await replica?.retire()
+      await leases.close()
+    },
+  }
+}
