@@ -29,14 +29,13 @@ import {
   type AcquireOptions,
   type AcquireRequest,
   type LeasesOptions,
-  OptionsResolver,
-  resolveSettings,
   type Settings,
   TRY_OPTIONS,
   type TryAcquireOptions,
 } from './core/options.js'
 import { EXCLUSIVE_RUNNER, ReentrantRunner } from './core/reentrancy.js'
 import { Registry } from './core/registry.js'
+import { OptionsResolver, resolveSettings } from './core/resolve-options.js'
 import { pollBounds } from './core/retry-scheduler.js'
 import type { Work } from './core/run.js'
 import { callStore } from './core/store-call.js'

@@ -1,16 +1,22 @@
+/**
+ * Declares the options of `createLeases()` and of a lease. Each public interface is followed by a table with the
+ * default and the check of every member, and a member without a row does not compile. `resolve-options.ts` applies the
+ * tables.
+ */
 import type { AsyncResource } from 'node:async_hooks'
 import { hostname } from 'node:os'
 import { type Environment, systemEnvironment } from '../runtime/environment.js'
-import type { Life, Store, StoreTraits, WarningListener } from '../store.js'
-import type { AllowUndefined } from '../util/allow-undefined.js'
-import { forAudience, formatMs, optionMs, optionName } from '../util/message-style.js'
-import { applyTable, duration, OFF_BY_DEFAULT, type OptionTable, text } from '../util/option-table.js'
-import { STORES_WITH } from '../util/stores-with.js'
+import type { Life, WarningListener } from '../store.js'
+import { duration, OFF_BY_DEFAULT, type OptionTable, type Resolved, text } from '../util/option-table.js'
 import * as check from '../util/validate.js'
-import { createWarn, type Warn } from '../util/warnings.js'
-import { deadlineOf } from './deadline.js'
+import type { Warn } from '../util/warnings.js'
 import type { Observe, Observers } from './events.js'
-import { checkTtl, describeLongTtl, type SplitTtl, splitTtl } from './long-ttl.js'
+import type { SplitTtl } from './long-ttl.js'
+
+/** The longest delay of a Node.js timer. Longer timers fire immediately. */
+export const MAX_MS = 2 ** 31 - 1
+/** Fencing tokens must fit a signed 64-bit column, so the floor has to leave room for later tokens. */
+export const MAX_FENCE_FLOOR = 2n ** 62n
 
 /** The options of `createLeases`. Invalid values and combinations throw. */
 export interface LeasesOptions {
@@ -54,32 +60,6 @@ export interface LeasesOptions {
   readonly environment?: Environment
 }
 
-/** The options of a single acquisition. */
-export interface TryAcquireOptions {
-  /** Overrides the `ttlMs` given to `createLeases`. */
-  readonly ttlMs?: number
-  /** Cancels the acquisition, which then rejects with `signal.reason`. */
-  readonly signal?: AbortSignal
-  /** Overrides the `label` given to `createLeases`. */
-  readonly label?: string
-  /** Whether to renew the lease automatically. If `false`, call `lease.renew()`. Default `true`. */
-  readonly heartbeat?: boolean
-  /** Keeps the key locked for at least this long, even if the holder releases it or dies earlier. Default 0. */
-  readonly minHoldMs?: number
-  /** Ends the lease with reason `max-hold` after this long. Default: no limit. */
-  readonly maxHoldMs?: number
-  /**
-   * The processes whose exit frees the lease early, on stores that can detect it. Default: this process. If child
-   * processes can continue the work after this one dies, list them too or use `outlives-process`.
-   */
-  readonly life?: Life
-}
-
-export interface AcquireOptions extends TryAcquireOptions {
-  /** How long to wait for the lease. `0` does not wait for a holder. Default `Infinity`. */
-  readonly waitMs?: number
-}
-
 /** The default values of {@link LeasesOptions}. */
 export const DEFAULTS = {
   namespace: 'default',
@@ -99,12 +79,7 @@ export const DEFAULTS = {
   label: () => `${hostname()}:${process.pid}`,
 } as const
 
-/** The longest delay of a Node.js timer. Longer timers fire immediately. */
-export const MAX_MS = 2 ** 31 - 1
-/** Fencing tokens must fit a signed 64-bit column, so the floor has to leave room for later tokens. */
-export const MAX_FENCE_FLOOR = 2n ** 62n
-
-const RULES = {
+export const LEASES_RULES = {
   namespace: { default: DEFAULTS.namespace, check: text(255) },
   ttlMs: { default: DEFAULTS.ttlMs, check: duration(1, MAX_MS) },
   renewEveryMs: { check: duration(1, MAX_MS) },
@@ -126,43 +101,72 @@ const RULES = {
   environment: { default: systemEnvironment, check: check.environment },
 } satisfies OptionTable<LeasesOptions>
 
-export const LEASES_OPTIONS: string[] = Object.keys(RULES)
-/** The options of the built-in stores, which are easily passed to `createLeases`. A test keeps the list complete. */
-const STORE_OPTIONS = `allowEviction allowFewer allowLocalMembers auth caFile collection connectTimeoutMs database
-  endpoints fencing hashTag kubeConfig kubernetesNamespace location maxClockSkewMs maxConnections maxSessionBytes
-  maxTtlMs memberTimeoutMs partitionKey path plainKey pooler prefix prepare prunePlainNames schema server serverChecks
-  servers sessionTimeoutMs sortKey table tls tokenFile trustRestart ttlAttribute waitReplicas`.split(/\s+/)
-export const TRY_OPTIONS = ['ttlMs', 'signal', 'label', 'heartbeat', 'minHoldMs', 'maxHoldMs', 'life']
-export const ACQUIRE_OPTIONS = [...TRY_OPTIONS, 'waitMs']
-const THIS_PROCESS: Life = { pids: [process.pid] }
+/** The options of a single acquisition. */
+export interface TryAcquireOptions {
+  /** Overrides the `ttlMs` given to `createLeases`. */
+  readonly ttlMs?: number
+  /** Cancels the acquisition, which then rejects with `signal.reason`. */
+  readonly signal?: AbortSignal
+  /** Overrides the `label` given to `createLeases`. */
+  readonly label?: string
+  /** Whether to renew the lease automatically. If `false`, call `lease.renew()`. Default `true`. */
+  readonly heartbeat?: boolean
+  /** Keeps the key locked for at least this long, even if the holder releases it or dies earlier. Default 0. */
+  readonly minHoldMs?: number
+  /** Ends the lease with reason `max-hold` after this long. Default: no limit. */
+  readonly maxHoldMs?: number
+  /**
+   * The processes whose exit frees the lease early, on stores that can detect it. Default: this process. If child
+   * processes can continue the work after this one dies, list them too or use `outlives-process`.
+   */
+  readonly life?: Life
+}
+
+/** The options that acquisitions can share. `signal` and `label` usually differ for every call. */
+export type SharedOptions = Omit<TryAcquireOptions, 'signal' | 'label'>
+
+/** A row makes the methods that acquire a lease accept the option, and adds it to `ResolvedAcquireOptions`. */
+export const LEASE_RULES = {
+  ttlMs: { check: duration(1, MAX_MS) },
+  heartbeat: { default: true, check: checkHeartbeat },
+  minHoldMs: { default: 0, check: duration(0, MAX_MS) },
+  maxHoldMs: { check: duration(1, MAX_MS) },
+  life: { default: { pids: [process.pid] }, check: check.life },
+} satisfies OptionTable<SharedOptions>
+
+function checkHeartbeat(name: string, value: unknown): void {
+  if (value === 'thread')
+    throw new TypeError("heartbeat must be true or false here. For a thread, use connect(url, { heartbeat: 'thread' })")
+  check.boolean(name, value)
+}
+
+export interface AcquireOptions extends TryAcquireOptions {
+  /** How long to wait for the lease. `0` does not wait for a holder. Default `Infinity`. */
+  readonly waitMs?: number
+}
+
+export const LEASES_OPTIONS: string[] = Object.keys(LEASES_RULES)
+export const TRY_OPTIONS: string[] = [...Object.keys(LEASE_RULES), 'signal', 'label']
+export const ACQUIRE_OPTIONS: string[] = [...TRY_OPTIONS, 'waitMs']
+/** The lease options of `elect()` and `schedule()`, which decide for themselves how to wait, and always renew. */
+export const MANAGED_OPTIONS: string[] = TRY_OPTIONS.filter((name) => name !== 'heartbeat')
 
 /** Validated {@link LeasesOptions} with the defaults applied. */
-export interface Settings {
-  readonly namespace: string
-  readonly ttlMs: number
+export interface Settings
+  extends Omit<Resolved<LeasesOptions, typeof LEASES_RULES>, 'observe' | 'onWarning' | 'reentrant'> {
   readonly renewEveryMs: number
   readonly callTimeoutMs: number
-  readonly driftRatio: number
-  readonly marginMs: number
-  readonly lockDelayMs: number
-  readonly fenceFloor: bigint
-  readonly fenceScope: string
-  readonly label: string
-  readonly waitForStore: boolean
-  readonly maxRunningJobs?: number | undefined
   readonly observers: Observers
   readonly warn: Warn
-  readonly environment: Environment
 }
 
 /** The settings of a `Leases`, combined with the options that shape one lease. A long TTL has been split. */
-export interface ResolvedAcquireOptions extends Settings, SplitTtl {
+export interface ResolvedAcquireOptions
+  extends Settings,
+    SplitTtl,
+    Omit<Resolved<SharedOptions, typeof LEASE_RULES>, 'ttlMs'> {
   /** The TTL before it was split. */
   readonly requestedTtlMs: number
-  readonly heartbeat: boolean
-  readonly minHoldMs: number
-  readonly maxHoldMs: number | undefined
-  readonly life: Life
 }
 
 /** The validated options of one acquisition. `options` is shared between acquisitions; the rest tends to vary. */
@@ -187,178 +191,20 @@ export interface AcquireRequest {
   readonly onBehind?: () => void
 }
 
-export function resolveSettings(store: Store, options: AllowUndefined<LeasesOptions>, observers: Observers): Settings {
-  check.store('store', store)
-  for (const name of ['maxCalls', 'maxRenewals', 'maxWaitersPerKey', 'maxPollMs', 'awaitLocalHolderMs'] as const)
-    check.integer(`store.tuning.${name}`, store.tuning?.[name] ?? 1, [1, Number.MAX_SAFE_INTEGER])
-  const { observe, onWarning, reentrant, ...given } = applyTable('createLeases', options, RULES, (name) =>
-    name === 'heartbeat' || name === 'maxBlockedMs' ? 'The heartbeat thread needs connect()' : describeMisplaced(name),
-  )
-  const settings: Settings = {
-    ...given,
-    renewEveryMs: given.renewEveryMs ?? DEFAULTS.renewEveryMs(given.ttlMs),
-    callTimeoutMs: given.callTimeoutMs ?? DEFAULTS.callTimeoutMs(given.ttlMs),
-    observers,
-    warn: createWarn(store, onWarning),
-  }
-  resolveTiming(settings, options, store, true)
-  return Object.freeze(settings)
-}
-
 /** Rejects unknown options of a `Leases` method, and says where an option of the instance or the store belongs. */
 export function checkCallOptions(method: string, options: unknown, names: readonly string[]): void {
   if (typeof options === 'number')
     throw new TypeError(
       `options of ${method} must be an object, but got ${options}. For a TTL, pass { ttlMs: ${options} }`,
     )
-  check.knownOptions(method, options, names, describeMisplaced)
+  check.knownOptions(method, options, names, describeUnknownOption)
 }
 
-function describeMisplaced(name: string): string | undefined {
-  if (STORE_OPTIONS.includes(name))
-    return 'It is an option of the store: pass it to the function that creates the store, or set it in the store URL'
+export function describeUnknownOption(name: string, valid: readonly string[]): string {
   if (LEASES_OPTIONS.includes(name) && !ACQUIRE_OPTIONS.includes(name))
     return 'It is an option of the Leases instance: pass it to createLeases() or connect()'
-  return undefined
-}
-
-/** `try` is used by `tryAcquire()`, and `wait` by `acquire()` and `run()`. */
-export type AcquireMode = 'try' | 'wait'
-
-type LeaseShape = {
-  readonly [name in 'ttlMs' | 'heartbeat' | 'minHoldMs' | 'maxHoldMs' | 'life']: AcquireOptions[name]
-}
-
-const MAX_CACHED_SHAPES = 16
-
-/** Validates the options of each acquisition, and caches the expensive part for recent combinations. */
-export class OptionsResolver {
-  readonly #store: Store
-  readonly #settings: Settings
-  readonly #base: AllowUndefined<LeasesOptions>
-  readonly #defaults: { [mode in AcquireMode]?: AcquireRequest } = {}
-  readonly #cache: { readonly shape: LeaseShape; readonly resolved: ResolvedAcquireOptions }[] = []
-
-  constructor(store: Store, settings: Settings, base: AllowUndefined<LeasesOptions>) {
-    this.#store = store
-    this.#settings = settings
-    this.#base = { ...base }
-  }
-
-  resolve(mode: AcquireMode, given?: AllowUndefined<AcquireOptions>, method?: string): AcquireRequest {
-    if (given !== undefined) return this.#resolve(mode, given, method)
-    this.#defaults[mode] ??= this.#resolve(mode, {})
-    return this.#defaults[mode]
-  }
-
-  #resolve(mode: AcquireMode, given: AllowUndefined<AcquireOptions>, method?: string): AcquireRequest {
-    const waits = mode === 'wait'
-    checkCallOptions(method ?? (waits ? 'acquire' : 'tryAcquire'), given, waits ? ACQUIRE_OPTIONS : TRY_OPTIONS)
-    const { signal, label } = given
-    const waitMs = waits ? orDefault(given.waitMs, Number.POSITIVE_INFINITY) : 0
-    if (label !== undefined) check.text('label', label, 255)
-    if (waitMs !== Number.POSITIVE_INFINITY) check.duration('waitMs', waitMs, MAX_MS, 0, ', or Infinity')
-    if (signal !== undefined) check.abortSignal('signal', signal)
-    return { options: this.#resolveShape(given), waitMs, signal, label: label ?? this.#settings.label }
-  }
-
-  #resolveShape({
-    ttlMs,
-    heartbeat,
-    minHoldMs,
-    maxHoldMs,
-    life,
-  }: AllowUndefined<AcquireOptions>): ResolvedAcquireOptions {
-    for (const { shape, resolved } of this.#cache) {
-      const hasSameTimes = shape.ttlMs === ttlMs && shape.minHoldMs === minHoldMs && shape.maxHoldMs === maxHoldMs
-      if (hasSameTimes && shape.heartbeat === heartbeat && shape.life === life) return resolved
-    }
-    const shape = { ttlMs, heartbeat, minHoldMs, maxHoldMs, life }
-    const resolved = resolveAcquireOptions(this.#store, this.#settings, shape, this.#base)
-    // The caller can modify a list of process IDs, so it is validated every time.
-    if (typeof life !== 'object') this.#cache.push({ shape, resolved })
-    if (this.#cache.length > MAX_CACHED_SHAPES) this.#cache.shift()
-    return resolved
-  }
-}
-
-function resolveAcquireOptions(
-  store: Store,
-  settings: Settings,
-  options: LeaseShape,
-  base: AllowUndefined<LeasesOptions>,
-): ResolvedAcquireOptions {
-  const ttlMs = orDefault(options.ttlMs, settings.ttlMs)
-  check.positiveDuration('ttlMs', ttlMs, MAX_MS)
-  const resolved = {
-    ...settings,
-    ttlMs,
-    requestedTtlMs: ttlMs,
-    heartbeat: orDefault(options.heartbeat, true),
-    minHoldMs: orDefault(options.minHoldMs, 0),
-    maxHoldMs: options.maxHoldMs,
-    life: orDefault(options.life, THIS_PROCESS),
-  }
-  if ((resolved.heartbeat as unknown) === 'thread')
-    throw new TypeError("heartbeat must be true or false here. For a thread, use connect(url, { heartbeat: 'thread' })")
-  check.boolean('heartbeat', resolved.heartbeat)
-  check.duration('minHoldMs', resolved.minHoldMs, MAX_MS)
-  if (resolved.maxHoldMs !== undefined) check.positiveDuration('maxHoldMs', resolved.maxHoldMs, MAX_MS)
-  const timing = resolveTiming(resolved, base, store, resolved.heartbeat)
-  if (resolved.minHoldMs > 0) requireTrait(store, 'lockDelay', 'minHoldMs')
-  const life = resolveLife(store, resolved, resolved.life)
-  if (timing.ttlMs < ttlMs) settings.warn('HOLDFAST_LONG_TTL', describeLongTtl(ttlMs, timing, store))
-  return { ...resolved, ...timing, life }
-}
-
-/** Validates `life`. A lock delay or minimum hold overrides it, because both must outlast the holder's exit. */
-export function resolveLife(store: Store, { lockDelayMs, minHoldMs }: LifeLimits, life: Life): Life {
-  check.life('life', life)
-  if (life === 'outlives-process') requireTrait(store, 'detachable', 'life: "outlives-process"')
-  return lockDelayMs > 0 || minHoldMs > 0 ? 'outlives-process' : life
-}
-
-interface LifeLimits {
-  readonly lockDelayMs: number
-  readonly minHoldMs: number
-}
-
-/** Unlike `??`, passes `null` through, so that validation rejects it. */
-const orDefault = <T>(value: T | undefined, fallback: T): T => (value === undefined ? fallback : value)
-
-type Timing = SplitTtl & Pick<Settings, 'renewEveryMs' | 'callTimeoutMs'>
-
-/** Checks the settings against each other and the store, and derives the intervals that `given` does not set. */
-function resolveTiming(
-  settings: Settings,
-  given: AllowUndefined<LeasesOptions>,
-  store: Store,
-  heartbeat: boolean,
-): Timing {
-  if (settings.lockDelayMs > 0) requireTrait(store, 'lockDelay', 'lockDelayMs')
-  checkTtl(settings, store, heartbeat)
-  const { ttlMs, extraTtlMs } = splitTtl(settings, store.traits)
-  // An interval that was chosen for a long TTL would miss the earlier deadline.
-  const longestIntervalMs = ttlMs < settings.ttlMs ? DEFAULTS.renewEveryMs(ttlMs) : MAX_MS
-  const renewEveryMs = Math.min(given.renewEveryMs ?? DEFAULTS.renewEveryMs(ttlMs), longestIntervalMs)
-  const callTimeoutMs = given.callTimeoutMs ?? DEFAULTS.callTimeoutMs(ttlMs)
-  const validityMs = deadlineOf(0, ttlMs, settings)
-  if (renewEveryMs + callTimeoutMs >= validityMs) {
-    throw new RangeError(
-      'renewEveryMs + callTimeoutMs must be less than the validity period of the lease ' +
-        `(${formatMs(validityMs)} for a ${optionName('ttlMs')} of ${optionMs(settings.ttlMs)}), ` +
-        `but got ${optionMs(renewEveryMs)} + ${optionMs(callTimeoutMs)}`,
-    )
-  }
-  if (settings.fenceFloor > 0n) requireTrait(store, 'fenceFloor', 'fenceFloor')
-  return { ttlMs, extraTtlMs, renewEveryMs, callTimeoutMs }
-}
-
-function requireTrait(store: Store, trait: keyof StoreTraits, option: string): void {
-  if (store.traits[trait]) return
-  const advice =
-    trait !== 'fenceFloor' && store.traits.expiry === 'session'
-      ? `, because its locks end with their session; use ${forAudience(STORES_WITH.expiry)}`
-      : ''
-  throw new RangeError(`${optionName(option)} is not supported by ${store.name} (traits.${trait} is false)${advice}`)
+  return (
+    `Valid options: ${valid.join(', ')}. ` +
+    'If it is an option of the store, set it in the store URL, or pass it to the function that creates the store'
+  )
 }

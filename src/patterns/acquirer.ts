@@ -1,13 +1,8 @@
 import type { Refusal } from '../core/acquisition.js'
 import { leaseOrNull, leaseOrThrow, optionsAndWork } from '../core/host.js'
 import { Lease } from '../core/lease.js'
-import {
-  ACQUIRE_OPTIONS,
-  type AcquireMode,
-  type AcquireOptions,
-  TRY_OPTIONS,
-  type TryAcquireOptions,
-} from '../core/options.js'
+import { ACQUIRE_OPTIONS, type AcquireOptions, TRY_OPTIONS, type TryAcquireOptions } from '../core/options.js'
+import type { AcquireMode } from '../core/resolve-options.js'
 import { type RunnableLease, runWithLease, type Work } from '../core/run.js'
 import type { TryRunResult } from '../core/try-run.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'

@@ -25,9 +25,17 @@ export function applyTable<O extends object, T extends Record<string, Rule<unkno
   caller: string,
   options: O,
   table: T,
-  hintFor?: (name: string) => string | undefined,
+  hintFor?: (name: string, names: readonly string[]) => string | undefined,
 ): Resolved<O, T> {
   check.knownOptions(caller, options, Object.keys(table), hintFor)
+  return applyRules(options, table)
+}
+
+/** Like {@link applyTable}, but ignores the options that the table does not have. */
+export function applyRules<O extends object, T extends Record<string, Rule<unknown>>>(
+  options: O,
+  table: T,
+): Resolved<O, T> {
   const entries = Object.entries(table).map(([name, rule]) => {
     const value = options[name as keyof O]
     if (value === undefined) return [name, typeof rule.default === 'function' ? rule.default() : rule.default]

@@ -22,12 +22,12 @@ export function knownOptions(
   caller: string,
   options: unknown,
   names: readonly string[],
-  hintFor?: (name: string) => string | undefined,
+  hintFor?: (name: string, names: readonly string[]) => string | undefined,
 ): void {
   if (typeof options !== 'object' || options === null) throw typeError(`options of ${caller}`, 'an object', options)
   for (const name of Object.keys(options)) {
     if (names.includes(name)) continue
-    const hint = hintFor?.(name) ?? `Valid options: ${names.join(', ')}`
+    const hint = hintFor?.(name, names) ?? `Valid options: ${names.join(', ')}`
     throw new TypeError(`${caller}: unknown option ${JSON.stringify(name)}. ${hint}`)
   }
 }

@@ -1,4 +1,10 @@
-import { type AcquireRequest, checkCallOptions, MAX_MS, type TryAcquireOptions } from '../../core/options.js'
+import {
+  type AcquireRequest,
+  checkCallOptions,
+  MANAGED_OPTIONS,
+  MAX_MS,
+  type TryAcquireOptions,
+} from '../../core/options.js'
 import { LeaseError } from '../../errors.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { optionName } from '../../util/message-style.js'
@@ -59,9 +65,8 @@ export interface ScheduledRun {
   readonly triggered?: true
 }
 
-const OPTIONS = ['cron', 'timeZone', 'catchUpMs', 'retries', 'jitterMs', 'idlePollMs', 'onError', 'onAlert', 'signal']
-const LEASE_OPTIONS = ['ttlMs', 'label', 'minHoldMs', 'maxHoldMs', 'life']
-export const SCHEDULE_OPTIONS = [...OPTIONS, 'recordErrors', 'skipWhileRunning', ...LEASE_OPTIONS]
+const OPTIONS = ['cron', 'timeZone', 'catchUpMs', 'retries', 'jitterMs', 'idlePollMs', 'onError', 'onAlert']
+export const SCHEDULE_OPTIONS = [...OPTIONS, 'recordErrors', 'skipWhileRunning', ...MANAGED_OPTIONS]
 export const DEFAULT_CATCH_UP_MS = 3_600_000
 /** A punctual run also needs some time to take its lease. */
 export const MIN_CATCH_UP_MS = 1_000

@@ -2,7 +2,7 @@ import type { ActiveLease } from '../../core/active-lease.js'
 import { FailureStreak } from '../../core/failure-streak.js'
 import { acquire, leaseOrThrow, type PatternHost } from '../../core/host.js'
 import { releaseUnused } from '../../core/lease.js'
-import { type AcquireRequest, MAX_MS, type TryAcquireOptions } from '../../core/options.js'
+import { type AcquireRequest, MANAGED_OPTIONS, MAX_MS, type TryAcquireOptions } from '../../core/options.js'
 import type { Work } from '../../core/run.js'
 import { sleep, type Timer } from '../../runtime/environment.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
@@ -24,7 +24,7 @@ export interface ElectOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
   readonly onError?: (error: unknown) => void
 }
 
-export const ELECT_OPTIONS = ['drainMs', 'onError', 'signal', 'ttlMs', 'label', 'minHoldMs', 'maxHoldMs', 'life']
+export const ELECT_OPTIONS = ['drainMs', 'onError', ...MANAGED_OPTIONS]
 
 const DEFAULT_DRAIN_MS = 10_000
 /** The pause after resigning or losing the lease, in poll intervals. It lets a candidate that polls take over. */

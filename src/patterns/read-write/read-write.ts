@@ -1,5 +1,6 @@
 import type { PatternHost } from '../../core/host.js'
-import type { AcquireMode, AcquireOptions } from '../../core/options.js'
+import type { AcquireOptions } from '../../core/options.js'
+import type { AcquireMode } from '../../core/resolve-options.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import * as check from '../../util/validate.js'
 import { Acquirer } from '../acquirer.js'

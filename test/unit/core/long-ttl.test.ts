@@ -102,7 +102,10 @@ test('refusals name the maxTtlMs to set, and where to set it', async () => {
   assert.throws(() => setup({}, ttlLimits(30_000)), /and 30000 on memory.*maxTtlMs to 3600000/)
   assert.throws(() => setup({ lockDelayMs: 20_001 }), /maxTtlMs to 3620001/)
   assert.throws(() => setup({ ttlMs: 24 * HOUR + 1 }), /and 86400000 on memory.*cover the job$/)
-  assert.throws(() => setup({ maxTtlMs: HOUR } as LeasesOptions), /"maxTtlMs"\. It is an option of the store/)
+  assert.throws(
+    () => setup({ maxTtlMs: HOUR } as LeasesOptions),
+    /"maxTtlMs"\. .* If it is an option of the store, set it/,
+  )
 })
 
 test('an explicit maxTtlMs makes the whole TTL valid, and limits a quorum', async () => {

@@ -1,6 +1,10 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { TRY_OPTIONS } from '../../../src/core/options.js'
+import { OptionsResolver, resolveSettings } from '../../../src/core/resolve-options.js'
 import { type AcquireOptions, createLeases, type LeasesOptions } from '../../../src/index.js'
+import { SCHEDULE_OPTIONS } from '../../../src/jobs/schedule/options.js'
+import { ELECT_OPTIONS } from '../../../src/patterns/election/election.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
@@ -172,4 +176,31 @@ test('B012: every method rejects unknown options and lists the valid ones', asyn
     name: 'TypeError',
     message: 'work must be a function, but got 5',
   })
+})
+
+/** Two valid values for each option that acquisitions share. */
+const SAMPLES = {
+  ttlMs: [5_000, 6_000],
+  heartbeat: [true, false],
+  minHoldMs: [1, 2],
+  maxHoldMs: [1_000, 2_000],
+  life: [{ pids: [1] }, { pids: [2] }],
+}
+
+test("a call never receives an earlier call's option", () => {
+  const settings = resolveSettings(store, { environment }, new Set())
+  const resolver = new OptionsResolver(store, settings, {})
+  for (const [name, values] of Object.entries(SAMPLES)) {
+    const usual = resolver.resolve('try', {}).options[name]
+    for (const value of [...values, undefined, ...values])
+      assert.deepEqual(resolver.resolve('try', { [name]: value }).options[name], value ?? usual, name)
+  }
+})
+
+test('elect() and schedule() accept every lease option except heartbeat', () => {
+  for (const accepted of [ELECT_OPTIONS, SCHEDULE_OPTIONS])
+    assert.deepEqual(
+      TRY_OPTIONS.filter((name) => !accepted.includes(name)),
+      ['heartbeat'],
+    )
 })

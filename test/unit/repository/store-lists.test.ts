@@ -1,9 +1,6 @@
 /** The core and the CLI cannot import the stores, so they keep lists. These tests compare them with the stores. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { LEASES_OPTIONS } from '../../../src/core/options.js'
-import { createLeases } from '../../../src/index.js'
-import { memoryStore } from '../../../src/stores/memory.js'
 import { STORES_WITH } from '../../../src/util/stores-with.js'
 import { storeFactories } from '../../support/core/store-factories.js'
 
@@ -56,11 +53,4 @@ test('the stores that advice recommends have the capability', () => {
     const named = namedIn(phrase)
     assert.ok(named.length > 0 && named.every((name) => storesWhere(predicate).includes(name)), phrase)
   }
-})
-
-test('createLeases says where each option of a store belongs', () => {
-  const names = new Set(factories.flatMap(({ options }) => options).filter((name) => !LEASES_OPTIONS.includes(name)))
-  assert.ok(names.has('maxTtlMs'))
-  for (const name of names)
-    assert.throws(() => createLeases(memoryStore(), { [name]: 1 }), /It is an option of the store/, name)
 })

@@ -14,7 +14,10 @@ const read = (path: string) => readFileSync(new URL(path, root), 'utf8')
 
 test('every option is either drawn or excluded with a reason', () => {
   const names = [...new Set(Object.values(OPTION_NAMES).flat())].sort()
-  assert.deepEqual([...Object.keys(DRAWS), ...Object.keys(EXCLUDED)].sort(), names)
+  const listed = [...Object.keys(DRAWS), ...Object.keys(EXCLUDED)].sort()
+  const missing = names.filter((name) => !listed.includes(name))
+  assert.deepEqual(missing, [], `add ${missing} to DRAWS or EXCLUDED in test/support/swarm-simulation/choices.ts`)
+  assert.deepEqual(listed, names)
 })
 
 test('the seeds pass every option to every method that accepts it', () => {
