@@ -5,6 +5,7 @@ import type { Key, Store } from '../store.js'
 import { onAbort } from '../util/cancellation.js'
 import type { ListNode } from '../util/linked-list.js'
 import { isPermanent } from '../util/permanent-error.js'
+import { shortMessage } from '../util/short-form.js'
 import { ActiveLease, type LeaseOrigin } from './active-lease.js'
 import { Attempt, type AttemptListener, type AttemptResult, type Failure, type Grant, Owner } from './attempt.js'
 import { emit, isObserved, type LeaseEvent } from './events.js'
@@ -351,7 +352,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
   #warnAboutRetry(error: unknown): void {
     const { warn, waitForStore } = this.options
     if (error instanceof StoreUnsafeError)
-      warn('HOLDFAST_STORE_UNSAFE', `Waiting for the store to become safe to use again: ${error.message}`)
+      warn('HOLDFAST_STORE_UNSAFE', `Waiting for the store to become safe to use again: ${shortMessage(error)}`)
     else if (waitForStore && !this.registry.storeHasResponded)
       warn('HOLDFAST_STORE_UNREACHABLE', describeUnreachable(this.#store, error))
   }

@@ -17,6 +17,7 @@ import { type Deferred, deferred } from '../util/async.js'
 import { type CallContext, LazyAbortController } from '../util/cancellation.js'
 import type { ListNode } from '../util/linked-list.js'
 import { isPresumed } from '../util/presumed-release.js'
+import { shortMessage } from '../util/short-form.js'
 import type { BatchedTimer, TimerTarget } from '../util/timer-batches.js'
 import type { Warn } from '../util/warnings.js'
 import type { Grant, Owner } from './attempt.js'
@@ -187,7 +188,7 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     return callStore(this.#registry.dispatcher, { action, timeoutMs, retries: 1, mayRetry, send }).then(
       (outcome) => outcome?.kind === 'lost' && this.end(outcome.reason),
       (error) =>
-        this.isHeld && this.#options.warn('HOLDFAST_MIN_HOLD', `${error.message}. A crash could end it early.`),
+        this.isHeld && this.#options.warn('HOLDFAST_MIN_HOLD', `${shortMessage(error)}. A crash could end it early.`),
     )
   }
 

@@ -1,6 +1,6 @@
 import type { Timer } from '../runtime/environment.js'
-import { errorMessage } from '../util/error-message.js'
 import { formatDuration } from '../util/format-duration.js'
+import { shortMessage } from '../util/short-form.js'
 import type { ResolvedAcquireOptions } from './options.js'
 
 /** A failover should pass in silence, but the warning must come within one TTL. */
@@ -40,7 +40,7 @@ export class FailureStreak {
       streak.warnAt = now + REMIND_MS
       const message =
         `Still retrying after ${formatDuration(now - streak.since)} in which every attempt failed: ` +
-        errorMessage(streak.toError())
+        shortMessage(streak.toError())
       warn('HOLDFAST_STORE_FAILING', message, String(Math.floor(now / PERIOD_MS)))
     })
   }

@@ -4,6 +4,7 @@ import { AcquireTimeoutError, LeaseError, LeaseLostError, StoreError, StoreUnava
 import type { LossReason, Store } from '../store.js'
 import { errorMessage, stripLocation } from '../util/error-message.js'
 import { forAudience, formatMs, optionName } from '../util/message-style.js'
+import { shortMessage } from '../util/short-form.js'
 import { silenceError } from '../util/timeout-error.js'
 
 /** A loss that is detected less than this long after the deadline is ordinary timer jitter. */
@@ -20,7 +21,7 @@ export function unavailableError(store: Store, action: string, cause: unknown, a
 }
 
 export const describeUnreachable = (store: Store, cause: unknown): string =>
-  `${unavailableError(store, 'be used yet', cause).message}. Retrying because ${optionName('waitForStore')} is set; ` +
+  `${unavailableError(store, 'be used yet', shortMessage(cause)).message}. Retrying because ${optionName('waitForStore')} is set; ` +
   'if this continues, check the address and credentials.'
 
 interface NotReady {

@@ -5,7 +5,7 @@ import { checkCallOptions } from '../core/options.js'
 import { releaseAfterWork } from '../core/run.js'
 import type { KeyRecord } from '../store.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
-import { errorMessage } from '../util/error-message.js'
+import { shortMessage } from '../util/short-form.js'
 import * as check from '../util/validate.js'
 import { activePause, type Control, controlRecord, encodeControl, endOf, parseControl } from './control/format.js'
 import { historyRecord, isFromNewerVersion, type StoredRun, tryParse } from './history/format.js'
@@ -95,7 +95,7 @@ async function shorten(
     if ((await jobs.sideRecords.peek(record)).length > 0) await jobs.sideRecords.rewrite(record, change)
     return true
   } catch (error) {
-    const message = `The store keeps ${record.title} for years, unless you clear the job again: ${errorMessage(error)}`
+    const message = `The store keeps ${record.title} for years, unless you clear the job again: ${shortMessage(error)}`
     jobs.host.settings.warn('HOLDFAST_HISTORY', message, 'retention')
     return false
   }

@@ -8,7 +8,7 @@ import type { Clock } from '../runtime/environment.js'
 import type { Store } from '../store.js'
 import { backoff } from '../util/backoff.js'
 import { BoundedMap } from '../util/bounded-map.js'
-import { errorMessage } from '../util/error-message.js'
+import { shortFormOf, shortMessage } from '../util/short-form.js'
 import * as check from '../util/validate.js'
 import { Archiver, claimBatch } from './archive/archiver.js'
 import { Controls } from './control/controls.js'
@@ -156,7 +156,7 @@ export class Jobs implements SharedJobs {
     const grace = graceWarningOf(error)
     if (grace) return this.host.settings.warn('HOLDFAST_RESTART_GRACE', grace)
     const consequence = 'The history of jobs may be incomplete, and no job can start while the whole store is failing'
-    this.host.settings.warn('HOLDFAST_HISTORY', `${consequence}: ${errorMessage(error)}`)
+    this.host.settings.warn('HOLDFAST_HISTORY', `${consequence}: ${shortMessage(error)}`, shortFormOf(error))
   }
 
   emit(key: string, slot: Slot, details: Omit<JobEvent, 'namespace' | 'key' | 'store' | 'slot'>): void {

@@ -1,7 +1,14 @@
 import type { LeaseWarning, Store, WarningListener } from '../store.js'
+import type { ShortForm } from './short-form.js'
 
-/** Reports a warning unless one with the same `code` and `cause` was reported without `mayRepeat`. */
-export type Warn = (code: string, message: string, cause?: string, mayRepeat?: boolean) => void
+/**
+ * Reports a warning unless one with the same `code` and `cause` was reported without `mayRepeat`. Warnings that give an
+ * error's short form as their cause count as the same, whatever their codes.
+ */
+export type Warn = (code: string, message: string, cause?: string | ShortForm, mayRepeat?: boolean) => void
+
+const idOf = (code: string, cause: string | ShortForm): string =>
+  typeof cause === 'string' ? `${code} ${cause}` : cause.cause
 
 /** A store's side of {@link Store.onWarning}: reports each cause once, and replays it to later listeners. */
 export class StoreWarnings {
@@ -9,7 +16,7 @@ export class StoreWarnings {
   readonly #listeners = new Set<WarningListener>()
 
   readonly warn: Warn = (code, message, cause = '') => {
-    const id = `${code} ${cause}`
+    const id = idOf(code, cause)
     if (this.#reported.has(id)) return
     const warning: LeaseWarning = { name: 'HoldfastWarning', code, message }
     this.#reported.set(id, warning)
@@ -27,22 +34,16 @@ export class StoreWarnings {
 
 const reportedCauses = new WeakMap<Store, WeakMap<WarningListener, Set<string>>>()
 
-/** The end of a PostgreSQL store's permission error. Its SQL can have 800 characters, too many for a line of a log. */
-const MISSING_GRANTS = /(?:"holdfast schema" prints [^.]*\. )?Ask an administrator to run: .*grant usage on schema .*;/
-const APPLY_SCHEMA = 'Ask an administrator to run the SQL that "holdfast schema --store URL" prints.'
-/** Missing grants cause all of these at once, for every job. `HOLDFAST_STORE_FAILING` still repeats. */
-const EFFECTS_ON_JOBS = ['HOLDFAST_HISTORY', 'HOLDFAST_PAUSE_UNKNOWN', 'HOLDFAST_SCHEDULE_RETRY']
-
 /** Creates the `warn` function of a `Leases`. Instances that share a store and a listener report each cause once. */
 export function createWarn(store: Store, listener: WarningListener = emitProcessWarning): Warn {
   const byListener = reportedCauses.get(store) ?? new WeakMap<WarningListener, Set<string>>()
   const causes = byListener.get(listener) ?? new Set<string>()
   reportedCauses.set(store, byListener.set(listener, causes))
   return (code, message, cause = '', mayRepeat = false) => {
-    const id = EFFECTS_ON_JOBS.includes(code) && MISSING_GRANTS.test(message) ? 'missing grants' : `${code} ${cause}`
+    const id = idOf(code, cause)
     if (causes.has(id)) return
     if (!mayRepeat) causes.add(id)
-    notify(listener, { name: 'HoldfastWarning', code, message: message.replace(MISSING_GRANTS, APPLY_SCHEMA) })
+    notify(listener, { name: 'HoldfastWarning', code, message })
   }
 }
 

@@ -1,6 +1,7 @@
 /** Sends errors between threads. Structured cloning alone loses their classes and properties. */
 import { LeaseError, StoreError, StoreUnsafeError } from '../../errors.js'
 import { isPermanent, markPermanent } from '../../util/permanent-error.js'
+import { type ShortForm, shortFormOf, withShortForm } from '../../util/short-form.js'
 
 /** Subclasses come first. An error of any other class arrives as its nearest base class. */
 const CLASSES = [StoreError, StoreUnsafeError, LeaseError, AggregateError, TypeError, RangeError, Error]
@@ -15,6 +16,7 @@ export interface EncodedError {
   /** `name`, `code`, `effect` and every other property that is not an object. */
   readonly fields: object
   readonly isPermanent: boolean
+  readonly shortForm: ShortForm | undefined
   readonly cause: EncodedError | undefined
   readonly errors: readonly EncodedError[] | undefined
 }
@@ -31,6 +33,7 @@ export function encodeError(thrown: unknown, depth = MAX_DEPTH): EncodedError {
     stack,
     fields: Object.fromEntries(fields),
     isPermanent: isPermanent(error),
+    shortForm: shortFormOf(error),
     cause: depth > 0 && cause !== undefined ? encodeError(cause, depth - 1) : undefined,
     errors: Array.isArray(errors)
       ? errors.flatMap((each) => (depth > 0 ? encodeError(each, depth - 1) : []))
@@ -38,12 +41,14 @@ export function encodeError(thrown: unknown, depth = MAX_DEPTH): EncodedError {
   }
 }
 
-export function decodeError({ kind, message, stack, fields, isPermanent, cause, errors }: EncodedError): Error {
+export function decodeError(encoded: EncodedError): Error {
+  const { kind, message, stack, fields, isPermanent, shortForm, cause, errors } = encoded
   const error: Error = Reflect.construct(
     Error,
     [message, cause && { cause: decodeError(cause) }],
     CLASSES[kind] ?? Error,
   )
   Object.assign(error, fields, { stack }, errors && { errors: errors.map(decodeError) })
+  withShortForm(error, shortForm)
   return isPermanent ? markPermanent(error) : error
 }

@@ -5,7 +5,7 @@ import type { LeaseError } from '../../errors.js'
 import { type Clock, sleep } from '../../runtime/environment.js'
 import type { Cancellation } from '../../store.js'
 import { backoff } from '../../util/backoff.js'
-import { errorMessage } from '../../util/error-message.js'
+import { shortFormOf, shortMessage } from '../../util/short-form.js'
 import type { SideRecords } from '../side-records.js'
 import { MAX_RETAIN_MS } from '../slot-record.js'
 import {
@@ -162,6 +162,7 @@ export class Controls {
   #warn(key: string, error: unknown): void {
     if ((error as LeaseError).code === 'ERR_LEASE_CLOSED') return
     const state = activePause(this.known(key), this.#clock.wall()) ? 'stays paused' : 'is taken not to be paused'
-    this.#settings.warn('HOLDFAST_PAUSE_UNKNOWN', `The job ${JSON.stringify(key)} ${state}: ${errorMessage(error)}`)
+    const message = `The job ${JSON.stringify(key)} ${state}: ${shortMessage(error)}`
+    this.#settings.warn('HOLDFAST_PAUSE_UNKNOWN', message, shortFormOf(error))
   }
 }

@@ -6,7 +6,7 @@ import type { AcquireRequest } from '../../core/options.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { BoundedMap } from '../../util/bounded-map.js'
 import { LazyAbortController, onAbort } from '../../util/cancellation.js'
-import { errorMessage } from '../../util/error-message.js'
+import { shortFormOf, shortMessage } from '../../util/short-form.js'
 import * as check from '../../util/validate.js'
 import { type StoredTrigger, triggerSlot } from '../control/format.js'
 import { shorten } from '../history/format.js'
@@ -377,7 +377,7 @@ export class ScheduledJob implements AsyncDisposable {
       return this.#failures.end()
     }
     this.#failures.onFailure(triedAt, () => error)
-    const message = `The job ${JSON.stringify(key)} cannot start yet, and keeps trying: ${errorMessage(error)}`
-    jobs.host.settings.warn('HOLDFAST_SCHEDULE_RETRY', message, key)
+    const message = `The job ${JSON.stringify(key)} cannot start yet, and keeps trying: ${shortMessage(error)}`
+    jobs.host.settings.warn('HOLDFAST_SCHEDULE_RETRY', message, shortFormOf(error) ?? key)
   }
 }

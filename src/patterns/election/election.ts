@@ -9,6 +9,7 @@ import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { deferred } from '../../util/async.js'
 import { onAbort } from '../../util/cancellation.js'
 import { errorMessage } from '../../util/error-message.js'
+import { shortMessage } from '../../util/short-form.js'
 import * as check from '../../util/validate.js'
 import type { Warn } from '../../util/warnings.js'
 import { ElectionBackoff } from './election-backoff.js'
@@ -152,7 +153,7 @@ export class Election implements AsyncDisposable {
     } catch (error) {
       if (this.#stopped.signal.aborted) return null
       this.#failures.onFailure(clock.now(), () => error)
-      const message = `The election for ${JSON.stringify(this.#key)} keeps retrying: ${errorMessage(error)}`
+      const message = `The election for ${JSON.stringify(this.#key)} keeps retrying: ${shortMessage(error)}`
       this.#host.settings.warn('HOLDFAST_ELECTION_RETRY', message, this.#key)
       return null
     }

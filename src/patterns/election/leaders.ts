@@ -6,7 +6,7 @@ import type { Holding } from '../../store.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { backoff } from '../../util/backoff.js'
 import { LazyAbortController, unlessAborted } from '../../util/cancellation.js'
-import { errorMessage } from '../../util/error-message.js'
+import { shortMessage } from '../../util/short-form.js'
 import * as check from '../../util/validate.js'
 
 /** The holder of a key, for display and routing. It may already be out of date. */
@@ -56,7 +56,7 @@ export async function* leaders(
       } catch (error) {
         if (stopped.aborted) return
         if (reported === undefined && !waitForStore) throw error
-        warn('HOLDFAST_LEADER_UNKNOWN', `Retrying; the reported leader may be out of date: ${errorMessage(error)}`, key)
+        warn('HOLDFAST_LEADER_UNKNOWN', `Retrying; the reported leader may be out of date: ${shortMessage(error)}`, key)
         await pause(pollMs + backoff(failures++, environment.random.next(), OUTAGE_BACKOFF))
         continue
       }

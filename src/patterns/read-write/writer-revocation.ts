@@ -2,8 +2,8 @@
 
 import type { PatternHost } from '../../core/host.js'
 import type { Holding, RevokeOutcome } from '../../store.js'
-import { errorMessage } from '../../util/error-message.js'
 import { optionName } from '../../util/message-style.js'
+import { shortMessage } from '../../util/short-form.js'
 import * as check from '../../util/validate.js'
 import { parseSlotKey, slotKeys, WRITER_SLOT } from '../shared-keys.js'
 
@@ -47,7 +47,7 @@ export async function revokeByForce(host: PatternHost, key: string, revoker: Rev
       key,
     )
   if ('error' in found) {
-    warn(`it could not look for any: ${errorMessage(found.error)}`)
+    warn(`it could not look for any: ${shortMessage(found.error)}`)
     return outcome
   }
   // A lease without a token is known only by its connection, whose name need not be the label of that lease.

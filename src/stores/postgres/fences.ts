@@ -1,12 +1,13 @@
 /** The fence table. It is created by the first acquisition, never by inspection. */
 
-import { type StoreError, StoreUnsafeError } from '../../errors.js'
+import type { StoreError } from '../../errors.js'
 import { forAudience } from '../../util/message-style.js'
 import { FenceTableLockedError, TABLE_STALL_MS } from '../sql-session/backend.js'
 import type { Executor } from '../sql-session/operations.js'
 import { PROMOTION_US } from '../sql-table/promotions.js'
 import { SQLSTATE, sqlStateOf } from './errors.js'
 import type { Facts } from './facts.js'
+import { missingGrantsError } from './missing-grants.js'
 import { skipTokens, stamp } from './promotions.js'
 import { DEFAULT_SCHEMA, quoteSchema } from './schema.js'
 
@@ -69,11 +70,12 @@ async function ensureFenceTable(session: Executor, schema: string): Promise<void
     createFenceTable(schema),
   ]
   const permissionError = (statements: readonly string[], what: string, cause?: unknown) =>
-    new StoreUnsafeError(
-      `${session.location}: ${what}. Ask an administrator to run: ${statements.join('; ')}; ` +
+    missingGrantsError(
+      `${session.location}: ${what}`,
+      `Ask an administrator to run: ${statements.join('; ')}; ` +
         `(or name a schema that you own with ${forAudience({ library: 'schema', cli: '?holdfast-schema=' })}, ` +
         `or disable fencing tokens with ${forAudience({ library: "fencing: 'none'", cli: '?fencing=none' })})`,
-      { cause },
+      cause,
     )
   if (access !== 'missing') throw permissionError(grant, `permission denied for table ${table}`)
   try {

@@ -1,6 +1,7 @@
 import { StoreError } from '../../errors.js'
 import type { Timer } from '../../runtime/environment.js'
 import type { AcquireOutcome, CallOptions, Claim } from '../../store.js'
+import { shortFormOf, withShortForm } from '../../util/short-form.js'
 import type { BatchedTimer, TimerTarget } from '../../util/timer-batches.js'
 import { inspectArbiter, inspectMembers } from './arbiter-check.js'
 import type { QuorumContext } from './context.js'
@@ -326,7 +327,8 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
     }
     // The effect `released` would end the lease of another attempt that has kept its grants.
     const effect = this.#state.isReleased ? 'released' : 'unknown'
-    if (outage instanceof StoreError) return this.#reject(new StoreError(outage.message, effect, outage))
+    if (outage instanceof StoreError)
+      return this.#reject(withShortForm(new StoreError(outage.message, effect, outage), shortFormOf(outage)))
     if (outage) return this.#reject(outage)
     try {
       const { all, majority } = this.#context.members

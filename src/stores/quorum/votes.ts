@@ -4,6 +4,7 @@ import { StoreError, StoreUnsafeError } from '../../errors.js'
 import type { AcquireOutcome } from '../../store.js'
 import { errorMessage, stripLocation } from '../../util/error-message.js'
 import { isPermanent, markPermanent } from '../../util/permanent-error.js'
+import { shortFormOf, shortMessage, withShortForm } from '../../util/short-form.js'
 import { type Member, type MemberReport, mayHaveTakenEffect } from './member.js'
 import type { Members } from './members.js'
 
@@ -240,12 +241,17 @@ export function noMajorityError(
         result instanceof Error ? { cause: result } : {},
       ),
   )
-  const message = `${summary} (${majority} of ${reports.length} are needed): ${formatReports(reports)}`
+  const heading = `${summary} (${majority} of ${reports.length} are needed)`
+  const message = `${heading}: ${formatReports(reports)}`
+  const cause = reports.map(([, result]) => shortFormOf(result)?.cause).find(Boolean)
+  const shortReports = (): MemberReport[] => reports.map(([member, result]) => [member, shortMessage(result)])
+  const short = cause === undefined ? undefined : { message: `${heading}: ${formatReports(shortReports())}`, cause }
   const unsafe = reports.map(([, result]) => result).filter((result) => result instanceof StoreUnsafeError)
   // A release may go to fewer members than a majority.
   const spare = Math.max(reports.length - majority, 0)
-  if (unsafe.filter(isPermanent).length > spare) return markPermanent(new StoreUnsafeError(message))
-  if (unsafe.length > spare) return new StoreUnsafeError(message)
+  if (unsafe.filter(isPermanent).length > spare)
+    return markPermanent(withShortForm(new StoreUnsafeError(message), short))
+  if (unsafe.length > spare) return withShortForm(new StoreUnsafeError(message), short)
   const isIndeterminate = reports.some(([, result]) => result instanceof Error && mayHaveTakenEffect(result))
-  return new StoreError(message, effect ?? (isIndeterminate ? 'unknown' : 'none'), { errors })
+  return withShortForm(new StoreError(message, effect ?? (isIndeterminate ? 'unknown' : 'none'), { errors }), short)
 }

@@ -1,5 +1,5 @@
 import type { Clock } from '../../runtime/environment.js'
-import { errorMessage } from '../../util/error-message.js'
+import { shortMessage } from '../../util/short-form.js'
 import type { Warn } from '../../util/warnings.js'
 import { finishWithin } from '../../util/within.js'
 
@@ -54,7 +54,7 @@ export class Pruner {
       if (++this.#failures < FAILURES_BEFORE_WARNING) return
       this.#warn(
         'HOLDFAST_PRUNE_FAILED',
-        `Could not delete expired ${this.#rows}, so the table may grow: ${errorMessage(error)}. ` +
+        `Could not delete expired ${this.#rows}, so the table may grow: ${shortMessage(error)}. ` +
           "Check the user's DELETE permission and statement timeout.",
       )
     }

@@ -3,6 +3,7 @@
 import { StoreUnsafeError } from '../../../errors.js'
 import type { AccessProblem } from '../../shared/record-table.js'
 import { codeOf, SQLSTATE } from '../errors.js'
+import { missingGrantsError } from '../missing-grants.js'
 import { quoteSchema } from '../schema.js'
 import { describeRowSecurity, type SecuredTable, securedTables } from './access.js'
 import type { Values } from './encoding.js'
@@ -97,7 +98,7 @@ export class Tables {
           : describeRowSecurity(existing?.secured ?? [])
         if (policies) throw new StoreUnsafeError(`${cause.message}: ${policies}`, { cause })
         const setup = isRead ? this.#setup(existing, 'select', existing?.user) : this.#setup(existing)
-        throw new StoreUnsafeError(`${cause.message}. ${describeSetup(setup)}`, { cause })
+        throw missingGrantsError(cause.message, describeSetup(setup), cause)
       })
   }
 
