@@ -106,6 +106,7 @@ export const pendingStepLists = (): InstallStep[][] => [
   condaSteps(),
   npmSteps('tools/consumers'),
   npmSteps('tools/runtimes'),
+  npmSteps('tools/site'),
 ]
 
 export const pendingSteps = (): InstallStep[] => pendingStepLists().flat()

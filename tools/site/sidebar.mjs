@@ -1,0 +1,44 @@
+/** Derives the sidebar from the manual's table of contents. */
+import { posix } from 'node:path'
+import { pageOf } from './vitepress/links.mjs'
+
+const CONTENTS = 'docs/README.md'
+
+const isManual = (path) => path.startsWith('docs/') && path.endsWith('.md')
+
+/** VitePress takes a sidebar's text as HTML. */
+const escapeHtml = (text) => text.replaceAll('&', '&amp;').replaceAll('<', '&lt;')
+
+/** Whether `parent` introduces the directory of `path`, as `a/README.md` and `a.md` do for `a/b.md`. */
+const introduces = (parent, path) => [`${posix.dirname(path)}/README.md`, `${posix.dirname(path)}.md`].includes(parent)
+
+/**
+ * Returns a group for each `##` section of the contents, with the pages that it links to. A page that the contents
+ * leave out goes below the page that introduces its directory and links to it. `unlisted` has the remaining pages.
+ */
+export function sidebarOf(files) {
+  const linksOf = (path) =>
+    files
+      .get(path)
+      .links.map(({ target, section }) => ({ path: pageOf(target), section }))
+      .filter((link) => files.has(link.path) && isManual(link.path))
+
+  const sections = new Map()
+  const placed = new Set([CONTENTS])
+  const place = (path) => !placed.has(path) && placed.add(path)
+  for (const { path, section } of linksOf(CONTENTS)) {
+    if (section !== undefined && place(path)) sections.set(section, [...(sections.get(section) ?? []), path])
+  }
+
+  const itemOf = (path) => {
+    const children = linksOf(path).filter((link) => introduces(path, link.path) && place(link.path))
+    const item = { text: escapeHtml(files.get(path).title), link: `/${path}` }
+    return children.length === 0 ? item : { ...item, collapsed: true, items: children.map((link) => itemOf(link.path)) }
+  }
+  const sidebar = [...sections].map(([text, paths]) => ({
+    text: escapeHtml(text),
+    collapsed: false,
+    items: paths.map(itemOf),
+  }))
+  return { sidebar, unlisted: [...files.keys()].filter((path) => isManual(path) && !placed.has(path)) }
+}
