@@ -12,6 +12,9 @@ const LANGUAGES = { js: 'js', mjs: 'js', ts: 'ts', json: 'json', sh: 'sh', sql: 
 
 const markdown = new MarkdownIt({ html: true })
 
+const textOf = (tokens) =>
+  tokens.map(({ type, content }) => (type === 'text' || type === 'code_inline' ? content : '')).join('')
+
 /** Returns a page's title, anchors and links. Each link has the `##` heading above it as its `section`. */
 function parse(path, content) {
   const page = { content, title: undefined, anchors: new Set(), links: [] }
@@ -22,18 +25,19 @@ function parse(path, content) {
     if (!children) continue
     const { type, tag } = tokens[index - 1]
     if (type === 'heading_open') {
-      const words = children.filter((child) => child.type === 'text' || child.type === 'code_inline')
-      const text = words.map((child) => child.content).join('')
+      const text = textOf(children)
       page.anchors.add(slugger.slug(text))
       page.title ??= text
       if (tag === 'h2') section = text
     }
-    for (const child of children) {
+    for (const [start, child] of children.entries()) {
       const href = child.attrGet('href') ?? child.attrGet('src')
       if (href === null || isExternal(href)) continue
       const [file, anchor] = href.split('#').map(decodeURIComponent)
       const target = file === '' ? path : posix.join(posix.dirname(path), file).replace(/\/$/, '')
-      page.links.push({ href, target, anchor, section, isPicture: child.type === 'image' })
+      const end = children.findIndex(({ type }, at) => at > start && type === 'link_close')
+      const text = textOf(children.slice(start, end))
+      page.links.push({ href, text, target, anchor, section, isPicture: child.type === 'image' })
     }
   }
   return page

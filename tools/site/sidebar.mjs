@@ -20,25 +20,27 @@ export function sidebarOf(files) {
   const linksOf = (path) =>
     files
       .get(path)
-      .links.map(({ target, section }) => ({ path: pageOf(target), section }))
+      .links.map(({ target, text, section }) => ({ path: pageOf(target), text, section }))
       .filter((link) => files.has(link.path) && isManual(link.path))
 
   const sections = new Map()
   const placed = new Set([CONTENTS])
   const place = (path) => !placed.has(path) && placed.add(path)
-  for (const { path, section } of linksOf(CONTENTS)) {
-    if (section !== undefined && place(path)) sections.set(section, [...(sections.get(section) ?? []), path])
+  for (const { path, text, section } of linksOf(CONTENTS)) {
+    if (section !== undefined && place(path)) sections.set(section, [...(sections.get(section) ?? []), { path, text }])
   }
 
-  const itemOf = (path) => {
+  const itemOf = ({ path, text = files.get(path).title }) => {
     const children = linksOf(path).filter((link) => introduces(path, link.path) && place(link.path))
-    const item = { text: escapeHtml(files.get(path).title), link: `/${path}` }
-    return children.length === 0 ? item : { ...item, collapsed: true, items: children.map((link) => itemOf(link.path)) }
+    const item = { text: escapeHtml(text), link: `/${path}` }
+    return children.length === 0
+      ? item
+      : { ...item, collapsed: true, items: children.map(({ path }) => itemOf({ path })) }
   }
-  const sidebar = [...sections].map(([text, paths]) => ({
+  const sidebar = [...sections].map(([text, pages]) => ({
     text: escapeHtml(text),
     collapsed: false,
-    items: paths.map(itemOf),
+    items: pages.map(itemOf),
   }))
   return { sidebar, unlisted: [...files.keys()].filter((path) => isManual(path) && !placed.has(path)) }
 }
