@@ -6,7 +6,7 @@ import type { Store } from '../../../src/index.js'
 import { SCENARIOS, type Tampering } from '../../../src/verification/simulation/index.js'
 import { REDLOCK_SCENARIOS } from '../../../src/verification/simulation/scenarios/index.js'
 
-const page = readFileSync(new URL('../../../../docs/concepts/redlock-safety.md', import.meta.url), 'utf8')
+const readPage = (path: string) => readFileSync(new URL(`../../../../docs/${path}`, import.meta.url), 'utf8')
 
 describe('each scenario is deterministic and has its expected outcome', () => {
   for (const scenario of SCENARIOS) {
@@ -86,13 +86,17 @@ describe('control: removing a safeguard changes the outcome', () => {
   }
 })
 
-test('docs/concepts/redlock-safety.md lists exactly the Redlock scenarios, with their outcomes', () => {
-  const names = [...page.matchAll(/^holdfast simulate --scenario (\S+)$/gm)].map(([, name]) => name)
+test('docs/concepts/redlock-safety.md lists exactly the Redlock scenarios', () => {
+  const commands = readPage('concepts/redlock-safety.md').matchAll(/^holdfast simulate --scenario (\S+)$/gm)
   assert.deepEqual(
-    names,
+    [...commands].map(([, name]) => name),
     REDLOCK_SCENARIOS.map(({ name }) => name),
   )
-  const missing = REDLOCK_SCENARIOS.filter(({ expected }) => !page.includes(expected))
+})
+
+test('docs/internals/simulator.md has the outcome of each Redlock scenario', () => {
+  const page = readPage('internals/simulator.md')
+  const missing = REDLOCK_SCENARIOS.filter(({ name, expected }) => !page.includes(`- \`${name}\`: ${expected}\n`))
   assert.deepEqual(
     missing.map(({ name }) => name),
     [],
