@@ -1,4 +1,5 @@
 export type { AdoptOptions } from './core/adopt.js'
+export type { CheckOptions, CheckResult } from './core/check/check.js'
 export type { CloseOptions } from './core/drain.js'
 export type { LeaseEvent, LeaseEventType, Observe } from './core/events.js'
 export type { Lease, ReleaseResult } from './core/lease.js'

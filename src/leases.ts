@@ -1,6 +1,7 @@
 import { Acquisition } from './core/acquisition.js'
 import type { ActiveLease } from './core/active-lease.js'
 import { type AdoptOptions, adopt } from './core/adopt.js'
+import { type CheckOptions, type CheckResult, checkStore } from './core/check/check.js'
 import { type CloseOptions, drain, resolveCloseOptions } from './core/drain.js'
 import type { Observe } from './core/events.js'
 import {
@@ -165,6 +166,25 @@ export class Leases implements AsyncDisposable {
     if (options.observe) this.observe(options.observe)
     this.#unsubscribeWarnings = store.onWarning?.(({ code, message }) => this.#settings.warn(code, message, message))
     storeRefCounts.set(store, (storeRefCounts.get(store) ?? 0) + 1)
+  }
+
+  /**
+   * Checks that the store is safe and can grant, renew and release a lease. Call it once at startup, and not as a
+   * liveness probe. A restart grace period does not make it reject, nor does the failure of a minority in a quorum.
+   * @throws {StoreUnavailableError} if the store is unreachable, or refuses the login or the trial lease.
+   * @throws {StoreUnsafeError} if the store cannot guarantee mutual exclusion.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * const { findings, readyInMs } = await leases.check()
+   * console.log(findings, readyInMs)
+   * ```
+   */
+  check(options: AllowUndefined<CheckOptions> = {}): Promise<CheckResult> {
+    return checkStore(this.#host, this.#store, options)
   }
 
   /**

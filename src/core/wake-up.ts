@@ -17,7 +17,7 @@ const RETRY_PAUSE_MS = 100
 /** The timeouts of some drivers, such as `pg`, and of custom stores have neither a type nor a code. */
 const FOREIGN_TIMEOUT = /no response|did not respond|timed out|ETIMEDOUT|connection timeout|timeout exceeded/
 
-const classify = (error: unknown): Silence | undefined =>
+export const classifySilence = (error: unknown): Silence | undefined =>
   silenceOf(error) ?? (FOREIGN_TIMEOUT.test(errorMessage(error)) ? 'unexplained' : undefined)
 
 /** Says how to give a store that has never responded more time. */
@@ -27,7 +27,7 @@ export function slowStartAdvice(
   canWait: boolean,
 ): string {
   const { option, ms } = store.tuning?.connectTimeout ?? {}
-  if (wasReached || store.traits.scope !== 'network' || classify(error) !== 'unexplained') return ''
+  if (wasReached || store.traits.scope !== 'network' || classifySilence(error) !== 'unexplained') return ''
   const wait = canWait && `set ${optionName('waitForStore')} and ${optionName('waitMs')}`
   const remedy = option ? `${ms === undefined ? 'set' : 'raise'} the store's ${optionName(option)}` : wait
   return remedy ? `; if the server needs time to wake up, ${remedy}` : ''
@@ -71,7 +71,7 @@ export async function wakeUp(
     const onError = (error: unknown) => {
       if (call.aborted) return
       lastError = error
-      if (classify(error)) cancel()
+      if (classifySilence(error)) cancel()
       else ended.abort()
     }
     ended.addEventListener('abort', cancel)

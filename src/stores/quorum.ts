@@ -3,6 +3,7 @@ import type { CallOptions, Store } from '../store.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import { cancellationOf, cancelledError } from '../util/cancellation.js'
 import { explainTimeout } from '../util/timeout-error.js'
+import type { MemberCall } from '../util/trial.js'
 import { QuorumAcquire } from './quorum/acquire.js'
 import { inspect, list, probe, revoke, revokeGrant } from './quorum/admin.js'
 import { adopt, detach } from './quorum/adoption.js'
@@ -67,6 +68,9 @@ export function quorumStore(members: readonly Store[], options: AllowUndefined<Q
     const probing = context.members.ensureProbed(context.timeoutMs(ttlMs), now, ttlMs !== undefined)
     return probing ? probing.then(() => run(call, operation, ttlMs)) : operation(now)
   }
+  const memberFor = ({ memberIndex }: MemberCall) => (memberIndex === undefined ? undefined : members[memberIndex])
+  // The member may be a quorum itself.
+  const unrouted = (call: CallOptions): MemberCall => ({ ...call, memberIndex: undefined })
 
   const store: Store = {
     name,
@@ -78,11 +82,15 @@ export function quorumStore(members: readonly Store[], options: AllowUndefined<Q
     traits,
     tuning: combineTuning(members),
     ttlAdvice: combineTtlAdvice(members),
-    acquire: (claim, call) => run(call, (now) => new QuorumAcquire(context, claim, call, now).run(), claim.ttlMs),
-    renew: (held, call) => run(call, () => renew(context, held, call), held.ttlMs),
-    release: (ref, call) => run(call, (now) => release(context, ref, call, now)),
+    acquire: (claim, call) =>
+      memberFor(call)?.acquire(claim, unrouted(call)) ??
+      run(call, (now) => new QuorumAcquire(context, claim, call, now).run(), claim.ttlMs),
+    renew: (held, call) =>
+      memberFor(call)?.renew(held, unrouted(call)) ?? run(call, () => renew(context, held, call), held.ttlMs),
+    release: (ref, call) =>
+      memberFor(call)?.release(ref, unrouted(call)) ?? run(call, (now) => release(context, ref, call, now)),
     inspect: (key, call) => run(call, () => inspect(context, key, call)),
-    probe: (call) => run(call, () => probe(context, traits)),
+    probe: (call) => memberFor(call)?.probe(unrouted(call)) ?? run(call, () => probe(context, traits)),
     onWarning(listener) {
       const subscriptions = members.map((member) => member.onWarning?.(listener))
       subscriptions.push(context.members.mismatch.warnings.subscribe(listener))

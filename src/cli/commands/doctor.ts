@@ -1,9 +1,12 @@
 import { existsSync } from 'node:fs'
+import { CALL_TIMEOUT_MS, defaultLimitMs } from '../../core/check/check.js'
+import { type Examination, probeStore, runTrial, unsafeFindings } from '../../core/check/examine.js'
+import { tryMembers } from '../../core/check/members.js'
+import { DEFAULTS } from '../../core/options.js'
 import { clockTime } from '../../display/wall-time.js'
-import { StoreUnavailableError, StoreUnsafeError } from '../../errors.js'
-import type { Leases } from '../../leases.js'
 import { systemEnvironment } from '../../runtime/environment.js'
-import type { Finding, Probe, StoreTraits } from '../../store.js'
+import type { Finding, Probe, Store, StoreTraits } from '../../store.js'
+import { NEVER_CANCELLED } from '../../util/cancellation.js'
 import { formatDuration } from '../../util/format-duration.js'
 import { EXIT } from '../exit.js'
 import { describeGuarantees, describeLockKind } from '../output/guarantees.js'
@@ -16,8 +19,6 @@ import { withLeases } from './common.js'
 interface Trial {
   /** `none` means that the trial was skipped. */
   readonly kind: 'granted' | 'not-ready' | 'unavailable' | 'unsafe' | 'none'
-  /** The store's error message, if the trial failed. */
-  readonly message?: string
   /** Set only for `not-ready`. */
   readonly retryAfterMs?: number
 }
@@ -39,57 +40,39 @@ interface Report {
  */
 export async function doctor(parsed: Parsed): Promise<number> {
   const target = resolveTarget(parsed)
-  const { probe, trial } = await examine(target)
-  const findings = [...probe.findings, ...(await collectTrialFindings(target, trial))]
-  const report = { target, probe, trial, findings }
+  const report = { target, ...(await examine(target)) }
+  const { trial } = report
   await print(has(parsed, 'json') ? `${JSON.stringify(toJson(report), null, 2)}\n` : formatReport(report))
   return trial.kind === 'unsafe' ? EXIT.unsafe : trial.kind === 'unavailable' ? EXIT.unavailable : EXIT.ok
 }
 
-/** Probes the store and tries to acquire a lease. Rejects if the store does not respond. */
-function examine(target: Target): Promise<Pick<Report, 'probe' | 'trial'>> {
-  return withLeases(target, async (leases, store) => {
-    const probe = await store.probe({ signal: new AbortController().signal, namespace: target.namespace })
-    if (probe.findings.some(({ level }) => level === 'unsafe')) return { probe, trial: { kind: 'unsafe' } }
+/** Probes the store and tries a lease. Rejects if the store does not respond. */
+function examine(target: Target): Promise<Omit<Report, 'target'>> {
+  return withLeases(target, async (_, store) => {
+    const examination = examinationOf(target, store)
+    const probe = await probeStore({ ...examination, timeoutMs: defaultLimitMs(store) })
+    const { findings } = probe
+    if (unsafeFindings(probe).length > 0) return { probe, findings, trial: { kind: 'unsafe' } }
     // Never create a lease file: if root ran doctor, the jobs' user could not write to it.
     const path = leaseFilePath(target)
-    if (path !== null && !existsSync(path)) return { probe, trial: { kind: 'none' } }
-    return { probe, trial: await runTrial(leases) }
+    if (path !== null && !existsSync(path)) return { probe, findings, trial: { kind: 'none' } }
+    const trial = await runTrial(examination)
+    // A quorum's error already includes the error of each member.
+    const more =
+      trial.kind === 'unsafe' || trial.kind === 'unavailable'
+        ? [{ level: trial.kind, message: trial.error.message }]
+        : await tryMembers(examination, probe)
+    return { probe, trial, findings: [...findings, ...more] }
   })
 }
 
-/** Detects problems that a probe misses, such as full memory, missing privileges or exhausted fencing tokens. */
-async function runTrial(leases: Leases): Promise<Trial> {
-  // A random key cannot conflict with jobs or with a concurrent doctor.
-  const key = `doctor-trial-${systemEnvironment().random.id().slice(0, 8)}`
-  try {
-    const lease = await leases.tryAcquire(key, { heartbeat: false })
-    // `withLeases` waits for the release, with a timeout in case the store hangs.
-    void lease?.release()
-    return { kind: 'granted' }
-  } catch (error) {
-    if (error instanceof StoreUnsafeError) return { kind: 'unsafe', message: error.message }
-    if (!(error instanceof StoreUnavailableError)) throw error
-    const { message, retryAfterMs } = error
-    return retryAfterMs === undefined ? { kind: 'unavailable', message } : { kind: 'not-ready', message, retryAfterMs }
-  }
-}
-
-/** Reports failed trials. Quorum members are also tried separately, since a working majority hides their failures. */
-async function collectTrialFindings(target: Target, { kind, message }: Trial): Promise<readonly DoctorFinding[]> {
-  // A quorum's error already includes the error of each member.
-  if (kind === 'unsafe' || kind === 'unavailable') return message === undefined ? [] : [{ level: kind, message }]
-  if (target.members.length === 1) return []
-  const trials = target.members.map(async (member) => {
-    // The quorum's probe has already reported members that are unreachable or unsafe.
-    const examined = await examine({ ...target, members: [member] }).catch(() => null)
-    const { kind, message } = examined?.trial ?? {}
-    // The quorum's own probes are too brief to check the records.
-    if (message === undefined || kind === 'not-ready')
-      return examined?.probe.findings.filter(({ topic }) => topic === 'records') ?? []
-    return [{ level: 'warning', message: `${message}; this member has no vote` } as const]
-  })
-  return (await Promise.all(trials)).flat()
+function examinationOf({ namespace = DEFAULTS.namespace }: Target, store: Store): Examination {
+  const environment = systemEnvironment()
+  // Kubernetes would keep the Lease for good if its name were plain, which the underscore prevents.
+  const key = { namespace, name: `doctor-trial-${environment.random.id().slice(0, 8)}_` }
+  const ttlMs = Math.min(DEFAULTS.ttlMs, store.traits.ttlMaxMs)
+  const terms = { key, ttlMs, lockDelayMs: 0, fenceFloor: 0n, label: DEFAULTS.label(), life: { pids: [process.pid] } }
+  return { store, environment, terms, timeoutMs: CALL_TIMEOUT_MS, signal: NEVER_CANCELLED }
 }
 
 /** `run` cannot use a quorum of session-based stores, because its watchdog cannot keep several sessions open. */

@@ -1,9 +1,10 @@
 /** The administrative operations of a quorum: inspect, list, revoke and probe. */
 
 import { StoreError } from '../../errors.js'
-import type { CallOptions, Finding, Holding, Key, Probe, RevokeOutcome, StoreTraits } from '../../store.js'
+import type { CallOptions, Finding, Holding, Key, RevokeOutcome, StoreTraits } from '../../store.js'
 import { errorMessage } from '../../util/error-message.js'
 import { Steps } from '../../util/steps.js'
+import type { QuorumProbe } from '../../util/trial.js'
 import type { QuorumContext } from './context.js'
 import { fanOut, type Replies, untilMajority } from './fan-out.js'
 import { findGrant, mergeHoldings } from './holdings.js'
@@ -162,7 +163,7 @@ function probeMembers(context: QuorumContext) {
   return fanOut(context, members.all, context.timeoutMs(), (member) => member.probe(), decide, untilMajority)
 }
 
-export async function probe(context: QuorumContext, traits: StoreTraits): Promise<Probe> {
+export async function probe(context: QuorumContext, traits: StoreTraits): Promise<QuorumProbe> {
   const { members } = context
   const known = await probeMembers(context)
   members.assertNoDuplicates()
@@ -178,6 +179,7 @@ export async function probe(context: QuorumContext, traits: StoreTraits): Promis
     ...(ahead !== undefined && { serverTimeMs: context.environment.clock.now() + ahead }),
     traits: { ...traits, ...(isDurable && context.isFenced && { fencing: 'durable' }) },
     findings: [...collectFindings(members), ...members.mismatch.run(), describeTolerance(members)],
+    members: known.map(({ member: { index, location } }) => ({ index, location })),
   }
 }
 

@@ -135,7 +135,8 @@ export class Batch implements ReplyHandler {
       // A replica answers reads without an error, so a process that only reads would otherwise never leave it.
       const outdated = isReplica && !this.#isPinned && connection.retireIfOutdated()
       if (outdated) throw outdated
-      if ((!unsafeError && sentAt >= readyAt) || !SCRIPTS[operation.script].createsHolder) this.#transmit(transmission)
+      const isReady = sentAt >= readyAt || operation.skipsGrace
+      if ((!unsafeError && isReady) || !SCRIPTS[operation.script].createsHolder) this.#transmit(transmission)
       else if (unsafeError) throw connection.retireIfOutdated() ?? unsafeError
       else this.#deliver([{ kind: 'grace-period', remainingMs: Math.ceil(readyAt - sentAt), why }], transmission, null)
     } catch (error) {

@@ -53,6 +53,8 @@ export interface Transmission {
 
 export interface Operation<S extends ScriptName = ScriptName, I = unknown, T = unknown> {
   readonly script: S
+  /** See `TrialClaim`. A grace period that the script itself imposes still applies. */
+  readonly skipsGrace?: boolean
   /** Returns the parameters of a request, as one line. */
   encode(input: I): string
   /** Whether two requests have the same parameters, which then need to be encoded only once. */
@@ -128,6 +130,7 @@ export function createOperations(context: OperationContext) {
   }
   return {
     acquire: createAcquire(context, createAcquire(context)),
+    acquireTrial: { ...createAcquire(context), skipsGrace: true } as Acquire,
     renew,
     release,
     adopt,

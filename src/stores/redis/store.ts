@@ -23,6 +23,7 @@ import type {
   WriteRecordOutcome,
 } from '../../store.js'
 import { cancellationOf, NEVER_CANCELLED, unlessAborted } from '../../util/cancellation.js'
+import { skipsGrace } from '../../util/trial.js'
 import { MAX_TTL_ADVICE } from '../shared/options.js'
 import { serveReadsFromGrants } from '../shared/read-ahead.js'
 import { withRosterKeeper } from '../shared/roster.js'
@@ -141,7 +142,8 @@ export class RedisStore implements Store {
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
     this.#mismatch.namespace = claim.key.namespace
-    return this.#request(this.#operations.acquire, claim.key, claim, call)
+    const { acquire, acquireTrial } = this.#operations
+    return this.#request(skipsGrace(claim) ? acquireTrial : acquire, claim.key, claim, call)
   }
 
   renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome> {

@@ -8,6 +8,7 @@ import {
   LazyAbortController,
   unlessAborted,
 } from '../../util/cancellation.js'
+import { skipsGrace } from '../../util/trial.js'
 import { keyId } from '../shared/key-id.js'
 import type { AbandonedLocks } from './abandoned-locks.js'
 import type { QueueEntry, WaitQueue } from './backend.js'
@@ -120,7 +121,7 @@ export class Acquirer {
   async #attempt(claim: Claim, signal: Cancellation, hasFailed: boolean): Promise<AcquireOutcome | Retry> {
     const session = await this.#getSession(signal, claim)
     if (session.preparing && !(await this.#awaitPreparation(session, signal, hasFailed))) return 'request-failed'
-    const leftMs = session.server.readyAt - this.#clock.now()
+    const leftMs = graceLeftMs(session, claim, this.#clock.now())
     if (leftMs > 0)
       return { kind: 'not-ready', why: session.server.why, retryAfterMs: Math.ceil(leftMs), restartGrace: true }
     const lock = this.#lockOf(claim.key)
@@ -301,3 +302,6 @@ export class Acquirer {
     if (entry.isNext) hint()
   }
 }
+
+const graceLeftMs = ({ server }: Session, claim: Claim, now: number): number =>
+  skipsGrace(claim) ? 0 : server.readyAt - now

@@ -2,6 +2,7 @@ import { StoreError, StoreUnsafeError } from '../../errors.js'
 import type { AcquireOutcome, Claim, Finding, Probe, ProbeOptions } from '../../store.js'
 import { optionMs, optionName } from '../../util/message-style.js'
 import { markPermanent } from '../../util/permanent-error.js'
+import { skipsGrace } from '../../util/trial.js'
 import type { Warn } from '../../util/warnings.js'
 import { MAX_TTL_MS } from '../shared/options.js'
 import { restartGrace, restartGraceFinding } from '../sql-session/server-info.js'
@@ -103,7 +104,8 @@ export class ServerChecks {
    * Returns `not-ready` during the restart grace period, and otherwise `null`.
    * @throws StoreUnsafeError if the lease could outlast that period.
    */
-  notReady(server: TableServer, { ttlMs }: Pick<Claim, 'ttlMs'>): NotReady | null {
+  notReady(server: TableServer, claim: Pick<Claim, 'ttlMs'>): NotReady | null {
+    const { ttlMs } = claim
     if (!this.needsGrace(server)) return null
     if (ttlMs > this.#maxVolatileTtlMs)
       throw markPermanent(
@@ -113,7 +115,7 @@ export class ServerChecks {
         ),
       )
     this.#warn('HOLDFAST_NOT_DURABLE', `${this.#describe(server)} to avoid a grace period after each restart.`)
-    const grace = this.#graceOf(server)
+    const grace = skipsGrace(claim) ? null : this.#graceOf(server)
     return grace && { kind: 'not-ready', why: grace.why, retryAfterMs: Math.ceil(grace.readyAt), restartGrace: true }
   }
 

@@ -132,6 +132,7 @@ export const OTHER_METHODS: Record<string, string> = {
   resumeJob: 'Ends each drawn pause that has no forMs.',
   close: 'Drawn for each client.',
   inspect: 'A step of the work.',
+  check: 'Called at startup. Its trial lease has a key that nothing else uses.',
   heldKeys: 'A step of the work.',
   observe: 'Every client calls it.',
   list: 'Part of the audit.',

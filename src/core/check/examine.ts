@@ -1,0 +1,139 @@
+/**
+ * One examination of a store, for `check()` and `holdfast doctor`: a probe, and then a trial lease. It calls the store
+ * directly, so that the trial does not appear in events, metrics, traces or `heldKeys()`.
+ */
+
+import { StoreError, StoreUnsafeError } from '../../errors.js'
+import { inRootContext } from '../../runtime/async-context.js'
+import type { Environment } from '../../runtime/environment.js'
+import type { AcquireOutcome, Cancellation, Claim, ClaimRef, Finding, Probe, Store } from '../../store.js'
+import { CallContext, unlessAborted } from '../../util/cancellation.js'
+import { explainTimeout } from '../../util/timeout-error.js'
+import type { TrialClaim } from '../../util/trial.js'
+import { within } from '../../util/within.js'
+import { describeRestartGrace, lateResponseError, notReadyError, unavailableError } from '../messages.js'
+import { CallTimeoutError, effectOf, invalidResponseError, isValidGrant } from '../store-errors.js'
+
+/** How long a trial that has already failed waits for its release. The lease expires otherwise. */
+const CLEANUP_MS = 1_000
+
+export interface Examination {
+  readonly store: Store
+  readonly environment: Environment
+  /** Describes the trial lease. Its key is random, so that concurrent examinations do not contend. */
+  readonly terms: Pick<Claim, 'key' | 'ttlMs' | 'lockDelayMs' | 'fenceFloor' | 'label' | 'life'>
+  /** The timeout of each call. */
+  readonly timeoutMs: number
+  readonly signal: Cancellation
+}
+
+export type Trial =
+  | { readonly kind: 'granted' }
+  | {
+      readonly kind: 'not-ready'
+      readonly retryAfterMs: number
+      /** Set in a restart grace period. */
+      readonly graceWarning: string | undefined
+      /** Whether the store granted the trial lease all the same. Otherwise, the wait may hide other problems. */
+      readonly wasTried: boolean
+      readonly error: Error
+    }
+  /** The `cause` of an `unavailable` error is the store's own. */
+  | { readonly kind: 'unavailable' | 'unsafe'; readonly error: Error }
+
+export const unsafeFindings = ({ findings }: Probe): Finding[] => findings.filter(({ level }) => level === 'unsafe')
+
+/** Rejects with the store's own error. */
+export async function probeStore(examination: Examination): Promise<Probe> {
+  const { store, terms } = examination
+  const probe = await ask(examination, (call) => store.probe(Object.assign(call, { namespace: terms.key.namespace })))
+  if (!Array.isArray(probe?.findings)) throw invalidResponseError('probe', probe)
+  return probe
+}
+
+/** Detects problems that a probe misses, such as full memory, missing privileges or exhausted fencing tokens. */
+export async function runTrial(examination: Examination): Promise<Trial> {
+  const { store, terms } = examination
+  try {
+    const refusal = await tryLease(examination, false)
+    if (!refusal) return { kind: 'granted' }
+    const { retryAfterMs, restartGrace } = refusal
+    const graceWarning = restartGrace ? describeRestartGrace(store, refusal) : undefined
+    const wasTried = restartGrace === true && !(await tryLease(examination, true))
+    const error = notReadyError(store, terms.key.name, refusal)
+    return { kind: 'not-ready', retryAfterMs, graceWarning, wasTried, error }
+  } catch (error) {
+    return { kind: error instanceof StoreUnsafeError ? 'unsafe' : 'unavailable', error: error as Error }
+  }
+}
+
+type NotReady = Extract<AcquireOutcome, { kind: 'not-ready' }>
+
+/** Acquires, renews and releases the trial lease. Each step can need a privilege of its own. */
+async function tryLease(examination: Examination, skipsGrace: boolean): Promise<NotReady | undefined> {
+  const { store, environment, terms } = examination
+  const owner = environment.random.id()
+  const claim: TrialClaim = { ...terms, owner, minHoldMs: 0, queue: false, ...(skipsGrace && { skipsGrace }) }
+  const { key, ttlMs, lockDelayMs, fenceFloor } = claim
+  const startedAt = environment.clock.now()
+  const lost = (reason: string) =>
+    environment.clock.now() - startedAt >= ttlMs
+      ? lateResponseError()
+      : new Error(`the store lost it at once (${reason}); check that every request reaches the same server`)
+  let step = 'acquire'
+  try {
+    const outcome = await acquire(examination, claim)
+    if (outcome?.kind === 'not-ready') return outcome
+    if (outcome?.kind === 'held') throw new Error("the store reported an unused key as held; check the store's servers")
+    if (outcome?.kind !== 'granted' || !isValidGrant(outcome)) throw invalidResponseError(step, outcome)
+    step = 'renew'
+    const held = { key, owner, ttlMs, lockDelayMs, fenceFloor, fence: outcome.fence }
+    const renewal = await ask(examination, (call) => store.renew(held, call))
+    if (renewal?.kind !== 'renewed')
+      throw renewal?.kind === 'lost' ? lost(renewal.reason) : invalidResponseError(step, renewal)
+    step = 'release'
+    const release = await ask(examination, (call) => store.release({ key, owner }, call))
+    if (release?.kind !== 'released')
+      throw release?.kind === 'absent' ? lost('missing') : invalidResponseError(step, release)
+    return undefined
+  } catch (error) {
+    if (step !== 'acquire' || effectOf(error) !== 'none') await cleanUp(examination, claim)
+    throw error instanceof StoreUnsafeError ? error : unavailableError(store, `${step} a trial lease`, error)
+  }
+}
+
+/** Releases a grant that arrives too late, because a session lock would otherwise last as long as its session. */
+function acquire(examination: Examination, claim: Claim): Promise<AcquireOutcome> {
+  return ask(examination, async (call) => {
+    const outcome = await examination.store.acquire(claim, call)
+    if (call.aborted && outcome?.kind === 'granted') await cleanUp(examination, claim)
+    return outcome
+  })
+}
+
+/** Releases the trial lease even if the examination was cancelled. Never rejects. */
+async function cleanUp(examination: Examination, { key, owner }: ClaimRef): Promise<void> {
+  const { store, environment, timeoutMs } = examination
+  const call = new CallContext(0, timeoutMs)
+  const release = inRootContext(async () => store.release({ key, owner }, call))
+  await within(environment.clock, CLEANUP_MS, release).catch(() => {})
+}
+
+/** Makes one call, and cancels it when its time is up or the examination is cancelled. */
+export async function ask<T>(examination: Examination, send: (call: CallContext) => Promise<T>): Promise<T> {
+  const { store, environment, timeoutMs, signal } = examination
+  if (signal.aborted) throw new StoreError('the check was cancelled', 'none')
+  const call = new CallContext(0, timeoutMs)
+  const cancel = () => call.abort(new CallTimeoutError(timeoutMs, explainTimeout(store)))
+  const timer = environment.clock.timer(timeoutMs, cancel, { keepAlive: true, afterIo: true })
+  signal.addEventListener('abort', cancel)
+  try {
+    const response = inRootContext(async () => send(call))
+    return await unlessAborted(response, call)
+  } catch (error) {
+    throw call.aborted ? call.reason : error
+  } finally {
+    timer.cancel()
+    signal.removeEventListener('abort', cancel)
+  }
+}

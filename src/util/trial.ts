@@ -1,0 +1,25 @@
+/**
+ * What `core/check/` adds to the calls of the built-in stores. These fields are not part of the store interface, and
+ * other stores ignore them. They are plain data, so they pass through wrappers and to the heartbeat thread.
+ */
+import type { CallOptions, Claim, Probe } from '../store.js'
+
+export interface TrialClaim extends Claim {
+  /**
+   * Asks for a grant during a restart grace period, which would otherwise hide a missing privilege. That is safe only
+   * because the key is new and random: nobody can have held it before the restart, and no work runs under it.
+   */
+  readonly skipsGrace?: boolean
+}
+
+export const skipsGrace = (claim: Partial<TrialClaim>): boolean => claim.skipsGrace === true
+
+export interface QuorumProbe extends Probe {
+  /** The members that have responded at some time. The findings report the others. */
+  readonly members?: readonly { readonly index: number; readonly location: string }[]
+}
+
+export interface MemberCall extends CallOptions {
+  /** Makes a quorum pass a probe, acquisition, renewal or release to this member alone. */
+  readonly memberIndex?: number | undefined
+}
