@@ -32,6 +32,8 @@ export interface CheckResult {
   readonly readyInMs: number
 }
 
+export const CHECK_OPTIONS = ['timeoutMs', 'signal']
+
 /** A serverless database can need about 15 s to resume. */
 const LIMIT_MS = { default: 30_000, afterConnecting: 10_000 }
 /** The first timeout of a call, which may include the login. It doubles with each round. */
@@ -52,7 +54,7 @@ export async function checkStore(
   store: Store,
   options: AllowUndefined<CheckOptions>,
 ): Promise<CheckResult> {
-  checkCallOptions('check', options, ['timeoutMs', 'signal'])
+  checkCallOptions('check', options, CHECK_OPTIONS)
   const { timeoutMs: limitMs = defaultLimitMs(store), signal } = options
   validate.positiveDuration('timeoutMs', limitMs, MAX_MS)
   if (signal !== undefined) validate.abortSignal('signal', signal)

@@ -1,6 +1,7 @@
 /** The names of the options that each call of the core accepts, from the lists with which it validates them. */
 
 import { ADOPT_OPTIONS } from '../../../src/core/adopt.js'
+import { CHECK_OPTIONS } from '../../../src/core/check/check.js'
 import { ACQUIRE_OPTIONS, LEASES_OPTIONS, TRY_OPTIONS } from '../../../src/core/options.js'
 import { CLEAR_HISTORY_OPTIONS } from '../../../src/jobs/clear.js'
 import { PAUSE_OPTIONS, TRIGGER_OPTIONS } from '../../../src/jobs/control/operations.js'
@@ -21,6 +22,7 @@ export const OPTION_NAMES = {
   /** Also `tryRun`. */
   tryAcquire: TRY_OPTIONS,
   adopt: ADOPT_OPTIONS,
+  check: CHECK_OPTIONS,
   once: ONCE_OPTIONS,
   schedule: SCHEDULE_OPTIONS,
   pauseJob: PAUSE_OPTIONS,
