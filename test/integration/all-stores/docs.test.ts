@@ -140,7 +140,7 @@ before(() => {
   ]) {
     symlinkSync(join(root, 'node_modules', name), join(directory, 'node_modules', name))
   }
-  for (const name of ['@nestjs', 'redlock', 'redis-semaphore', 'postgres']) {
+  for (const name of ['@nestjs', 'redlock', 'redis-semaphore', 'postgres', 'rxjs']) {
     symlinkSync(join(root, 'tools/consumers/node_modules', name), join(directory, 'node_modules', name))
   }
 })
@@ -232,7 +232,7 @@ function compile(programs: readonly CodeBlock[]): { outputOf(block: CodeBlock): 
   return { outputOf: (block) => join(project, 'out', `${nameOf(block)}.mjs`), errors }
 }
 
-/** A sample runs only the README, the introduction and the guides. It still type-checks every page. */
+/** A sample runs only the README, the pages directly in docs/, and the guides. It still type-checks every page. */
 const isInSample = ({ page }: CodeBlock) => !/^docs\/(?!guides)\w+\//.test(page)
 const isRun = (block: CodeBlock) => !block.marks.has('not run') && (!IS_SAMPLE || isInSample(block))
 const isProgram = (block: CodeBlock) => ['ts', 'js'].includes(block.language) && !block.marks.has('not checked')
