@@ -21,10 +21,10 @@ after(() => Promise.all([redis.end(), postgres.end(), tableServer.end()]))
 
 const STORES = { Redis: redis.url(), 'session locks': postgres.url(), table: `${tableServer.url()}?locks=table` }
 
-const pages = ['README.md', 'docs/getting-started.md'].map((path) => readFileSync(join(ROOT, path), 'utf8')).join('')
+const readme = readFileSync(join(ROOT, 'README.md'), 'utf8')
 
-function example(text: string): string {
-  const code = [...pages.matchAll(/^```[jt]s\n(.*?)^```$/gms)].find(([block]) => block.includes(text))?.[1]
+function readmeExample(text: string): string {
+  const code = [...readme.matchAll(/^```[jt]s\n(.*?)^```$/gms)].find(([block]) => block.includes(text))?.[1]
   assert.ok(code, `no example contains ${text}`)
   return code
 }
@@ -40,13 +40,13 @@ describe('library', { concurrency: 3 }, () => {
 
     isolatedTest(`${runtime.name}: the introductory examples run`, async (cli) => {
       const run = (source: string) => outputOf(project.program(cli, runtime, source))
-      assert.match(await run(example('sqliteStore(')), /^sending invoices with fencing token \d+\n$/)
-      const scheduler = project.program(cli, runtime, everySecond(example('schedule(')))
+      const example = (text: string, url: string) => readmeExample(text).replace(/postgres:\/\/[^']+/, url)
+      for (const url of ['sqlite:leases.db', STORES.table])
+        assert.match(await run(example('leases.run(', url)), /^sending invoices with fencing token \d+\n$/)
+      const scheduler = project.program(cli, runtime, everySecond(example('schedule(', 'sqlite:leases.db')))
       await scheduler.waitForOutput(/^sending the invoices for \d{4}-/)
       scheduler.process.kill('SIGTERM')
       await outputOf(scheduler)
-      const source = example("connect('postgres://").replace(/postgres:\/\/[^']+/, STORES.table)
-      assert.match(await run(source), /^fencing token \d+\n$/)
     })
 
     isolatedTest(`${runtime.name}: takes turns with Node.js on Redis and PostgreSQL`, async (cli) => {

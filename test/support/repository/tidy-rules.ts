@@ -197,7 +197,7 @@ const SECTIONS = { memory: 'docs/guides/testing.md', observed: 'docs/reference/m
 export const storesComplete: Rule = (files) => {
   const names = storeNames(files)
   const { exports } = JSON.parse(files.get('package.json') ?? '{}') as { exports?: Record<string, unknown> }
-  const rows = (files.get('README.md') ?? '').split('\n').filter((line) => line.startsWith('|'))
+  const rows = (files.get('docs/stores/README.md') ?? '').split('\n').filter((line) => line.startsWith('|'))
   const pages = [...files].filter(([path]) => /^docs\/stores\/[^/]+\.md$/.test(path))
 
   return [...names].sort().flatMap((name) => {
@@ -211,7 +211,7 @@ export const storesComplete: Rule = (files) => {
     if (!hasPage && !hasSection) missing.push('a docs page')
     if (!exports?.[`./${name}`]) missing.push(`an export ./${name} in package.json`)
     if (!rows.some((row) => new RegExp(`holdfast/${name}\\b|\\b${name}Store\\b`).test(row)))
-      missing.push('a README row')
+      missing.push('a row in docs/stores/README.md')
     return missing.map((what) => `src/stores/${name}: lacks ${what}`)
   })
 }

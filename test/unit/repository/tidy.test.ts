@@ -167,7 +167,7 @@ rule('no file contains a machine-specific path', noMachinePaths, {
   valid: [['docs/planted.md', `see docs/${'work'}/main and ./${'root'}/x`]],
 })
 
-rule('every store has its test, page, export and README row', storesComplete, {
+rule('every store has its test, page, export and row in the table of stores', storesComplete, {
   invalid: [
     ['src/stores/planted.ts', 'export const plantedStore = 1'],
     ['src/stores/planted/index.ts', 'export const plantedStore = 1'],
@@ -180,7 +180,7 @@ test('control: each missing part of a store is named', () => {
     ['test/unit/planted/conformance.test.ts', ''],
     ['docs/stores/planted.md', '# planted'],
     ['package.json', JSON.stringify({ exports: { './planted': './dist/src/stores/planted.js' } })],
-    ['README.md', '| `plantedStore()` | `holdfast/planted` |'],
+    ['docs/stores/README.md', '| `plantedStore()` | `holdfast/planted` |'],
   ]
   assert.deepEqual(storesComplete(new Map(complete)), [])
   for (const [path] of complete.slice(1)) {
