@@ -7,19 +7,20 @@ export const search = {
       /^(?:docs\/|README|CHANGELOG)/.test(env.relativePath) ? markdown.render(text, env) : '',
     miniSearch: {
       options: {
-        // A code such as ERR_LEASE_HELD is one word. The index also has its endings, LEASE_HELD and HELD.
-        tokenize: (text, field) => {
-          const words = text.match(/[\p{L}\p{N}_]+/gu) ?? []
-          if (field === undefined) return words
-          return words.flatMap((word) => word.split('_').map((_, start, parts) => parts.slice(start).join('_')))
-        },
+        // A code such as ERR_LEASE_HELD is one term. Its leading underscore keeps it from matching the start of a word.
+        // The index, for which `field` is set, also has the words of the code.
+        tokenize: (text, field) =>
+          (text.match(/[\p{L}\p{N}]+(?:_[\p{L}\p{N}]*)*/gu) ?? []).flatMap((word) => {
+            if (!/^(?:err|holdfast)_/i.test(word)) return word.split('_')
+            return field === undefined ? `_${word}` : [`_${word}`, ...word.split('_')]
+          }),
       },
       searchOptions: {
         combineWith: 'AND',
-        fuzzy: (term) => (term.includes('_') ? false : 0.2),
+        fuzzy: (term) => (term.startsWith('_') ? false : 0.2),
         // The list of errors comes first for a code. Signatures and past releases come after the manual's own pages.
         boostDocument: (id, term) => {
-          if (id.includes('/docs/reference/errors.') && term.includes('_')) return 10
+          if (id.includes('/docs/reference/errors.') && term.startsWith('_')) return 10
           return /\/docs\/(?:api|upgrading)\/|\/CHANGELOG\./.test(id) ? 0.3 : 1
         },
       },
