@@ -14,3 +14,10 @@ export interface Validity {
 export function deadlineOf(sentAtMs: number, grantedTtlMs: number, validity: Validity): number {
   return sentAtMs + grantedTtlMs * (1 - validity.driftRatio) - validity.marginMs
 }
+
+/** Returns the time from a grant to its renewal. A store that grants a shorter TTL brings the renewal forward. */
+export const renewalDelayMs = (renewEveryMs: number, grantedTtlMs: number): number =>
+  Math.min(renewEveryMs, grantedTtlMs / 3)
+
+/** Returns the pause between a failed renewal and the next one. */
+export const retryGapMs = (renewEveryMs: number): number => Math.max(1, Math.floor(renewEveryMs / 4))

@@ -2,7 +2,7 @@ import type { HeldRef, Life, LossReason, RenewOutcome } from '../store.js'
 import { CallContext } from '../util/cancellation.js'
 import { ListNode } from '../util/linked-list.js'
 import { type BatchedTimer, type TimerBatches, type TimerTarget, toleranceOf } from '../util/timer-batches.js'
-import { deadlineOf, type Validity } from './deadline.js'
+import { deadlineOf, renewalDelayMs, retryGapMs, type Validity } from './deadline.js'
 import { type Call, type Dispatcher, keepProcessAlive, type StoreRequest } from './dispatcher.js'
 import { HintLimiter } from './hint-limiter.js'
 import { invalidResponseError, isValidGrant } from './store-errors.js'
@@ -36,7 +36,7 @@ export function stateAfterGrant(
   policy: RenewalPolicy,
 ): RenewalState {
   const deadline = Math.max(state?.deadline ?? Number.NEGATIVE_INFINITY, deadlineOf(sentAt, ttlMs, policy))
-  const due = sentAt + Math.min(policy.renewEveryMs, ttlMs / 3)
+  const due = sentAt + renewalDelayMs(policy.renewEveryMs, ttlMs)
   const renewAt = policy.heartbeat
     ? Math.max(state && state.renewAt > sentAt ? state.renewAt : 0, due)
     : Number.POSITIVE_INFINITY
@@ -45,14 +45,12 @@ export function stateAfterGrant(
 
 /** Returns the state after a failed renewal: the same deadline, and a retry soon enough to fit several before it. */
 export function stateAfterFailure(state: RenewalState, now: number, policy: RenewalPolicy): RenewalState {
-  return { ...state, renewAt: policy.heartbeat ? now + retryGapMs(policy) : state.renewAt }
+  return { ...state, renewAt: policy.heartbeat ? now + retryGapMs(policy.renewEveryMs) : state.renewAt }
 }
-
-const retryGapMs = ({ renewEveryMs }: RenewalPolicy): number => Math.max(1, Math.floor(renewEveryMs / 4))
 
 /** Leaves half of the remaining time for retries, in case the connection is dead. A late response still counts. */
 const heartbeatTimeoutMs = ({ deadline }: RenewalState, now: number, policy: RenewalPolicy): number =>
-  Math.min(policy.callTimeoutMs, Math.max(Math.ceil((deadline - now) / 2), retryGapMs(policy)))
+  Math.min(policy.callTimeoutMs, Math.max(Math.ceil((deadline - now) / 2), retryGapMs(policy.renewEveryMs)))
 
 /** Returns the action that is due. Expiry takes precedence, even over a renewal in flight (invariant I2). */
 export function nextAction(state: RenewalState, now: number, renewing: boolean): 'expire' | 'renew' | 'wait' {

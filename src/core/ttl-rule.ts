@@ -1,7 +1,7 @@
 /** The rule for choosing a TTL, shared by `holdfast tune` and the runtime warnings. */
 import type { Store } from '../store.js'
 import { forAudience, optionMs } from '../util/message-style.js'
-import { deadlineOf, type Validity } from './deadline.js'
+import { deadlineOf, renewalDelayMs, type Validity } from './deadline.js'
 
 /** The TTL should be at least this multiple of the p99 heartbeat latency. */
 export const LATENCY_FACTOR = 10
@@ -14,7 +14,7 @@ export interface Measurements {
 
 /** Returns the slack: the time from when a renewal is due until the deadline. */
 export const slackMs = (ttlMs: number, renewEveryMs: number, validity: Validity): number =>
-  deadlineOf(0, ttlMs, validity) - Math.min(renewEveryMs, ttlMs / 3)
+  deadlineOf(0, ttlMs, validity) - renewalDelayMs(renewEveryMs, ttlMs)
 
 export const ceilToSecond = (ms: number): number => Math.max(Math.ceil(ms / 1_000), 1) * 1_000
 

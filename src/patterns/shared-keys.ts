@@ -1,7 +1,7 @@
 /** The keys and labels of read-write leases and of `acquireMany()`. They are a stored format, and must not change. */
 import { hashedKey, permitKey } from '../core/derived-keys.js'
 
-export { PASSING_READER } from '../util/passing-reader.js'
+export { PASSING_READER } from '../util/reserved-names.js'
 
 /** A writer that took fewer slots than readers use would run beside them, so this can never be an option. */
 export const SLOTS = 64

@@ -143,7 +143,7 @@ export const SITES: Record<Kind, () => Promise<Site>> = {
   },
   async kubernetes() {
     const server = await kubernetesServer()
-    const backend = () => kubernetesBackend(new ApiClient(findCluster(server.options), clock), true)
+    const backend = () => kubernetesBackend(new ApiClient(findCluster(server.options, clock), clock), true)
     return {
       unit: 'Leases',
       keysPerSecond: 20,

@@ -1,5 +1,5 @@
 import { formatExactDuration } from '../../connect/duration.js'
-import { deadlineOf } from '../../core/deadline.js'
+import { deadlineOf, renewalDelayMs, retryGapMs } from '../../core/deadline.js'
 import { longestLockDelayMs, longestTtlMs, splitTtl } from '../../core/long-ttl.js'
 import { DEFAULTS } from '../../core/options.js'
 import type { Store, StoreTraits } from '../../store.js'
@@ -31,8 +31,8 @@ const killMarginMs = (ttlMs: number): number => Math.min(500, Math.max(25, Math.
  */
 function retriedAfterMs(ttlMs: number, requestedMs = ttlMs): number {
   const renewEveryMs = DEFAULTS.renewEveryMs(requestedMs)
-  const firstMs = Math.min(renewEveryMs, Math.ceil(ttlMs / 3))
-  return firstMs + DEFAULTS.callTimeoutMs(requestedMs) + Math.floor(renewEveryMs / 4)
+  const firstMs = Math.ceil(renewalDelayMs(renewEveryMs, ttlMs))
+  return firstMs + DEFAULTS.callTimeoutMs(requestedMs) + retryGapMs(renewEveryMs)
 }
 
 /** Returns the longest grace period that leaves time to retry a renewal. Negative if the TTL is too short for any. */

@@ -3,7 +3,7 @@
 import { HASHED_PREFIX } from '../../core/derived-keys.js'
 import { LeaseError } from '../../errors.js'
 import type { Holding, RecordFilter } from '../../store.js'
-import { HISTORY_SUFFIX } from '../../util/history-suffix.js'
+import { HISTORY_SUFFIX } from '../../util/reserved-names.js'
 import type { StoredTrigger } from '../control/format.js'
 import { type SideRecord, sideRecord } from '../side-record.js'
 import { digest, type Slot } from '../slot-record.js'

@@ -1,6 +1,6 @@
 /** The SQL for named locks. Only `waitForLock` and `waitForToken` wait for another holder. */
 import { StoreError } from '../../errors.js'
-import { PASSING_READER } from '../../util/passing-reader.js'
+import { PASSING_READER } from '../../util/reserved-names.js'
 import { FenceTableLockedError } from '../sql-session/backend.js'
 import type { BatchResults } from '../sql-session/batcher.js'
 import type { Expression, Statement } from '../sql-session/driver.js'

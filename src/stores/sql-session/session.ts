@@ -1,7 +1,7 @@
 import { StoreError } from '../../errors.js'
 import type { Clock, Timer } from '../../runtime/environment.js'
 import type { Cancellation } from '../../store.js'
-import { HISTORY_SUFFIX } from '../../util/history-suffix.js'
+import { HISTORY_SUFFIX } from '../../util/reserved-names.js'
 import { Channel } from './channel.js'
 import type { Dialect, DriverConnection, QueryResult, Statement } from './driver.js'
 import { type Executor, type LockOperations, type Operation, operation } from './operations.js'
