@@ -9,8 +9,8 @@ import { buildLibrary } from './library.js'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 
-/** `src/index.d.ts` and `src/index.js` come from `src/index.ts`. */
-const sourceOf = (output: string) => output.replace(/(?:\.d)?\.(c?)[jt]s$/, '.$1ts')
+/** `src/index.d.ts`, `src/index.js` and `src/index.js.map` come from `src/index.ts`. */
+const sourceOf = (output: string) => output.replace(/(?:\.d)?\.(c?)[jt]s(?:\.map)?$/, '.$1ts')
 
 /** Removes output files whose source no longer exists, and then empty directories. */
 function sweep(directory: string): void {

@@ -3,7 +3,7 @@
  * (`npm run bench import`). Node.js and bundlers get ES modules. The CommonJS build is for loaders that cannot require
  * an ES module, such as Jest's.
  */
-import { copyFileSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join, resolve } from 'node:path'
 import { build, type Plugin, transform } from 'esbuild'
 import { dropUnusedChunks, joinCore } from './chunks.js'
@@ -60,7 +60,7 @@ function keepCommonJs(outdir: string): Plugin {
         const [source, name] = [resolve(resolveDir, path), basename(path)]
         if ((sources.get(name) ?? source) !== source) throw new Error(`two files are named ${name}; rename one`)
         sources.set(name, source)
-        copyFileSync(source, join(outdir, name))
+        writeFileSync(join(outdir, name), readFileSync(source, 'utf8').replace(/^\/\/# sourceMappingURL=.*/m, ''))
         return { path: `./${name}`, external: true }
       }),
   }

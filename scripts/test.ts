@@ -1,36 +1,29 @@
 /**
  * Runs test tiers. Each tier is a directory in `test/`.
  *
- *     node dist/scripts/test.js TIER[,TIER...] [FILTER...] [--concurrency N] [--verbose] [--stalls SEED[-SEED]]
- *
  * `all` stands for every tier. `npm test` runs `quick`. CI adds `offline`, the rest of `unit` and `local`, and
  * `extended`, the other tiers. `slow` has what CI leaves out.
- * A filter selects the directory of that name or, if there is none, the files whose path contains it.
- * `--stalls` runs each file once for each seed, and freezes its process at times drawn from that seed.
  */
-import { readdirSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
-import { join, sep } from 'node:path'
+import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { parseArgs } from 'node:util'
 import { atExit } from './test/at-exit.js'
 import { installBetterSqlite } from './test/better-sqlite.js'
 import { hasDeadlines, isLong, isPatient, isQuick, isSampled, isSlow, mustSurviveStalls } from './test/plan.js'
 import { describeSteps, pendingSteps, SEARCH_PATH } from './test/prerequisites.js'
 import { type FileResult, runFile } from './test/run-file.js'
+import { parseArguments, selectFiles, TIERS, usageError } from './test/select.js'
+import { toSourceLines } from './test/source-lines.js'
 import { drawStalls, resumeAll } from './test/stalls.js'
 import { keepTemporaryFilesInMemory } from './test/temporary-files.js'
 
-const TIERS: Readonly<Record<string, string>> = {
-  simulation: 'long simulations and mutants',
-  package: 'installation and consumer projects',
-  integration: 'Redis, quorums, PostgreSQL, MySQL, etcd, ZooKeeper, Kubernetes, MongoDB, DynamoDB',
-  compat: 'the released API and stored formats',
-  matrix: 'Bun, Deno, and newer versions of Node.js and the servers',
-  system: 'terminals, namespaces, cron, systemd, Prometheus',
-  local: 'SQLite and the CLI',
-  unit: 'unit tests and a short simulation',
-}
+const USAGE = `Usage: node dist/scripts/test.js TIER[,TIER...] [FILTER...] [OPTION...]
+
+  FILTER                A test file or a directory, or a part of its path
+  --name TEXT           Runs only the tests whose name contains the text
+  --concurrency N       Runs that many files at once
+  --verbose             Lists each test
+  --stalls SEED[-SEED]  Runs each file once for each seed, and freezes its process at times drawn from that seed`
 
 const OFFLINE = ['local', 'unit']
 const ALL = Object.keys(TIERS)
@@ -52,29 +45,6 @@ function reportMissingPrerequisites(): boolean {
   return true
 }
 
-function usageError(message: string): never {
-  console.error(message)
-  process.exit(64)
-}
-
-function selectFiles(tiers: readonly string[], filters: readonly string[]): string[] {
-  const built = readdirSync('dist/test', { recursive: true, encoding: 'utf8' })
-    .map((file) => file.replaceAll(sep, '/'))
-    .sort()
-  const files = tiers.flatMap((tier) =>
-    built.filter((file) => file.startsWith(`${tier}/`) && file.endsWith('.test.js')),
-  )
-  if (filters.length === 0) return files
-  const selected = filters
-    .map((filter) => filter.replaceAll(sep, '/'))
-    .flatMap((filter) => {
-      const inDirectory = files.filter((file) => file.split('/').includes(filter))
-      const matches = inDirectory.length > 0 ? inDirectory : files.filter((file) => file.includes(filter))
-      return matches.length > 0 ? matches : usageError(`No test file in ${tiers.join(', ')} matches "${filter}".`)
-    })
-  return [...new Set(selected)]
-}
-
 function parseSeeds(text: string): number[] {
   if (process.platform === 'win32') usageError('--stalls needs SIGSTOP, which Windows does not have.')
   const [, first, last = first] = /^(\d{1,6})(?:-(\d{1,6}))?$/.exec(text) ?? []
@@ -84,13 +54,11 @@ function parseSeeds(text: string): number[] {
 }
 
 process.chdir(fileURLToPath(new URL('../..', import.meta.url)))
-const { values, positionals } = parseArgs({
-  allowPositionals: true,
-  options: {
-    concurrency: { type: 'string' },
-    stalls: { type: 'string' },
-    verbose: { type: 'boolean', default: false },
-  },
+const { values, positionals } = parseArguments(USAGE, {
+  name: { type: 'string' },
+  concurrency: { type: 'string' },
+  stalls: { type: 'string' },
+  verbose: { type: 'boolean', default: false },
 })
 const [tierList = 'all', ...filters] = positionals
 const tiers = SELECTIONS[tierList]?.tiers ?? tierList.split(',')
@@ -137,6 +105,7 @@ const results: FileResult[] = []
 const seconds = (ms: number) => `${(ms / 1000).toFixed(1).padStart(5)} s`
 async function runAndReport(file: string, seed?: number): Promise<void> {
   const result = await runFile(join('dist/test', file), {
+    name: values.name,
     isLowPriority: isPatient(file) && files.some(hasDeadlines),
     stalls: seed === undefined ? undefined : drawStalls(seed, file),
   })
@@ -144,10 +113,12 @@ async function runAndReport(file: string, seed?: number): Promise<void> {
   const times = `${seconds(result.durationMs)} ${seconds(result.cpuMs)} CPU`
   const hasFailed = result.failures.length > 0
   const stalls = seed === undefined ? '' : `, seed ${seed}, ${result.stalls.length} stalls`
-  console.log(`${hasFailed ? 'FAIL' : 'ok  '} ${times}  ${file} (${result.passed} passed${stalls})`)
+  console.log(
+    `${hasFailed ? 'FAIL' : 'ok  '} ${times}  test/${file.replace(/js$/, 'ts')} (${result.passed} passed${stalls})`,
+  )
   if (hasFailed && result.stalls.length > 0) console.log(`       frozen for ${result.stalls.join(', ')}`)
   for (const line of [...(values.verbose ? result.log : []), ...result.skipped]) console.log(`       ${line}`)
-  for (const failure of result.failures) console.log(`\n${failure}\n`)
+  for (const failure of result.failures) console.log(`\n${toSourceLines(failure)}\n`)
 }
 async function runQueue(queue: string[]): Promise<void> {
   for (let file = queue.shift(); file !== undefined; file = queue.shift())
@@ -163,14 +134,20 @@ await Promise.all([hasDeadlines, isPatient].map((kind) => runAll(files.filter(ki
 
 const failures = results.flatMap((result) => result.failures)
 // CI services often show only the end of a log, so the summary repeats the start of each error.
-for (const failure of failures) console.log(`\n${failure.split('\n').slice(0, 25).join('\n')}`)
+for (const failure of results.length > 1 ? failures : [])
+  console.log(`\n${toSourceLines(failure.split('\n').slice(0, 25).join('\n'))}`)
 if (failures.length > 0 && isExtended) reportMissingPrerequisites()
 const passed = results.reduce((sum, result) => sum + result.passed, 0)
 const skipped = results.flatMap((result) => result.skipped).length
-console.log(`\n${results.length} files in ${Math.round(performance.now() / 1000)} s`)
+console.log(
+  `\n${results.length} ${results.length === 1 ? 'file' : 'files'} in ${Math.round(performance.now() / 1000)} s`,
+)
 console.log(`${passed} passed, ${failures.length} failed, ${skipped} skipped`)
 
-const notRun = Object.entries(TIERS).filter(([tier]) => !tiers.includes(tier))
+if (values.name !== undefined && passed + failures.length + skipped === 0)
+  usageError(`No test has "${values.name}" in its name. --verbose lists the tests of a file.`)
+
+const notRun = Object.entries(TIERS).filter(([tier]) => filters.length === 0 && !tiers.includes(tier))
 if (notRun.length > 0) console.log('\nTiers not run by this command (npm run test:all runs every tier):')
 for (const [tier, summary] of notRun) console.log(`  ${tier.padEnd(13)}${summary}`)
 if (selection === SELECTIONS.quick) console.log('The rest of unit and local runs with: npm test -- unit local')

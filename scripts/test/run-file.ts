@@ -24,6 +24,8 @@ export interface FileResult {
 }
 
 export interface RunOptions {
+  /** A part of a test's name, or the name with its parents as a failure shows it: `suite > test`. */
+  readonly name?: string | undefined
   readonly isLowPriority?: boolean
   readonly stalls?: Iterator<Stall> | undefined
 }
@@ -48,8 +50,13 @@ function describeFailure(
   return error.exitCode ? `${text}: the process exited with ${error.exitCode}` : text
 }
 
+/** Node.js compares each pattern with the name of a single test or suite, and runs everything inside a match. */
+const patternsOf = (name: string): RegExp[] =>
+  [name, ...name.split(' > ').slice(-1)].map((part) => new RegExp(part.replace(/[$()*+./?[\\\]^{|}]/g, '\\$&')))
+
 /** Runs one test file in a child process with `node:test`. */
-export async function runFile(file: string, { isLowPriority, stalls }: RunOptions = {}): Promise<FileResult> {
+export async function runFile(file: string, options: RunOptions = {}): Promise<FileResult> {
+  const { isLowPriority, stalls } = options
   const startedAt = performance.now()
   const result: FileResult = { passed: 0, durationMs: 0, cpuMs: 0, failures: [], skipped: [], log: [], stalls: [] }
   const failedParents: string[] = []
@@ -70,7 +77,8 @@ export async function runFile(file: string, { isLowPriority, stalls }: RunOption
   }
   subscribe('child_process', onChild)
   let output = ''
-  for await (const { type, data } of run({ files: [resolve(file)], timeout: TIMEOUT_MS })) {
+  const selection = options.name === undefined ? {} : { testNamePatterns: patternsOf(options.name) }
+  for await (const { type, data } of run({ files: [resolve(file)], timeout: TIMEOUT_MS, ...selection })) {
     if (type === 'test:stdout' || type === 'test:stderr') output += data.message
     if (type === 'test:diagnostic' && data.file !== undefined) {
       result.log.push(data.message)
@@ -79,6 +87,9 @@ export async function runFile(file: string, { isLowPriority, stalls }: RunOption
     if (type === 'test:start') path.splice(data.nesting, path.length, data.name)
     if (type !== 'test:pass' && type !== 'test:fail') continue
     const { skip, details } = data
+    // Node.js 20 reports each test that the name leaves out. Later versions report the file if no test is left.
+    const isLeftOut = skip === 'test name does not match pattern' || data.name === resolve(file)
+    if (type === 'test:pass' && options.name !== undefined && isLeftOut) continue
     const name = [...path.slice(0, data.nesting), data.name].join(' > ')
     result.log.push(`${String(Math.round(details.duration_ms)).padStart(6)} ms  ${name}`)
     if (type === 'test:fail') {
@@ -88,6 +99,9 @@ export async function runFile(file: string, { isLowPriority, stalls }: RunOption
     else if (details.type !== 'suite') result.passed++
   }
   unsubscribe('child_process', onChild)
+  // A subtest that `t.test()` creates is reached only through its parent.
+  if (result.passed + result.failures.length + result.skipped.length === 0 && options.name?.includes(' > '))
+    return runFile(file, { ...options, name: options.name.split(' > ').slice(0, -1).join(' > ') })
   // A parent that only repeats its subtests' failures is left out, unless no subtest reported one.
   if (result.failures.length === 0) result.failures.push(...failedParents)
   if (result.failures.length > 0 && output !== '') result.failures[0] += `\nOutput of the file:\n${output.slice(-4000)}`

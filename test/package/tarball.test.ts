@@ -91,6 +91,14 @@ describe('the tarball', () => {
     )
   })
 
+  test('has no source maps, and names none', () => {
+    const mentions = (file) => /^\/\/# sourceMappingURL=/m.test(readFileSync(join(installed, file), 'utf8'))
+    assert.deepEqual(
+      packed.files.filter((file) => file.endsWith('.map') || mentions(file)),
+      [],
+    )
+  })
+
   test('unpacks to at most 10 MB in 600 files', () => {
     const bytes = packed.files.reduce((sum, file) => sum + statSync(join(installed, file)).size, 0)
     assert.ok(bytes <= 10_000_000, `${bytes} bytes`)

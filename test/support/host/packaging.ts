@@ -37,7 +37,10 @@ export async function pack(directory: string): Promise<{ tarball: string; files:
 
 export function writeFiles(directory: string, files: Readonly<Record<string, string>>): string {
   mkdirSync(directory, { recursive: true })
-  for (const [name, text] of Object.entries(files)) writeFileSync(join(directory, name), text)
+  for (const [name, text] of Object.entries(files)) {
+    mkdirSync(dirname(join(directory, name)), { recursive: true })
+    writeFileSync(join(directory, name), text)
+  }
   return directory
 }
 
