@@ -42,7 +42,10 @@ export const graceWarningOf = (error: unknown): string | undefined => Object(err
 export function notReadyError(store: Store, key: string, failure: NotReady): StoreUnavailableError {
   const { why, retryAfterMs, restartGrace } = failure
   const name = JSON.stringify(key)
-  const message = `${storeLocation(store)} is not ready to grant ${name}: ${why} (retry in ${formatMs(retryAfterMs)})`
+  const delay = formatMs(retryAfterMs)
+  // Only a grace period has a known end.
+  const detail = restartGrace ? ` for another ${delay}: ${why}` : `: ${why} (retry in ${delay})`
+  const message = `${storeLocation(store)} is not ready to grant ${name}${detail}`
   const error = new StoreUnavailableError(message, { notReady: { why, retryAfterMs } })
   if (restartGrace) Object.defineProperty(error, GRACE_WARNING, { value: describeRestartGrace(store, failure) })
   return error

@@ -34,10 +34,3 @@ export const optionName = (name: string): string => style.optionName(name)
 
 /** Selects the text for the current audience, such as `allowEviction` or `allow-eviction=yes`. */
 export const forAudience = (text: Record<MessageStyle['audience'], string>): string => text[style.audience]
-
-/** A store does not know whether its options came from a URL. */
-export const trustRestartName = (): string =>
-  forAudience({
-    library: "trust-restart=yes in the URL, or the store's option trustRestart",
-    cli: optionName('trustRestart'),
-  })

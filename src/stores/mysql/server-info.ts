@@ -6,7 +6,7 @@ import { optionName } from '../../util/message-style.js'
 import type { Executor } from '../sql-session/operations.js'
 import type { SessionSettings } from '../sql-session/options.js'
 import { useTableStore } from '../sql-session/remedies.js'
-import { restartGrace, restartGraceFinding, type ServerInfo } from '../sql-session/server-info.js'
+import { restartGrace, restartGraceFindings, type ServerInfo } from '../sql-session/server-info.js'
 import type { Session } from '../sql-session/session.js'
 import {
   classify,
@@ -118,7 +118,7 @@ export async function inspectServer(
         optionName('trustRestart'),
     )
   const id = idOf(facts)
-  const readiness = restartGrace((upS ?? 0) * 1_000, 'started', receivedAt, settings)
+  const readiness = restartGrace((upS ?? 0) * 1_000, 'started', receivedAt, settings, 'mysql')
   const findings: Finding[] = []
   const add = (level: Finding['level'], message: string) => findings.push({ level, message: `${location}: ${message}` })
   if (refusal) findings.push({ level: 'unsafe', message: refusal.message })
@@ -131,8 +131,8 @@ export async function inspectServer(
   if (!refusal) findings.push(...failoverFindings(new Map([...facts, ...status]), 'session', location))
   const { notDurable, isPercona } = classify(facts)
   if (notDurable) add('warning', `${notDurable}, so fencing tokens can repeat after a host crash; set it to 1`)
-  const grace = restartGraceFinding(readiness.readyAt, settings.environment.clock.now(), settings)
-  if (grace) add(...grace)
+  for (const finding of restartGraceFindings(readiness, receivedAt, settings, refusal ? undefined : 'mysql'))
+    add(...finding)
   add(
     'info',
     `all databases on this server share the same keys; give each application its own ${optionName('namespace')}`,

@@ -5,7 +5,7 @@ import type { Finding } from '../../store.js'
 import type { Statement } from '../sql-session/driver.js'
 import type { Executor } from '../sql-session/operations.js'
 import { useTableStore } from '../sql-session/remedies.js'
-import { restartGrace, restartGraceFinding, type ServerInfo } from '../sql-session/server-info.js'
+import { restartGrace, restartGraceFindings, type ServerInfo } from '../sql-session/server-info.js'
 import type { Session } from '../sql-session/session.js'
 import { assertCommitsFinish, isSuspect } from '../sql-session/stuck-commits.js'
 import { classifyDurability } from './classify.js'
@@ -62,7 +62,7 @@ export async function inspectServer(
     hasSuspectCommits: isSuspect(facts.standbyWaitMs ?? 0),
     refusal,
     ...readiness,
-    findings: collectFindings(facts, refusal, readiness.readyAt, location, settings),
+    findings: collectFindings(facts, refusal, readiness, location, settings),
     warnings,
   }
 }
@@ -76,8 +76,8 @@ function initialGrace(facts: Facts, settings: Settings): Pick<ServerInfo, 'ready
   const locksLostMs = Math.max(facts.startedMs, facts.statsResetMs ?? 0)
   const replayedMs = !settings.isFenced && (facts.timeline ?? 1) > 1 ? (facts.replayedMs ?? 0) : 0
   return replayedMs > locksLostMs
-    ? restartGrace(facts.timeMs - replayedMs, 'last heard from its former primary', now, settings)
-    : restartGrace(facts.timeMs - locksLostMs, 'started or recovered from a crash', now, settings)
+    ? restartGrace(facts.timeMs - replayedMs, 'last heard from its former primary', now, settings, 'postgres')
+    : restartGrace(facts.timeMs - locksLostMs, 'started or recovered from a crash', now, settings, 'postgres')
 }
 
 /**
@@ -93,7 +93,13 @@ export async function prepareToGrant(
   if (!settings.isFenced) return server
   const ageMs = await prepareFenceTable(session, settings.schema, server)
   if (ageMs === null) return server
-  const promoted = restartGrace(ageMs, 'was promoted to primary', settings.environment.clock.now(), settings)
+  const promoted = restartGrace(
+    ageMs,
+    'was promoted to primary',
+    settings.environment.clock.now(),
+    settings,
+    'postgres',
+  )
   return promoted.readyAt > server.readyAt ? { ...server, ...promoted } : server
 }
 
@@ -116,7 +122,7 @@ async function checkSafety(
 function collectFindings(
   facts: Facts,
   refusal: StoreUnsafeError | null,
-  readyAt: number,
+  grace: Pick<ServerInfo, 'readyAt' | 'why'>,
   location: string,
   settings: Settings,
 ): Finding[] {
@@ -147,7 +153,7 @@ function collectFindings(
     )
   if (settings.pooler === 'session')
     add('info', 'the pooler is assumed to be in session mode; in any other mode a key can have two holders')
-  const grace = restartGraceFinding(readyAt, settings.environment.clock.now(), settings)
-  if (grace) add(...grace)
+  const now = settings.environment.clock.now()
+  for (const finding of restartGraceFindings(grace, now, settings, refusal ? undefined : 'postgres')) add(...finding)
   return findings
 }

@@ -5,6 +5,7 @@ import type { AcquireOutcome } from '../../store.js'
 import { errorMessage, stripLocation } from '../../util/error-message.js'
 import { isPermanent, markPermanent } from '../../util/permanent-error.js'
 import { shortFormOf, shortMessage, withShortForm } from '../../util/short-form.js'
+import { graceAdvice, withoutGraceAdvice } from '../shared/grace-advice.js'
 import { type Member, type MemberReport, mayHaveTakenEffect } from './member.js'
 import type { Members } from './members.js'
 
@@ -179,7 +180,9 @@ export function explainDefeat(
     const missing = Math.min(Math.max(majority - ready, 1), delays.length)
     const unavailable = votes.filter(([member, vote]) => (vote ? !isReady(vote) : member.isUnresponsive))
     const details = formatReports(unavailable.map(reportVote))
-    const why = `too few members are ready (${majority} of ${votes.length} are needed): ${details}`
+    const hasAdvice = notReady.some(({ why }) => withoutGraceAdvice(why) !== why)
+    const advice = hasAdvice ? `. ${graceAdvice(undefined, "each member's URL")}` : ''
+    const why = `too few members are ready (${majority} of ${votes.length} are needed): ${details}${advice}`
     return {
       kind: 'not-ready',
       ...(notReady.some((vote) => vote.restartGrace) && { restartGrace: true }),
@@ -208,7 +211,7 @@ function reportVote([member, vote]: VoteEntry): MemberReport {
     case 'held':
       return [member, vote.holder === undefined ? 'held' : `held by ${vote.holder}`]
     default:
-      return [member, `not ready: ${vote.why}`]
+      return [member, `not ready: ${withoutGraceAdvice(vote.why)}`]
   }
 }
 

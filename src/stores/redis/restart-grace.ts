@@ -4,7 +4,7 @@
  */
 
 import { BoundedMap } from '../../util/bounded-map.js'
-import { optionMs, optionName, trustRestartName } from '../../util/message-style.js'
+import { graceAdvice } from '../shared/grace-advice.js'
 import { noServerChecksName } from './obstacles.js'
 import type { Settings } from './options.js'
 
@@ -48,31 +48,26 @@ export class FirstSeen {
   }
 }
 
-/** Why a restart may have lost leases, and whether the persistence settings can prevent that. */
-export interface LossRisk {
-  readonly cause: string
-  readonly canPersist: boolean
-}
-
+/** `risk` says in a few words why a restart may have lost leases. */
 export function computeGracePeriod(
   reading: UptimeReading,
   first: UptimeReading,
-  { cause, canPersist }: LossRisk,
+  risk: string,
   settings: Settings,
 ): GracePeriod {
   const { ageMs, clockProblem } = estimateAge(reading, first)
   const readyAt = Math.min(first.receivedAt, reading.receivedAt - ageMs) + gracePeriodMs(settings)
-  const why =
+  const why = explain(
     clockProblem === null
-      ? `the server started ${Math.round(ageMs / 1000)} s ago, and ${cause}. ${describeWait(settings)}. ` +
-        'To avoid this wait, ' +
-        (canPersist ? 'configure appendonly yes and appendfsync always before the next restart, or ' : '') +
-        `use ${trustRestartName()} (a restart can then allow two holders)`
-      : `the server's uptime is unreliable (${clockProblem}), so it may have just restarted. ` +
-        `${describeWait(settings)}. Each new process may have to wait again. ` +
-        'To avoid this wait, keep the clocks of this host and the server synchronized with NTP'
-  return { readyAt, why: `restart grace period: ${why}` }
+      ? `the server started ${Math.round(ageMs / 1000)} s ago (${risk})`
+      : `the server's uptime is unreliable (${clockProblem})`,
+    clockProblem === null ? '' : 'Each new process may wait again until you synchronize both clocks with NTP. ',
+  )
+  return { readyAt, why }
 }
+
+const explain = (cause: string, remedy = ''): string =>
+  `${cause}, so a restart grace period applies. ${remedy}${graceAdvice('docs/stores/redis.md#restart-grace-period')}`
 
 /**
  * Returns the part of the uptime that a step of the server's clock does not explain. A step adds to the uptime what it
@@ -96,15 +91,11 @@ function estimateAge(
   }
 }
 
-const describeWait = ({ maxTtlMs }: Settings): string =>
-  `Leases are granted once all earlier ones have expired (${optionName('maxTtlMs')} ${optionMs(maxTtlMs)})`
-
 /** Explains a grace period that the incarnation record imposes; see `lua/restart-checks.ts`. */
 export const describeRecordedRestart = (settings: Settings): string =>
   settings.isClusterInQuorum
-    ? "restart grace period: this is the first use of the key's slot since it moved, or since its master started or " +
-      `lost its data. ${describeWait(settings)}`
-    : 'restart grace period: this is the first use of the server since it started, failed over or lost its data, and ' +
-      `scripts cannot read its uptime. ${describeWait(settings)}. To avoid this wait, use ${trustRestartName()} ` +
-      '(a restart can then allow two holders). ' +
-      `If the wait keeps starting over, this server needs ${noServerChecksName()}`
+    ? explain("this is the first use of the key's slot since it moved, or since its master started or lost its data")
+    : explain(
+        'this is the first use of the server since it started, failed over or lost its data',
+        `If the wait keeps starting over, this server needs ${noServerChecksName()}. `,
+      )

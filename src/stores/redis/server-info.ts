@@ -19,7 +19,6 @@ import {
   type FirstSeen,
   type GracePeriod,
   gracePeriodMs,
-  type LossRisk,
   MAX_CLOCK_SKEW_MS,
   NO_GRACE_PERIOD,
   type UptimeReading,
@@ -62,14 +61,14 @@ export async function inspectServer(
   const { info, infoError, runId, receivedAt } = facts
   const durable = settings.serverChecks && isDurable(facts)
   if (counter) await updatePersistenceMarker(send, counter, facts, durable)
-  const { readyAt, why } = gracePeriodOf(facts, durable, settings, firstSeen)
+  const grace = gracePeriodOf(facts, durable, settings, firstSeen)
 
   const isClusterNode = info.has('cluster_enabled') ? info.get('cluster_enabled') === '1' : facts.inCluster
   const lacksRunId = runId === null && settings.serverChecks
   const obstacles = findObstacles(info, facts.inCluster, settings)
   if (lacksRunId) obstacles.unshift(hiddenRunIdObstacle(infoError))
   // If nothing else stops or delays the first script, that script finds out about shards without an extra round trip.
-  const isBlocked = obstacles.length > 0 || readyAt > receivedAt
+  const isBlocked = obstacles.length > 0 || grace.readyAt > receivedAt
   if (isBlocked && counter && !settings.hashTag && !isClusterNode && (await hasShards(send, counter)))
     obstacles.push(shardsObstacle())
   if (lacksRunId) throw new StoreError(`${location}: the server ${describeObstacles(obstacles)}`, 'none')
@@ -82,13 +81,12 @@ export async function inspectServer(
     isReplica: !facts.inCluster && (info.get('role') ?? 'master') !== 'master',
     monitorsEviction: monitorsEviction(info, settings),
     unsafeError,
-    readyAt,
-    why,
+    ...grace,
     durable,
     clockOffsetUs: facts.clockOffsetUs,
     serverTimeMs: facts.serverTimeMs,
     startedAtMs: Math.floor(Math.min(facts.serverTimeMs, latestStartMs(facts))),
-    findings: collectFindings(facts, durable, settings, readyAt, unsafeError),
+    findings: collectFindings(facts, durable, settings, grace, unsafeError),
   }
 }
 
@@ -200,13 +198,14 @@ function isDurable({ info, config }: ServerFacts): boolean {
 const isKnownVolatile = (facts: ServerFacts): boolean =>
   !isDurable(facts) && (facts.config !== null || facts.info.get('aof_enabled') !== '1')
 
-function describeLossRisk(facts: ServerFacts, durable: boolean): LossRisk {
-  const canPersist = !facts.inCluster
-  if (!durable) return { cause: describePersistence(facts), canPersist }
-  const cause = canPersist
-    ? 'no persistence marker from a previous run was found'
-    : 'a cluster failover may have lost leases'
-  return { cause, canPersist }
+/** Names only a setting that is at fault, so that nobody is sent to change one that is right. */
+function describeLossRisk({ inCluster, info, config }: ServerFacts, durable: boolean): string {
+  if (inCluster) return 'a Cluster master'
+  if (durable) return 'its first start with durable data'
+  if (info.get('aof_enabled') !== '1') return 'appendonly no'
+  if (config === null) return 'CONFIG GET is not permitted'
+  const name = config.get('appendfsync') === 'always' ? 'no-appendfsync-on-rewrite' : 'appendfsync'
+  return `${name} ${config.get(name)}`
 }
 
 function parseInfo(text: string): Map<string, string> {
@@ -267,7 +266,7 @@ function collectFindings(
   facts: ServerFacts,
   durable: boolean,
   settings: Settings,
-  readyAt: number,
+  { readyAt, why }: GracePeriod,
   unsafeError: StoreUnsafeError | null,
 ): Finding[] {
   const { clock } = settings.environment
@@ -292,7 +291,7 @@ function collectFindings(
   if (settings.trustRestart)
     add('warning', `${optionName('trustRestart')} is set: a key can have two holders after a restart that loses data`)
   else if (readyAt > clock.now())
-    add('warning', `restart grace period: not ready for another ${formatMs(Math.ceil(readyAt - clock.now()))}`)
+    add('warning', `not ready for another ${formatMs(Math.ceil(readyAt - clock.now()))}: ${why}`)
   for (const { level, message } of evictionFindings(info, settings)) add(level, message)
   if (Math.abs(clockSkewMs) > MAX_CLOCK_SKEW_MS)
     add(

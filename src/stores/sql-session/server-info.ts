@@ -1,5 +1,6 @@
 import type { Finding, LeaseWarning } from '../../store.js'
-import { formatMs, optionMs, optionName, trustRestartName } from '../../util/message-style.js'
+import { formatMs, optionName } from '../../util/message-style.js'
+import { graceAdvice, tableAdvice, trustRestartAdvice } from '../shared/grace-advice.js'
 
 /** What a session learned about its server when it connected. */
 export interface ServerInfo {
@@ -32,34 +33,40 @@ const MARGIN = { rate: 1.02, ms: 1_000 }
 
 /**
  * Computes the restart grace period. A server that has lost its locks must grant nothing until all earlier leases have
- * expired. `event` describes what happened `ageMs` ago.
+ * expired. `event` describes what happened `ageMs` ago. `sessionLocksOn` is absent for a table store.
  */
 export function restartGrace(
   ageMs: number,
   event: string,
   now: number,
   { trustRestart, maxTtlMs }: { readonly trustRestart: boolean; readonly maxTtlMs: number },
+  sessionLocksOn?: 'postgres' | 'mysql',
 ): Pick<ServerInfo, 'readyAt' | 'why'> {
   const neededMs = trustRestart ? 0 : maxTtlMs * MARGIN.rate + MARGIN.ms
   // A server of unknown age counts as just started.
   const knownAgeMs = Number.isFinite(ageMs) ? Math.max(ageMs, 0) : 0
+  const advice = sessionLocksOn ? `${tableAdvice(sessionLocksOn)}. ${trustRestartAdvice()}` : graceAdvice()
   return {
     readyAt: now + neededMs - knownAgeMs,
-    why:
-      `the server ${event} ${Math.round(knownAgeMs / 1_000)} s ago and is in its restart grace period until all ` +
-      `earlier leases have expired (${optionName('maxTtlMs')} ${optionMs(maxTtlMs)}). ` +
-      `To avoid this wait, use ${trustRestartName()} (a restart can then allow two holders)`,
+    why: `the server ${event} ${Math.round(knownAgeMs / 1_000)} s ago, so a restart grace period applies. ${advice}`,
   }
 }
 
-/** Returns a warning if the restart grace period is still running or has been disabled. */
-export function restartGraceFinding(
-  readyAt: number,
+/** Warns if the restart grace period is still running or has been disabled, and recommends the table store once. */
+export function restartGraceFindings(
+  grace: Pick<ServerInfo, 'readyAt' | 'why'> | null,
   now: number,
   { trustRestart }: { readonly trustRestart: boolean },
-): readonly [Finding['level'], string] | null {
+  sessionLocksOn?: 'postgres' | 'mysql',
+): (readonly [Finding['level'], string])[] {
+  if (!trustRestart && grace && grace.readyAt > now)
+    return [['warning', `not ready for another ${formatMs(Math.ceil(grace.readyAt - now))}: ${grace.why}`]]
+  const findings: [Finding['level'], string][] = []
   if (trustRestart)
-    return ['warning', `${optionName('trustRestart')} is set: a key can have two holders after a server restart`]
-  if (readyAt <= now) return null
-  return ['warning', `not ready for another ${formatMs(Math.ceil(readyAt - now))} (restart grace period)`]
+    findings.push([
+      'warning',
+      `${optionName('trustRestart')} is set: a key can have two holders after a server restart`,
+    ])
+  if (sessionLocksOn) findings.push(['info', `a restart ends all session locks. ${tableAdvice(sessionLocksOn)}`])
+  return findings
 }

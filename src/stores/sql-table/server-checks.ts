@@ -5,7 +5,7 @@ import { markPermanent } from '../../util/permanent-error.js'
 import { skipsGrace } from '../../util/trial.js'
 import type { Warn } from '../../util/warnings.js'
 import { MAX_TTL_MS } from '../shared/options.js'
-import { restartGrace, restartGraceFinding } from '../sql-session/server-info.js'
+import { restartGrace, restartGraceFindings } from '../sql-session/server-info.js'
 import { PoolBatcher } from './batcher.js'
 import type { Connections } from './connections.js'
 import { isReadable, type TableDialect, type TableServer } from './dialect.js'
@@ -134,8 +134,8 @@ export class ServerChecks {
     if (refusal) findings.push({ level: 'unsafe', message: refusal.message })
     if (server.notDurable === null) return { id, incarnation, version, serverTimeMs, findings, traits }
     findings.push({ level: 'warning', message: this.#describe(server) })
-    const grace = restartGraceFinding(this.#graceOf(server)?.readyAt ?? 0, 0, this.#settings)
-    if (grace) findings.push({ level: grace[0], message: `${this.#location}: ${grace[1]}` })
+    for (const [level, message] of restartGraceFindings(this.#graceOf(server), 0, this.#settings))
+      findings.push({ level, message: `${this.#location}: ${message}` })
     return { id, incarnation, version, serverTimeMs, findings, traits }
   }
 

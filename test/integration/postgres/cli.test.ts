@@ -103,7 +103,7 @@ describe('postgres://', () => {
   test('a newly started server reports its restart grace period', async () => {
     const { code, stderr } = await cli.run(['run', '--store', `${store}?max-ttl=1h`, '-n', 'young', '--', 'true'])
     assert.equal(code, 75)
-    assert.match(stderr, /\d+ s ago.*restart grace period.*max-ttl 1h.*--trust-restart/)
+    assert.match(stderr, /for another (?:1h|59m).*\d+ s ago.*restart grace period.*locks=table.*--trust-restart/)
     const short = ['--store', `${store}?max-ttl=6s`, '--ttl', '6s']
     assert.equal((await cli.run(['run', ...short, 'young', '--', 'true'])).code, 0)
   })

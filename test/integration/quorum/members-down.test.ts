@@ -70,7 +70,7 @@ describe('members that fail', { concurrency: 5 }, () => {
             error.message,
             new RegExp(
               `too few members are ready \\(2 of 3 are needed\\): ` +
-                `.*:${port}(: | and .*)not ready: restart grace period`,
+                `.*:${port}(: | and .*)not ready: [^;]*restart grace period`,
             ),
           )
       else {
@@ -95,7 +95,7 @@ describe('members that fail', { concurrency: 5 }, () => {
     await restarted.start({ empty: true })
     const leases = await quorum.leases()
     const expected = new RegExp(
-      `:${down.port}: .*ECONNREFUSED.*; .*:${restarted.port}: not ready: restart grace period`,
+      `:${down.port}: .*ECONNREFUSED.*; .*:${restarted.port}: not ready: [^;]*restart grace period`,
     )
     await assert.rejects(leases.acquire('k', { waitMs: 0 }), { code: 'ERR_LEASE_NOT_READY', message: expected })
   })

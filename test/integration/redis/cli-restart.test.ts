@@ -84,14 +84,14 @@ describe('a server that was restarted without its data', () => {
       // A quiet wait starts with a warning, because it prints no progress.
       const warning = options[0] === '--wait' ? /^.*\[HOLDFAST_RESTART_GRACE\]\n/ : ''
       assert.match(result.stderr.replace(warning, ''), ONE_LINE)
-      assert.match(result.stderr, /is not ready to grant "k": restart grace period.*retry in \d+(\.\d)?s/)
+      assert.match(result.stderr, /is not ready to grant "k" for another \d+(\.\d)?s: .*restart grace period/)
       const last = readFileSync(join(cli.directory, 'short'), 'utf8').trim().split('\n').at(-1) ?? ''
       assert.equal((JSON.parse(last) as { outcome: string }).outcome, 'not-ready')
     }
     const quiet = cli.start([...RUN, '--wait', '1s', 'k', '--', 'true'], { env: env('30s') })
     const { stderr } = await quiet.ended
     assert.match(stderr, NOT_READY)
-    assert.match(stderr, /max-ttl.*30s/)
+    assert.match(stderr, /redis\.md#restart-grace-period/)
     assert.match(stderr, /; waiting up to 1s\n/)
   })
 

@@ -116,7 +116,7 @@ describe('server clock jumps', { concurrency: true }, () => {
         const why = log.attempts('k')[0]?.why ?? ''
         assert.match(
           why,
-          new RegExp(`uptime is unreliable \\(its clock is 3(60|59)[0-9] s ${description} this host's\\).*NTP$`),
+          new RegExp(`uptime is unreliable \\(its clock is 3(60|59)[0-9] s ${description} this host's\\).*NTP`),
         )
         assert.doesNotMatch(why, /AOF|appendonly/)
         // Losing the counter while the clock goes back lowers the token. This is why fencing is 'volatile'.

@@ -112,8 +112,8 @@ describe('a server that was restarted without its data', { concurrency: true }, 
         const [notReady, ...more] = otherLog.attempts('k', killedAt).filter(({ outcome }) => outcome === 'not-ready')
         assert.ok(notReady, 'the waiter must receive a not-ready event')
         assert.ok(notReady.at < loss.lastHeldAt, 'the event must arrive before the old lease ends')
-        assert.match(notReady.why ?? '', /^restart grace period: the server started \d+ s ago, .*\(appendonly no\)/)
-        assert.match(notReady.why ?? '', /maxTtlMs 6000.*appendonly yes and appendfsync always.*trustRestart/)
+        assert.match(notReady.why ?? '', /^the server started \d+ s ago \(appendonly no\), so a restart grace period/)
+        assert.match(notReady.why ?? '', /In development, .*trustRestart.*two holders/)
         const { retryAfterMs = 0 } = notReady
         assert.ok(retryAfterMs > 0 && retryAfterMs <= GRACE_MS, `to wait for ${retryAfterMs} ms`)
         assert.ok(more.length <= retryAfterMs / 100, `${more.length} attempts during the grace period`)
@@ -172,8 +172,8 @@ describe('a server that writes each change to disk', { concurrency: true }, () =
       const again = await scenario.holder.leases.acquire('k')
       // With an empty volume the settings are unchanged, but the persistence marker is gone.
       await killAndStart(server, { empty: true })
-      await assertNotReady(other, /no persistence marker/)
-      assert.match(await findingsOf(server), /^warning: .* not ready for another \d+ ms$/)
+      await assertNotReady(other, /its first start with durable data/)
+      assert.match(await findingsOf(server), /^warning: .* not ready for another \d+ ms: .*$/)
       assert.equal((await waitForLoss(again)).reason, 'missing')
     }))
 
@@ -184,10 +184,10 @@ describe('a server that writes each change to disk', { concurrency: true }, () =
     test(`with ${description}, the grace period applies even if the lease survived`, () =>
       scenario(DRIVER, { args }, async (scenario) => {
         const { lease, renewals } = await killedWhileHeld(scenario)
-        await assertNotReady(scenario.other, new RegExp(`the AOF can lose recent writes \\(.*${description}`))
+        await assertNotReady(scenario.other, new RegExp(`s ago \\(${description}\\)`))
         const findings = await findingsOf(scenario.server)
         assert.match(findings, new RegExp(`^info: .*${description}.*restart grace period is ${GRACE_MS} ms$`, 'm'))
-        assert.match(findings, /^warning: .* not ready for another \d+ ms$/m)
+        assert.match(findings, /^warning: .* not ready for another \d+ ms: .*$/m)
         await (await scenario.other.leases.acquire('fresh', { waitMs: 2 * GRACE_MS })).release()
         await stillHeld(scenario, lease, renewals)
       }))
@@ -197,7 +197,7 @@ describe('a server that writes each change to disk', { concurrency: true }, () =
     scenario(DRIVER, { args: EVERYSEC }, async (scenario) => {
       const { server, other } = scenario
       await killedWhileHeld(scenario, { args: ALWAYS })
-      await assertNotReady(other, /no persistence marker/)
+      await assertNotReady(other, /its first start with durable data/)
       await other.leases.acquire('after the wait', { waitMs: 2 * GRACE_MS })
       await killAndStart(server)
       await other.leases.acquire('fresh', { waitMs: GRACE_MS })
