@@ -111,6 +111,15 @@ async function crontabKeys(cli: Recorder): Promise<void> {
   }
 }
 
+async function strictDryRun(cli: Recorder): Promise<void> {
+  const lines = ['# name: poll', '# holdfast: max-hold=1h skip-while-running', '@every 45m ./poll.sh', '']
+  writeFileSync(join(cli.directory, 'crontab'), lines.join('\n'))
+  const [, row] = (await cli.expect(0, 'cron --dry-run --strict --file crontab')).split('\n')
+  cli.facts.push(row.split(/ {2,}/).slice(0, 3).join(' '))
+  writeFileSync(join(cli.directory, 'crontab'), '# holdfast: retries=many\n@daily true\n')
+  await cli.expect(1, 'cron --dry-run --strict --file crontab')
+}
+
 async function stopAndDashboard(cli: Recorder): Promise<void> {
   writeFileSync(join(cli.directory, 'crontab'), '# name: k\n@yearly echo up; exec sleep 300\n')
   writeFileSync(join(cli.directory, 'password'), 'secret\n')
@@ -161,6 +170,7 @@ compare('exit codes and JSON log of --once-per and --limit', /outcome: "done"/, 
 compare('exit codes, JSON and metrics of jobs, history and cron', /^HOLDFAST_PLANNED_AT=0/m, jobs, 'history')
 compare('exit codes, JSON and hooks of pause, trigger and resume', /OUTCOME=failed/, jobControl, 'jobControl')
 compare('the keys of a crontab', /^backup-[\da-f]{8} 0 2 \* \* \* UTC$/m, crontabKeys, 'crontab')
+compare('intervals and skips in a crontab, and --strict', /^poll @every 45m UTC$/m, strictDryRun, 'strictDryRun')
 compare('exit codes, JSON and routes of stop and dashboard', /"stopped".*^holdfast_job/ms, stopAndDashboard, 'stops')
 compare('JSON and table names of schema', /^mysql .*holdfast/m, schema, 'schema')
 compare('exit codes and JSON of tune', /pauses.gcMs: number/, tune, 'tune')

@@ -81,6 +81,23 @@ for (const [first, second] of bothOrders('dashboard')) {
   })
 }
 
+for (const [first, second] of bothOrders('reruns')) {
+  test(`${second.name} performs the Rerun on a page of ${first.name}, for the time that failed`, async () => {
+    const { fleet, mount } = await deployment(first)
+    const failsOnce = (_lease, { triggered }) => assert.ok(triggered)
+    fleet.replica({ hasSteadyWall: false }).schedule({ cron: '40 0 * * *', onError() {} }, failsOnce, 'app:nightly')
+    await fleet.until('2030-01-01T03:00Z')
+    const show = await mount(first)
+    const rerun = '?job=app:nightly&confirm=rerun&planned-at=2030-01-01T00:40:00.000Z'
+    const confirmation = await (await show(rerun)).text()
+    assert.equal((await (await mount(second))(formOf(confirmation), 'POST')).status, 303)
+    await fleet.env.advance(MINUTE)
+    const { state, runs } = await fleet.history('app:nightly')
+    assert.deepEqual([state, runs[0].outcome, runs[0].trigger.by], ['ok', 'succeeded', 'ana'])
+    assert.deepEqual(fleet.started().slice(1), ['2030-01-01T00:40', '2030-01-01T00:40'])
+  })
+}
+
 test('authorize() judges a rerun as a trigger, and a release without reruns does not run the job instead', async () => {
   const { fleet, mount } = await deployment(current)
   const page = await (await mount(current))('?job=app:idle&confirm=rerun&planned-at=2026-01-01T00:00:00.000Z')

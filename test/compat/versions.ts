@@ -36,6 +36,10 @@ const RELEASES = [
     commit: '0e28a0b8e1593322bcb968106aeb75d45b4cb4a1',
     introduced: ['runRecords', 'replicas', 'stops', 'plainKeys', 'dashboard', 'schema'],
   },
+  {
+    commit: '9f88d8d3bf3123cbd29aa9e800e5a82e6c5abe55',
+    introduced: ['intervals', 'skips', 'reruns', 'storedJitter', 'stacks', 'strictDryRun'],
+  },
 ] as const
 
 export type Feature = (typeof RELEASES)[number]['introduced'][number]
