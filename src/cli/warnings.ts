@@ -10,10 +10,10 @@ import { storeUrlHint } from './stores/url-hint.js'
 
 const printed = new Set<string>()
 
-/** Prints each warning once, even if the command opens a store several times. */
+/** Prints each warning once, even if the command opens a store several times. Only a failing store's repeats. */
 export function printWarning({ code, message }: LeaseWarning): void {
   if (printed.has(message)) return
-  printed.add(message)
+  if (code !== 'HOLDFAST_STORE_FAILING') printed.add(message)
   say(`warning: ${message} [${code}]`)
 }
 

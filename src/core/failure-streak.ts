@@ -13,36 +13,64 @@ const PERIOD_MS = 60_000
 
 type Options = Pick<ResolvedAcquireOptions, 'environment' | 'ttlMs' | 'callTimeoutMs' | 'warn'>
 
+interface Streak {
+  readonly since: number
+  warnAt: number
+  toError(): unknown
+}
+
 /**
  * Warns when a caller that keeps retrying has met only failures for some time. A store cannot recognize every refusal
  * that will not heal by itself, and an unlimited wait would hide it.
  */
 export class FailureStreak {
   readonly #options: Options
-  #streak: { readonly since: number; warnAt: number; toError(): unknown } | undefined
+  readonly #consequence: string
+  #streak: Streak | undefined
   #timer: Timer | undefined
 
-  constructor(options: Options) {
+  /** `consequence` is a sentence with which the warning begins. */
+  constructor(options: Options, consequence?: string) {
     this.#options = options
+    this.#consequence = consequence ? `${consequence} ` : ''
   }
 
   /** `toError` is called only for a warning. */
   onFailure(attemptedAt: number, toError: () => unknown): void {
-    const { environment, ttlMs, warn } = this.#options
-    const { clock } = environment
-    const patienceMs = Math.min(ttlMs * PATIENCE.ttlShare, PATIENCE.maxMs)
-    const warnAt = Math.max(attemptedAt + patienceMs, clock.now() + patienceMs * SECOND_CHANCE)
-    this.#streak ??= { since: attemptedAt, warnAt, toError }
-    const streak = Object.assign(this.#streak, { toError })
+    const { clock } = this.#options.environment
+    const streak = this.#extend(attemptedAt, toError)
     this.#timer ??= clock.timer(Math.max(streak.warnAt - clock.now(), 0), () => {
-      const now = clock.now()
       this.#timer = undefined
-      streak.warnAt = now + REMIND_MS
-      const message =
-        `Still retrying after ${formatDuration(now - streak.since)} in which every attempt failed: ` +
-        shortMessage(streak.toError())
-      warn('HOLDFAST_STORE_FAILING', message, String(Math.floor(now / PERIOD_MS)))
+      this.#warn(streak)
     })
+  }
+
+  /**
+   * Replaces `onFailure` for a caller that tries so seldom that the store may have recovered unnoticed. Only a failure
+   * causes the warning. Returns the time until the caller must try again, so that the warning is not late.
+   */
+  onRareFailure(attemptedAt: number, error: unknown): number {
+    const { clock } = this.#options.environment
+    const streak = this.#extend(attemptedAt, () => error)
+    if (clock.now() >= streak.warnAt) this.#warn(streak)
+    return Math.ceil(streak.warnAt - clock.now())
+  }
+
+  #extend(attemptedAt: number, toError: () => unknown): Streak {
+    const { environment, ttlMs } = this.#options
+    const patienceMs = Math.min(ttlMs * PATIENCE.ttlShare, PATIENCE.maxMs)
+    const warnAt = Math.max(attemptedAt + patienceMs, environment.clock.now() + patienceMs * SECOND_CHANCE)
+    this.#streak ??= { since: attemptedAt, warnAt, toError }
+    return Object.assign(this.#streak, { toError })
+  }
+
+  #warn(streak: Streak): void {
+    const now = this.#options.environment.clock.now()
+    streak.warnAt = now + REMIND_MS
+    const message =
+      `${this.#consequence}Still retrying after ${formatDuration(now - streak.since)} in which every attempt failed: ` +
+      shortMessage(streak.toError())
+    this.#options.warn('HOLDFAST_STORE_FAILING', message, String(Math.floor(now / PERIOD_MS)))
   }
 
   /** A step that does not end at once is waiting for a holder, or has a streak of its own, so it ends this one. */

@@ -155,7 +155,8 @@ export class Jobs implements SharedJobs {
   warn(error: unknown): void {
     const grace = graceWarningOf(error)
     if (grace) return this.host.settings.warn('HOLDFAST_RESTART_GRACE', grace)
-    const consequence = 'The history of jobs may be incomplete, and no job can start while the whole store is failing'
+    const consequence =
+      "A job's history could not be read or written. If the whole store is failing, no job can run. The error was"
     this.host.settings.warn('HOLDFAST_HISTORY', `${consequence}: ${shortMessage(error)}`, shortFormOf(error))
   }
 

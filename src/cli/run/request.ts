@@ -32,6 +32,8 @@ export interface Request extends SignalOptions {
   readonly label?: string
   readonly waitMs: number
   readonly waitForStore: boolean
+  /** Set for `cron`. */
+  readonly isScheduled?: boolean
   readonly maxRunningJobs?: number | undefined
   readonly leftovers?: Leftovers | undefined
   readonly conflictExitCode: number

@@ -27,7 +27,7 @@ import { type RunContext, type RunMode, superviseCommand } from './supervise.js'
 const ADDITIONS: Record<RunMode, (parsed: Parsed) => Partial<Request>> = {
   run: (parsed) => ({ slot: parseSlot(parsed) }),
   elect: () => ({ waitForStore: true }),
-  cron: () => ({ waitMs: 0 }),
+  cron: () => ({ waitMs: 0, isScheduled: true }),
 }
 
 interface Reporting<R> {

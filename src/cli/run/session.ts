@@ -57,7 +57,9 @@ export async function openSession(
   detachStderr()
   const warn: WarningListener = (warning) => {
     // Progress reports the wait unless it is quiet, and a single attempt ends with an error that gives the reason.
-    if (describesWait(warning) && (!quiet || waitMs === 0)) return
+    // A schedule has neither until its job is due.
+    const isOutage = request.isScheduled && warning.code === 'HOLDFAST_STORE_FAILING'
+    if (describesWait(warning) && !isOutage && (!quiet || waitMs === 0)) return
     // `cron` reports every miss and every failure of a hook itself.
     if (warning.code === 'HOLDFAST_SCHEDULE_MISSED' || warning.code === 'HOLDFAST_SCHEDULE_ERROR') return
     printWarning(warning)

@@ -1,6 +1,12 @@
-/** Reports that a `Leases` instance has schedules, with one write a minute however many it has. */
+/**
+ * Reports that a `Leases` instance has schedules, with one write a minute however many it has. Like the start of a job,
+ * a report takes a lease and writes a record. Failing reports therefore show that no job can run, before one is due.
+ */
 
+import { FailureStreak } from '../../core/failure-streak.js'
+import { graceWarningOf } from '../../core/messages.js'
 import { MAX_MS } from '../../core/options.js'
+import { StoreUnavailableError, StoreUnsafeError } from '../../errors.js'
 import type { Cancellation } from '../../store.js'
 import { PACKAGE_VERSION } from '../../util/package-version.js'
 import { within } from '../../util/within.js'
@@ -37,9 +43,11 @@ export class Presence {
   #writing: Promise<unknown> | undefined
   #changedAt = 0
   #failures = 0
+  readonly #streak: FailureStreak
 
   constructor(jobs: SharedJobs, closing: Cancellation) {
     this.#jobs = jobs
+    this.#streak = new FailureStreak(jobs.host.settings, 'No scheduled job can run, because the store is failing.')
     this.#alarm = new Alarm(jobs.clock, closing, () => {
       this.#writing = Promise.resolve(this.#writing).then(() => this.#report())
     })
@@ -65,6 +73,7 @@ export class Presence {
     this.#alarm.clear()
     const keys = new Set(this.#left.keys())
     this.#left.clear()
+    this.#streak.end()
     if (!this.#writing) return
     const at = Math.floor(jobs.clock.wall())
     const report = { ...this.#identity, ...describeKeys(keys), state: 'stopped', at, until: at } as const
@@ -95,12 +104,16 @@ export class Presence {
     const usualMs = state === 'asleep' ? this.#untilAwake(members) : REPORT_MS
     const pauseMs = Math.min(Math.max(usualMs, testClockPause(clock, this.#changedAt)), MAX_MS)
     const at = Math.floor(clock.wall())
+    const attemptedAt = clock.now()
     this.#plan(pauseMs)
     try {
       await this.#write({ ...this.#identity, ...this.#keys, state, at, until: at + pauseMs + GRACE_MS })
       this.#failures = 0
-    } catch {
-      // The schedules report an outage themselves, and readers take a missing record for `unknown`.
+      this.#streak.end()
+    } catch (error) {
+      if (this.#members.size > 0 && isStoreFailure(error)) this.#plan(this.#streak.onRareFailure(attemptedAt, error))
+      else this.#streak.end()
+      // Readers take a missing record for `unknown`.
       const retryMs = RETRY_DELAYS_MS[this.#failures++]
       if (retryMs !== undefined) this.#plan(retryMs)
     }
@@ -145,6 +158,10 @@ export class Presence {
     }
   }
 }
+
+/** A restart grace period has a warning of its own, and a lease that is held or lost shows that the store responds. */
+const isStoreFailure = (error: unknown): boolean =>
+  (error instanceof StoreUnavailableError || error instanceof StoreUnsafeError) && !graceWarningOf(error)
 
 const describeKeys = (keys: ReadonlySet<string>): Pick<Report, 'keys' | 'jobCount'> => ({
   jobCount: keys.size,
