@@ -1,4 +1,5 @@
 import type { ActiveLease } from './active-lease.js'
+import { warnIfLazy } from './lazy-result.js'
 import { Lease, type LeaseCore, type ReleaseResult } from './lease.js'
 import { lostWithResult, unconfirmedReleaseError } from './messages.js'
 
@@ -27,6 +28,7 @@ export async function runWithLease<T>(
     attachReleaseError(error, await release(active), active)
     throw error
   }
+  warnIfLazy(active, result)
   const outcome = await release(active)
   if (outcome === 'lost') throw lostWithResult(active.lost ?? active.missingError(), result)
   return result

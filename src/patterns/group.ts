@@ -1,5 +1,6 @@
 import type { ActiveLease } from '../core/active-lease.js'
 import type { PatternHost } from '../core/host.js'
+import { warnIfLazy } from '../core/lazy-result.js'
 import type { Lease, ReleaseResult } from '../core/lease.js'
 import { lostWithResult, releasedError } from '../core/messages.js'
 import { ACQUIRE_OPTIONS, type AcquireOptions, checkCallOptions } from '../core/options.js'
@@ -62,6 +63,7 @@ export async function runAll<T>(
     attachReleaseError(error, outcome, lease)
     throw error
   }
+  if (leases[0]) warnIfLazy(leases[0], result)
   const { outcome, lease } = await finish()
   if (outcome === 'lost') throw lostWithResult(lease.lost ?? lease.missingError(), result)
   return result

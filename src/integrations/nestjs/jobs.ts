@@ -47,7 +47,7 @@ export class MethodJobs {
     log.log(`Scheduled ${title} for "${cron}" in ${zone}, one run at a time across all replicas${note}`)
   }
 
-  async #run(leases: Leases, job: JobMethod, run: CronRun): Promise<void> {
+  async #run(leases: Leases, job: JobMethod, run: CronRun): Promise<unknown> {
     // An application may enable the hooks after it has started, so this cannot be checked earlier.
     if (!this.#hasRun && process.listenerCount('SIGTERM') === 0)
       logger.warn('SIGTERM would interrupt a running job. Call app.enableShutdownHooks() to let it finish.')
@@ -57,7 +57,7 @@ export class MethodJobs {
     for (const position of job.runParameters()) args[position] = run
     this.running.add(job)
     try {
-      await Reflect.apply(Reflect.get(job.instance, job.member), job.instance, args)
+      return await Reflect.apply(Reflect.get(job.instance, job.member), job.instance, args)
     } finally {
       this.running.delete(job)
     }

@@ -33,7 +33,7 @@ export interface RunCoordinator {
 interface TaskContext {
   readonly date: Date
   readonly task?: { readonly name?: string | undefined }
-  readonly execution?: { readonly error?: unknown } | undefined
+  readonly execution?: { readonly error?: unknown; readonly result?: unknown } | undefined
 }
 
 /** The result of `runCoordinator()`. */
@@ -48,6 +48,8 @@ interface Run {
   /** Settles after the release. */
   readonly result: Promise<unknown>
   failure?: { readonly error: unknown }
+  /** Set by `leaseFor()`. node-cron does not otherwise show a coordinator what a task returns. */
+  execution?: TaskContext['execution']
 }
 
 /**
@@ -88,6 +90,7 @@ export function runCoordinator(
           resolve(true)
           await run.work.promise
           if (run.failure) throw run.failure.error
+          return run.execution?.result
         })
         result.then(() => resolve(false), reject)
       }),
@@ -106,7 +109,10 @@ export function runCoordinator(
     },
     leaseFor(context) {
       const run = runOf(context)
-      if (run) return run.lease
+      if (run) {
+        run.execution = context.execution
+        return run.lease
+      }
       throw new Error(
         `this run of ${JSON.stringify(context.task?.name)} has no lease. Schedule the task with ` +
           '{ distributed: true } and this coordinator; task.execute() bypasses the coordinator',

@@ -1,6 +1,7 @@
 /** Jobs that run on a calendar, once across all replicas, and late if necessary. See `docs/reference/jobs.md`. */
 import type { ActiveLease } from '../../core/active-lease.js'
 import { acquireUnlessClosing } from '../../core/host.js'
+import { describeLazyResult, warnIfLazy } from '../../core/lazy-result.js'
 import { Lease } from '../../core/lease.js'
 import { releaseAfterWork } from '../../core/run.js'
 import { type AcquireTimeoutError, LeaseError } from '../../errors.js'
@@ -75,7 +76,11 @@ export function schedule(
         working()
         const unwatch = watchForHang(jobs.clock, active, reject)
         try {
-          return await work(lease, scheduled)
+          const result = await work(lease, scheduled)
+          // An Observable may be running already, whereas nobody can iterate a generator that a schedule receives.
+          const kind = warnIfLazy({ key, warn: jobs.host.settings.warn }, result)
+          if (kind === 'generator') throw new TypeError(describeLazyResult(key, kind))
+          return result
         } finally {
           unwatch()
         }

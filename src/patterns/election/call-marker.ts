@@ -12,11 +12,11 @@ let markers = 0
 export class CallMarker {
   readonly #name = `holdfastCall${++markers}`
 
-  call(operation: () => unknown): Promise<void> {
+  call(operation: () => unknown): Promise<unknown> {
     // Bun's stack traces show only a name that is in the source text.
     if (ENGINE === 'bun')
-      return new Function('operation', `return (async function ${this.#name}() { await operation() })()`)(operation)
-    const marked = async () => void (await operation())
+      return new Function('work', `return (async function ${this.#name}() { return await work() })()`)(operation)
+    const marked = async () => await operation()
     return Object.defineProperty(marked, 'name', { value: this.#name })()
   }
 

@@ -1,5 +1,6 @@
 import type { ActiveLease } from '../../core/active-lease.js'
 import type { PatternHost } from '../../core/host.js'
+import { warnIfLazy } from '../../core/lazy-result.js'
 import { SharedLease } from '../../core/reentrancy.js'
 import { callWork, type Work } from '../../core/run.js'
 import { LeaseLostError } from '../../errors.js'
@@ -72,9 +73,11 @@ export class Term {
     // Unlike that of `use`, this handle's release ends the term even if nested calls are running.
     const handle = new SharedLease(lease, () => lease.release(), signal)
     try {
-      if (handle.held) await runner.enter([lease], () => this.#marker.call(() => callWork(lease, lead, handle)))
+      let result: unknown
+      if (handle.held)
+        result = await runner.enter([lease], () => this.#marker.call(() => callWork(lease, lead, handle)))
       else lease.suspendHoldLimits()
-      if (this.isLeading) this.#warnOfReturn()
+      if (!warnIfLazy(lease, result) && this.isLeading) this.#warnOfReturn()
     } catch (error) {
       if (!this.#isAbortError(error)) onError(error)
     }

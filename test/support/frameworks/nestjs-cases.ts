@@ -8,7 +8,9 @@ import { connect } from '../../../src/connect/index.js'
 import { Calendar } from '../../../src/jobs/schedule/calendar.js'
 import { deferred } from '../../../src/util/async.js'
 import { eventually } from '../cli/fixture.js'
+import { consumerTool } from '../host/packaging.js'
 import { establishedPostgres } from '../servers/postgres.js'
+import { redisServer } from '../servers/redis.js'
 
 const EVERY_SECOND = '* * * * * *'
 const PACKAGES = '@nestjs/common @nestjs/core @nestjs/schedule holdfast holdfast/memory holdfast/nestjs'.split(' ')
@@ -131,6 +133,36 @@ export function nestjsCases(project: string): void {
     finish.resolve()
     assert.equal(ours, 1)
     await eventually('both reports', () => logged('log', /s late/).length && logged('warn', /SCHEDULE_MISSED/).length)
+  })
+
+  test('a method that returns an Observable warns, and one that is a generator also fails', async () => {
+    const { defer } = createRequire(consumerTool('rxjs/package.json'))('rxjs')
+    const ran = []
+    const app = await start([
+      provider(() => defer(async () => ran.push('observable')), job({ name: 'observable' })),
+      provider(
+        async function* () {
+          yield ran.push('generator')
+        },
+        job({ name: 'generator' }),
+      ),
+    ])
+    const leases = app.get(nest.Leases)
+    const hasEnded = (key, outcome) => async () =>
+      (await leases.history(key))?.runs.some((run) => run.outcome === outcome)
+    await eventually('the generator has failed', hasEnded('generator', 'failed'))
+    await eventually('the other job has ended', hasEnded('observable', 'succeeded'))
+    assert.equal(logged('warn', /"observable".*lastValueFrom/).length, 1)
+    assert.equal(logged('warn', /"generator".*for await/).length, 1)
+    assert.deepEqual(ran, [])
+  })
+
+  test('a nightly job on a store that refuses the login logs that no job can run', async (t) => {
+    const redis = await redisServer({ password: 'right' })
+    t.after(() => redis.end())
+    const url = `redis://:wrong@127.0.0.1:${redis.port}`
+    await start([idle(job({}, '0 3 1 1 *'))], [nest.HoldfastModule.forRoot({ url, ttlMs: 1_000 })])
+    await eventually('the warning has come', () => logged('warn', /No scheduled job can run.*password/i).length > 0)
   })
 
   test('what cannot work as with @Cron is refused', async () => {

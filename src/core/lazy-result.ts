@@ -1,0 +1,45 @@
+/** Notices work that returns a generator or an Observable, whose code runs only after the lease has been released. */
+import { isGeneratorObject, isProxy } from 'node:util/types'
+import type { Warn } from '../util/warnings.js'
+
+export type LazyKind = 'generator' | 'observable'
+
+const EXPLANATIONS: Record<LazyKind, string> = {
+  generator:
+    'returned a generator. holdfast does not iterate it, so its code runs without the lease, or never. ' +
+    'Pass an async function that consumes the generator with "for await".',
+  observable:
+    'returned an Observable. holdfast does not subscribe to it, so its code runs without the lease, or never. ' +
+    'Return lastValueFrom(observable) instead.',
+}
+
+export const describeLazyResult = (key: string, kind: LazyKind): string =>
+  `The work for ${JSON.stringify(key)} ${EXPLANATIONS[kind]}`
+
+/** Warns once for each kind, because a program can have a key for each entity. Returns the kind. */
+export function warnIfLazy(
+  lease: { readonly key: string; readonly warn: Warn },
+  result: unknown,
+): LazyKind | undefined {
+  const kind = typeof result === 'object' && result !== null ? lazyKindOf(result) : undefined
+  if (kind) lease.warn('HOLDFAST_LAZY_RESULT', describeLazyResult(lease.key, kind), kind)
+  return kind
+}
+
+/** Calls no getter. A proxy, such as an RPC client, may claim to have every member. */
+function lazyKindOf(result: object): LazyKind | undefined {
+  if (isGeneratorObject(result)) return 'generator'
+  try {
+    return !isProxy(result) && isObservable(result) ? 'observable' : undefined
+  } catch {
+    // Its prototype is a proxy.
+    return undefined
+  }
+}
+
+/** A Redis client has `subscribe` too. A Redux store also has the interoperability method, but no operators. */
+function isObservable(value: object): boolean {
+  if (!('subscribe' in value && ('pipe' in value || 'forEach' in value))) return false
+  const { observable } = Symbol as { observable?: symbol }
+  return 'lift' in value || '@@observable' in value || (observable !== undefined && observable in value)
+}

@@ -1,0 +1,38 @@
+/** Calls every method that takes work, in virtual time, and collects the warnings. */
+import { runCoordinator } from '../../../src/integrations/node-cron/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
+import { fixture } from './fixture.js'
+
+export const TAKES_WORK = {
+  run: (leases, work) => leases.run('k', work),
+  tryRun: (leases, work) => leases.tryRun('k', work),
+  runAll: (leases, work) => leases.runAll(['k', 'l'], work),
+  once: (leases, work) => leases.once('k', { slot: 'a' }, work),
+  elect: (leases, work) => void leases.elect('k', work),
+  schedule: (leases, work) => void schedule(leases, 'k', { cron: '* * * * * *', onError() {} }, work),
+  'a permit': (leases, work) => leases.semaphore('k', { limit: 2 }).run(work),
+  'a permit without waiting': (leases, work) => leases.semaphore('k', { limit: 2 }).tryRun(work),
+  'several permits': (leases, work) => leases.semaphore('k', { limit: 2 }).runMany(2, work),
+  'a reader': (leases, work) => leases.readWrite('k').read.run(work),
+  'a writer': (leases, work) => leases.readWrite('k').write.run(work),
+  'a nested call': (leases, work) => leases.run('k', async () => void (await leases.run('k', work))),
+  async 'a task of node-cron that uses its lease'(leases, work) {
+    const coordinator = runCoordinator(leases, { prefix: '' })
+    const context = { date: new Date(0), task: { name: 'k' }, execution: {} }
+    const key = `k:${context.date.toISOString()}`
+    await coordinator.shouldRun(key)
+    context.execution.result = await work(coordinator.leaseFor(context))
+    await coordinator.onComplete(key)
+  },
+}
+
+export async function runWork(method: string, work: unknown) {
+  const warnings: string[] = []
+  const onWarning = ({ code, message }) => warnings.push(`${code} ${message}`)
+  const { leases, runUntil, advance, end } = fixture({ onWarning, reentrant: method === 'a nested call' })
+  const result = await runUntil(Promise.resolve(TAKES_WORK[method](leases, work)))
+  await advance(3_500)
+  const outcomes = (await runUntil(leases.history('k')))?.runs.map(({ outcome }) => outcome)
+  await end()
+  return { warnings, result, outcomes: [...new Set(outcomes)] }
+}
