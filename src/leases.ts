@@ -2,7 +2,7 @@ import { Acquisition } from './core/acquisition.js'
 import type { ActiveLease } from './core/active-lease.js'
 import { type AdoptOptions, adopt } from './core/adopt.js'
 import { type CheckOptions, type CheckResult, checkStore } from './core/check/check.js'
-import { type CloseOptions, drain, resolveCloseOptions } from './core/drain.js'
+import { type CloseOptions, drain, resolveCloseOptions, watchReleases } from './core/drain.js'
 import type { Observe } from './core/events.js'
 import {
   type AcquireResult,
@@ -42,6 +42,7 @@ import type { Work } from './core/run.js'
 import { callStore } from './core/store-call.js'
 import { type LeaseTracer, SET_TRACER } from './core/tracing.js'
 import { type TryRunResult, tryRun } from './core/try-run.js'
+import { warnOfShortTtl } from './core/ttl-monitor.js'
 import { LeaseError } from './errors.js'
 import { type ClearHistoryOptions, clearHistory } from './jobs/clear.js'
 import {
@@ -628,8 +629,12 @@ export class Leases implements AsyncDisposable {
 
   /** Returns the keys on which this instance holds an unexpired lease. */
   heldKeys(): string[] {
-    const plain = this.#registry.leases.toArray().filter((lease) => !lease.isPart)
-    return [...plain, ...this.#composites].flatMap((lease) => (lease.isHeld ? [lease.key] : []))
+    return this.#listedLeases().flatMap((lease) => (lease.isHeld ? [lease.key] : []))
+  }
+
+  /** The leases as their holders know them: a composite lease stands for its parts. */
+  #listedLeases(): ListedLease[] {
+    return [...this.#registry.leases.toArray().filter((lease) => !lease.isPart), ...this.#composites]
   }
 
   /**
@@ -685,6 +690,7 @@ export class Leases implements AsyncDisposable {
     // Leases that were granted meanwhile get the rest of the period.
     if (drainMs > 0) await drainHeld(leases.toArray())
     for (const adoption of adoptions) adoption.cancel(this.#closedError)
+    const unwatch = watchReleases(this.#settings, this.#listedLeases())
     await Promise.all(
       leases.toArray().map(async (lease) => {
         lease.end('closed')
@@ -693,6 +699,7 @@ export class Leases implements AsyncDisposable {
         if (lease.unconfirmed) unreleased.push(lease.key)
       }),
     )
+    unwatch()
     if (drainMs > 0) this.#closedError = closedError('closed')
     await Promise.all([this.#registry.close(), this.#jobs.close()])
     this.#host.runner.close()
@@ -715,6 +722,7 @@ export class Leases implements AsyncDisposable {
       throw overloadedError(name, MAX_PENDING_ACQUISITIONS)
     if (this.#settings.environment.clock.belongsToOtherRequest?.(this.#store))
       this.#settings.warn('HOLDFAST_SHARED_STORE', SHARED_STORE)
+    warnOfShortTtl(request.options, this.#host.traits)
     const acquisition = new Acquisition(this.#registry, key, request, keepAlive, onResult)
     acquisition.start()
     return acquisition

@@ -238,6 +238,12 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     return this.#options.observers instanceof PartObservers
   }
 
+  /** Whether the release is up to the caller, as after `acquire()`, or follows the work. Unset once it has begun. */
+  get awaitsReleaseBy(): 'caller' | 'work' | undefined {
+    if (this.#release) return undefined
+    return this.#keepAlive ? 'work' : 'caller'
+  }
+
   get key(): string {
     return this.#held.key.name
   }

@@ -14,6 +14,7 @@ import type { Registry } from './registry.js'
 import type { OptionsResolver } from './resolve-options.js'
 import { callStore } from './store-call.js'
 import { invalidResponseError, isValidGrant } from './store-errors.js'
+import { warnOfShortTtl } from './ttl-monitor.js'
 
 export const ADOPT_OPTIONS = ['ttlMs', 'label', 'heartbeat', 'maxHoldMs', 'life'] as const
 
@@ -33,6 +34,7 @@ export async function adopt(
   const detached = decodeToken(token)
   requireAdoption(store)
   const { options, label } = resolveRequest(resolver, detached, given)
+  warnOfShortTtl(options, store.traits)
   const { life, fenceFloor, callTimeoutMs } = options
   const durations = { ttlMs: options.ttlMs, lockDelayMs: options.lockDelayMs + options.extraTtlMs }
   const owner = new Owner(detached.key, options.environment.random.id())

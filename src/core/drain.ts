@@ -4,7 +4,8 @@ import { LazyAbortController } from '../util/cancellation.js'
 import * as check from '../util/validate.js'
 import type { Warn } from '../util/warnings.js'
 import type { ActiveLease } from './active-lease.js'
-import { MAX_MS } from './options.js'
+import type { ListedLease } from './host.js'
+import { MAX_MS, type Settings } from './options.js'
 
 export interface CloseOptions {
   /** How long to keep renewing leases so that running work can finish. Default 0. */
@@ -49,4 +50,30 @@ export function drain(clock: Clock, leases: readonly DrainedLease[], ms: number)
   const drained = new LazyAbortController()
   void Promise.all(leases.map(async (lease) => (await lease)?.releaseStarted)).then(() => drained.abort())
   return sleep(clock, ms, { signal: drained, keepAlive: true })
+}
+
+/** How long `close()` waits in silence after it has aborted the leases. Work may need some time to clean up. */
+const QUIET_MS = { caller: 1_000, work: 5_000 }
+const MAX_NAMED_KEYS = 5
+const REMEDIES = {
+  caller: 'Call release() on every lease that you acquire, or use run(), which does that for you.',
+  work: 'Make the work return when lease.signal aborts, and do not await close() inside it.',
+}
+
+/** Warns if the aborted leases are not released soon. Returns a function that ends the watch. */
+export function watchReleases({ environment, warn }: Settings, leases: readonly ListedLease[]): () => void {
+  if (leases.length === 0) return () => {}
+  const timers = (['caller', 'work'] as const).map((by) =>
+    environment.clock.timer(QUIET_MS[by], () => {
+      const keys = [...new Set(leases.filter(({ awaitsReleaseBy }) => awaitsReleaseBy === by).map(({ key }) => key))]
+      if (keys.length === 0) return
+      const names = keys.slice(0, MAX_NAMED_KEYS).map((key) => JSON.stringify(key))
+      const more = keys.length > names.length ? ` and ${keys.length - names.length} more` : ''
+      const message = `close() is waiting up to one TTL for the release of ${names.join(', ')}${more}. ${REMEDIES[by]}`
+      warn('HOLDFAST_CLOSE_WAITING', message, by)
+    }),
+  )
+  return () => {
+    for (const timer of timers) timer.cancel()
+  }
 }

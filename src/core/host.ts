@@ -17,7 +17,7 @@ export interface Cancellable {
   cancel(reason?: unknown): void
 }
 
-export type ListedLease = Pick<ActiveLease, 'key' | 'isHeld'>
+export type ListedLease = Pick<ActiveLease, 'key' | 'isHeld' | 'awaitsReleaseBy'>
 
 export interface PatternHost {
   readonly settings: Settings

@@ -1,5 +1,5 @@
 import { PAUSE_RESOLUTION_MS } from '../runtime/pause-log.js'
-import type { Store } from '../store.js'
+import type { Store, StoreTraits } from '../store.js'
 import { forAudience, formatMs, optionMs, optionName } from '../util/message-style.js'
 import { MAX_CONFIGURABLE_MS } from './long-ttl.js'
 import type { ResolvedAcquireOptions } from './options.js'
@@ -16,6 +16,8 @@ import {
 const WINDOW = { renewals: 1_000, ttls: 20 }
 /** Slow renewals that overlap are one incident, because a single stall delays the renewals of every lease. */
 const MIN_INCIDENTS = 3
+
+const MIN_NETWORK_TTL_MS = 1_000
 
 const UNBLOCK_ADVICE =
   "Move CPU-bound work to a worker thread, or renew from one with connect(url, { heartbeat: 'thread' }). "
@@ -128,6 +130,20 @@ export class TtlMonitor implements LeaseMonitor {
 export function longPauseSince(options: MonitoredOptions, ttlMs: number, since: number): number | undefined {
   const pauseMs = options.environment.clock.longestPauseSince?.(since) ?? 0
   return pauseMs - PAUSE_RESOLUTION_MS > slackMs(ttlMs, options.renewEveryMs, options) / 2 ? pauseMs : undefined
+}
+
+/** Warns of a TTL that was probably meant as seconds. The command line requires a unit, so it needs no warning. */
+export function warnOfShortTtl(options: ResolvedAcquireOptions, traits: StoreTraits): void {
+  const { requestedTtlMs: ttlMs, heartbeat, warn } = options
+  if (ttlMs >= MIN_NETWORK_TTL_MS || !heartbeat || traits.scope !== 'network' || isDisabled()) return
+  const message = forAudience({
+    library:
+      `ttlMs is ${ttlMs}, and its unit is milliseconds. A brief delay in the network can end such a short lease. ` +
+      'Remove the option to get the default of 10 seconds, or set it to at least 1000. ' +
+      'The TTL need not cover the work, because the lease is renewed automatically.',
+    cli: '',
+  })
+  if (message) warn('HOLDFAST_SHORT_TTL', message)
 }
 
 /** For debuggers and test suites, where pauses say nothing about production. */

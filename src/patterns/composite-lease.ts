@@ -132,6 +132,11 @@ export class CompositeLease implements RunnableLease {
     return this.#endedAt === undefined && this.parts.every(({ isHeld }) => isHeld)
   }
 
+  get awaitsReleaseBy(): ActiveLease['awaitsReleaseBy'] {
+    if (this.#release) return undefined
+    return this.#origin.keepAlive ? 'work' : 'caller'
+  }
+
   get unconfirmed(): UnconfirmedRelease | null {
     return this.parts.find(({ unconfirmed }) => unconfirmed)?.unconfirmed ?? null
   }

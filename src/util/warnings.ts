@@ -47,7 +47,7 @@ export function createWarn(store: Store, listener: WarningListener = emitProcess
   }
 }
 
-function emitProcessWarning({ name, code, message }: LeaseWarning): void {
+export function emitProcessWarning({ name, code, message }: LeaseWarning): void {
   process.emitWarning(message, { type: name, code })
 }
 

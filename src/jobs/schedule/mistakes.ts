@@ -1,4 +1,6 @@
 /** Warns about a schedule that is valid, but probably not what its author meant. */
+
+import { warnOfShortTtl } from '../../core/ttl-monitor.js'
 import { onAbort } from '../../util/cancellation.js'
 import type { Registration } from '../history/format.js'
 import type { Schedule } from './schedule.js'
@@ -16,6 +18,7 @@ export function warnOfMistakes(schedule: Schedule, counts: Map<string, number>):
       `"${calendar.cron}" is read in UTC, but this host's zone is ${zone}. Set timeZone to '${zone}' or 'UTC'.`,
     )
   checkDuplicate(schedule, counts)
+  warnOfShortTtl(schedule.request.options, jobs.host.traits)
 }
 
 function checkDuplicate({ jobs, key, stopped }: Schedule, counts: Map<string, number>): void {

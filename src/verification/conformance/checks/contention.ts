@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict'
 import { createLeases, type Leases } from '../../../leases.js'
 import { sleep } from '../../../runtime/environment.js'
-import type { Key, Store } from '../../../store.js'
+import type { Key, Store, WarningListener } from '../../../store.js'
 import { observedStore } from '../../../stores/observed.js'
+import { emitProcessWarning } from '../../../util/warnings.js'
 import type { Check } from '../check.js'
 import { type CheckContext, InconclusiveError } from '../context.js'
 
@@ -77,7 +78,11 @@ async function serve(context: CheckContext, stores: readonly Store[], waiters: n
   const { environment } = context
   const { namespace, name } = context.key()
   const ttlMs = context.longTtlMs
-  const leases = stores.map((store) => createLeases(store, { namespace, ttlMs, environment }))
+  // The suite chose this TTL, so the user cannot have mistaken its unit.
+  const onWarning: WarningListener = (warning) => {
+    if (warning.code !== 'HOLDFAST_SHORT_TTL') emitProcessWarning(warning)
+  }
+  const leases = stores.map((store) => createLeases(store, { namespace, ttlMs, environment, onWarning }))
   let inside = 0
   let served = 0
   const work = async (): Promise<void> => {
