@@ -1,6 +1,8 @@
+import { StoreUnavailableError, StoreUnsafeError } from '../errors.js'
 import type { Timer } from '../runtime/environment.js'
 import { formatDuration } from '../util/format-duration.js'
 import { shortMessage } from '../util/short-form.js'
+import { graceWarningOf } from './messages.js'
 import type { ResolvedAcquireOptions } from './options.js'
 
 /** A failover should pass in silence, but the warning must come within one TTL. */
@@ -12,6 +14,10 @@ const REMIND_MS = 600_000
 const PERIOD_MS = 60_000
 
 type Options = Pick<ResolvedAcquireOptions, 'environment' | 'ttlMs' | 'callTimeoutMs' | 'warn'>
+
+/** A restart grace period has a warning of its own, and a lease that is held or lost shows that the store responds. */
+export const isStoreFailure = (error: unknown): boolean =>
+  (error instanceof StoreUnavailableError || error instanceof StoreUnsafeError) && !graceWarningOf(error)
 
 interface Streak {
   readonly since: number

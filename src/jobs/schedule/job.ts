@@ -1,5 +1,5 @@
 import type { ActiveLease } from '../../core/active-lease.js'
-import { FailureStreak } from '../../core/failure-streak.js'
+import { FailureStreak, isStoreFailure } from '../../core/failure-streak.js'
 import { coreOf, type Lease } from '../../core/lease.js'
 import { graceWarningOf } from '../../core/messages.js'
 import type { AcquireRequest } from '../../core/options.js'
@@ -378,6 +378,8 @@ export class ScheduledJob implements AsyncDisposable {
     }
     this.#failures.onFailure(triedAt, () => error)
     const message = `The job ${JSON.stringify(key)} cannot start yet, and keeps trying: ${shortMessage(error)}`
-    jobs.host.settings.warn('HOLDFAST_SCHEDULE_RETRY', message, shortFormOf(error) ?? key)
+    // A failing store stops every job, so one of them speaks for all.
+    const cause = shortFormOf(error) ?? (isStoreFailure(error) ? '' : key)
+    jobs.host.settings.warn('HOLDFAST_SCHEDULE_RETRY', message, cause)
   }
 }

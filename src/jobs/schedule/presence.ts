@@ -3,10 +3,8 @@
  * a report takes a lease and writes a record. Failing reports therefore show that no job can run, before one is due.
  */
 
-import { FailureStreak } from '../../core/failure-streak.js'
-import { graceWarningOf } from '../../core/messages.js'
+import { FailureStreak, isStoreFailure } from '../../core/failure-streak.js'
 import { MAX_MS } from '../../core/options.js'
-import { StoreUnavailableError, StoreUnsafeError } from '../../errors.js'
 import type { Cancellation } from '../../store.js'
 import { PACKAGE_VERSION } from '../../util/package-version.js'
 import { within } from '../../util/within.js'
@@ -158,10 +156,6 @@ export class Presence {
     }
   }
 }
-
-/** A restart grace period has a warning of its own, and a lease that is held or lost shows that the store responds. */
-const isStoreFailure = (error: unknown): boolean =>
-  (error instanceof StoreUnavailableError || error instanceof StoreUnsafeError) && !graceWarningOf(error)
 
 const describeKeys = (keys: ReadonlySet<string>): Pick<Report, 'keys' | 'jobCount'> => ({
   jobCount: keys.size,

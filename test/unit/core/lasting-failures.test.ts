@@ -38,10 +38,12 @@ const CALLERS: Record<string, (leases: Leases) => unknown> = {
   election: (leases) => leases.elect('k', work),
   schedule: (leases) => schedule(leases, 'k', { cron: '* * * * * *' }, work),
 }
+/** `jobs/failing-store.test.ts` covers the warning that a replica gives if it cannot report itself. */
+const isOwnKey = (key: string) => !key.startsWith('#holdfast-replica')
 const start = (name: string, leases: Leases) => void Promise.resolve(CALLERS[name](leases)).catch(() => {})
 
 for (const [name, variant, refusal, isRefused] of [
-  ...Object.keys(CALLERS).map((name) => [name, 'an error', refuse]),
+  ...Object.keys(CALLERS).map((name) => [name, 'an error', refuse, isOwnKey]),
   ...['reader', 'writer'].map((name) => [name, 'an error for its slots', refuse, (key) => key.startsWith('k#')]),
   ['run', 'a store that is not ready', async () => ({ kind: 'not-ready', why: 'over quota', retryAfterMs: 500 })],
   ['election', 'a permanent error', () => Promise.reject(markPermanent(new StoreError('over quota', 'none')))],

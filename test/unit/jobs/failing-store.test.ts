@@ -56,6 +56,15 @@ test('1,000 schedules share one warning', async () => {
   assert.deepEqual(fleet.warnings, ['HOLDFAST_HISTORY', 'HOLDFAST_STORE_FAILING'])
 })
 
+test('jobs that become due on a failing store share one warning that they cannot start', async () => {
+  const fleet = createFleet('2030-01-01T01:59:55Z')
+  fleet.store = 'down'
+  const { schedule } = fleet.replica()
+  for (let job = 0; job < 50; job++) schedule(NIGHTLY, undefined, `job ${job}`)
+  await fleet.env.advance(30 * SECOND)
+  assert.deepEqual(fleet.warnings, ['HOLDFAST_HISTORY', 'HOLDFAST_SCHEDULE_RETRY', 'HOLDFAST_STORE_FAILING'])
+})
+
 test('short outages, a restart grace period and a stopped schedule do not warn', async () => {
   const fleet = createFleet(START)
   const job = fleet.replica({ hasSteadyWall: false }).schedule(NIGHTLY)
