@@ -62,7 +62,10 @@ export function heldError(details: WaitDetails, isHeldByCaller: boolean): Acquir
   const { key, holder, waitedMs, attempts } = details
   const by = holder === undefined ? '' : ` by ${holder}`
   const effort = `waited ${formatMs(waitedMs)}, ${attempts} ${attempts === 1 ? 'attempt' : 'attempts'}`
-  const note = isHeldByCaller ? '; this process already holds the lease, and leases are not reentrant by default' : ''
+  const note = isHeldByCaller
+    ? '; this process already holds the lease, and leases are not reentrant by default. If the call is nested in the ' +
+      'work that holds it, pass the lease down or set reentrant: true'
+    : ''
   const message = `could not acquire ${JSON.stringify(key)}: the lease is held${by} (${effort})${note}`
   return new AcquireTimeoutError(message, details)
 }
@@ -91,9 +94,13 @@ const CLOSED_MESSAGES = {
   draining:
     'is shutting down and accepts no new calls; stop taking new work before calling close(), and use ' +
     'close({ drainMs, acceptCalls: true }) if running work needs other keys',
-  accepting: 'is shutting down and starts no new slot or term, even with acceptCalls',
-  drained: 'is shutting down and accepts no new calls: the work that acceptCalls covered has ended or used up drainMs',
-  closed: 'was closed; create a new one with createLeases()',
+  accepting:
+    'is shutting down and starts no new slot or term, even with acceptCalls. ' +
+    'Stop calling once() and elect() before you call close()',
+  drained:
+    'is shutting down and accepts no new calls: the work that acceptCalls covered has ended or used up drainMs. ' +
+    'Stop taking new work before calling close(), or increase drainMs',
+  closed: 'was closed. Call close() only after the last use, or create a new instance with createLeases() or connect()',
 }
 
 export const closedError = (stage: keyof typeof CLOSED_MESSAGES): LeaseError =>
@@ -170,7 +177,18 @@ export function lostError(details: LossDetails, lastError?: unknown): LeaseLostE
     reason === 'expired' && lastError !== undefined ? `; the last renewal failed: ${errorMessage(lastError)}` : ''
   const lease = `the lease on ${JSON.stringify(key)} (fence ${fence})`
   const message = `lost ${lease} after ${formatMs(heldForMs)}: ${lossDescriptions()[reason]}${late}${failed}`
-  return new LeaseLostError(message, details, lastError === undefined ? {} : { cause: lastError })
+  // The error of a renewal has its own remedy.
+  const remedy = failed ? '' : forAudience({ library: lossRemedy(reason, late !== ''), cli: '' })
+  return new LeaseLostError(message + remedy, details, lastError === undefined ? {} : { cause: lastError })
+}
+
+function lossRemedy(reason: LossReason, wasPaused: boolean): string {
+  if (reason === 'max-hold') return '. If the work needs longer, increase maxHoldMs'
+  if (reason === 'closed') return '. To let running work finish, call close({ drainMs })'
+  if (reason !== 'expired') return ''
+  return wasPaused
+    ? '. Move blocking work to a worker thread, or increase ttlMs'
+    : '. Increase ttlMs. With heartbeat: false, call renew() before the lease expires'
 }
 
 function describePause({ lateByMs, blockedMs }: LossDetails): string {
@@ -181,14 +199,14 @@ function describePause({ lateByMs, blockedMs }: LossDetails): string {
 
 /** Creates the error for using a lease after `release()`. */
 export function releasedError({ key, fence }: { readonly key: string; readonly fence: bigint }): LeaseLostError {
-  const message = `the lease on ${JSON.stringify(key)} (fence ${fence}) was released`
+  const message = `the lease on ${JSON.stringify(key)} (fence ${fence}) was released. Await all work before the release`
   return new LeaseLostError(message, { key, fence, reason: 'closed', heldForMs: 0, lateByMs: 0 })
 }
 
 /** Creates the error with which `run()` rejects if the work returned a value but the lease was lost. */
 export function lostWithResult(lost: LeaseLostError, result: unknown): LeaseLostError {
   return new LeaseLostError(
-    `${lost.message}; the work still completed, and its return value is in error.result`,
+    `${lost.message}. The work still completed, and its return value is in error.result`,
     { ...lost, result },
     { cause: lost.cause },
   )

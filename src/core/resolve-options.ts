@@ -153,7 +153,8 @@ function resolveTiming(
     throw new RangeError(
       'renewEveryMs + callTimeoutMs must be less than the validity period of the lease ' +
         `(${formatMs(validityMs)} for a ${optionName('ttlMs')} of ${optionMs(settings.ttlMs)}), ` +
-        `but got ${optionMs(renewEveryMs)} + ${optionMs(callTimeoutMs)}`,
+        `but got ${optionMs(renewEveryMs)} + ${optionMs(callTimeoutMs)}. ` +
+        `Increase ${optionName('ttlMs')}, or shorten those two`,
     )
   }
   if (settings.fenceFloor > 0n) requireTrait(store, 'fenceFloor', 'fenceFloor')

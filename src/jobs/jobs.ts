@@ -156,7 +156,7 @@ export class Jobs implements SharedJobs {
     const grace = graceWarningOf(error)
     if (grace) return this.host.settings.warn('HOLDFAST_RESTART_GRACE', grace)
     const consequence =
-      "A job's history could not be read or written. If the whole store is failing, no job can run. The error was"
+      "A job's history could not be read or written. If the whole store is failing, no job can run. The cause"
     this.host.settings.warn('HOLDFAST_HISTORY', `${consequence}: ${shortMessage(error)}`, shortFormOf(error))
   }
 

@@ -116,7 +116,7 @@ export function store(option: string, value: unknown): void {
 export function leases(value: unknown, methods: readonly PropertyKey[]): void {
   if (methods.every((method) => typeof Object(value)[method] === 'function')) return
   const actual = value instanceof Promise ? 'a promise. Add the missing await, as in await connect(url)' : typeof value
-  throw new TypeError(`leases must be the result of createLeases(), but got ${actual}`)
+  throw new TypeError(`leases must be the result of createLeases() or connect(), but got ${actual}`)
 }
 
 export function environment(option: string, value: unknown): void {

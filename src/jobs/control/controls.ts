@@ -161,8 +161,9 @@ export class Controls {
 
   #warn(key: string, error: unknown): void {
     if ((error as LeaseError).code === 'ERR_LEASE_CLOSED') return
-    const state = activePause(this.known(key), this.#clock.wall()) ? 'stays paused' : 'is taken not to be paused'
-    const message = `The job ${JSON.stringify(key)} ${state}: ${shortMessage(error)}`
+    const state = activePause(this.known(key), this.#clock.wall()) ? 'stays paused' : 'may still start'
+    const message =
+      `Could not read whether the job ${JSON.stringify(key)} is paused, ` + `so it ${state}: ${shortMessage(error)}`
     this.#settings.warn('HOLDFAST_PAUSE_UNKNOWN', message, shortFormOf(error))
   }
 }

@@ -6,7 +6,7 @@ import { sleep } from '../../runtime/environment.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { backoff } from '../../util/backoff.js'
 import { errorMessage } from '../../util/error-message.js'
-import { optionName } from '../../util/message-style.js'
+import { forAudience, optionName } from '../../util/message-style.js'
 import { nearest } from '../../util/nearest.js'
 import * as check from '../../util/validate.js'
 import { shorten } from '../history/format.js'
@@ -190,7 +190,10 @@ function makeRoom(key: string, triggers: StoredTrigger[], slots: SlotRecord, wal
   if (triggers.length < MAX_TRIGGERS) return triggers
   const over = triggers.find((each) => slots.has(triggerSlot(each))) ?? triggers.find((each) => each.expiresAt < wallMs)
   if (over) return triggers.filter((each) => each !== over)
-  throw new LeaseError('ERR_LEASE_OVERLOADED', `${JSON.stringify(key)} has ${MAX_TRIGGERS} triggers waiting already`)
+  throw new LeaseError(
+    'ERR_LEASE_OVERLOADED',
+    `${JSON.stringify(key)} has ${MAX_TRIGGERS} triggers waiting already. Try again when one has run or expired`,
+  )
 }
 
 /** Polls until the run has ended, or the monotonic clock has reached `until`. */
@@ -272,7 +275,9 @@ export async function findJob(
   }
   const keys = await listKeys(jobs, SUGGESTION_MS).catch(() => [])
   const similar = nearest(key, keys) ?? keys.find((each) => each.toLowerCase().includes(key.toLowerCase()))
-  const hint = similar ? `; did you mean ${JSON.stringify(similar)}?` : ''
+  const hint = similar
+    ? `; did you mean ${JSON.stringify(similar)}?`
+    : forAudience({ library: '. Check the namespace, and list its keys with jobs()', cli: '' })
   const { namespace } = jobs.host.settings
   const message = `no job in the namespace ${JSON.stringify(namespace)} has the key ${JSON.stringify(key)}${hint}`
   throw new LeaseError('ERR_LEASE_NO_JOB', message)

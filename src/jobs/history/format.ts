@@ -3,6 +3,7 @@
 import { HASHED_PREFIX } from '../../core/derived-keys.js'
 import { LeaseError } from '../../errors.js'
 import type { Holding, RecordFilter } from '../../store.js'
+import { forAudience } from '../../util/message-style.js'
 import { HISTORY_SUFFIX } from '../../util/reserved-names.js'
 import type { StoredTrigger } from '../control/format.js'
 import { type SideRecord, sideRecord } from '../side-record.js'
@@ -153,6 +154,8 @@ export const storedSlot = (slot: Slot): Pick<StoredRun, 'slot' | 'digest'> =>
 export const slotId = (run: Pick<StoredRun, 'slot' | 'digest'>): Slot =>
   typeof run.slot === 'string' ? (run.digest ?? digest(run.slot)) : run.slot
 
+const CLEAR = { library: 'clearHistory()', cli: 'holdfast history --clear' }
+
 export const isFromNewerVersion = (value: string): boolean => Number(/^\{"history":(\d+)/.exec(value)?.[1]) > VERSION
 
 /** Returns `null` if the value is damaged or has another version. */
@@ -171,7 +174,7 @@ export function parse(key: string, value: string): StoredHistory {
   if (stored) return stored
   const cause = isFromNewerVersion(value)
     ? 'a newer version of holdfast wrote it; upgrade this process'
-    : 'it is damaged; clear the history'
+    : `it is damaged; clear the history with ${forAudience(CLEAR)}`
   throw new LeaseError('ERR_LEASE_BAD_RECORD', `cannot read the history of ${JSON.stringify(key)}: ${cause}`)
 }
 

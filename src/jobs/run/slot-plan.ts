@@ -65,14 +65,15 @@ export function planSlot(options: AllowUndefined<SlotOptions>, wallMs: number): 
     overdueAfterMs,
   } = options
   if ((slot === undefined) === (everyMs === undefined))
-    throw new TypeError('once: set exactly one of the options slot and everyMs')
+    throw new TypeError('once: set exactly one of the options slot and everyMs, as in { everyMs: 60_000 }')
   check.boolean('retry', retry)
   check.boolean('history', history)
   check.boolean('recordErrors', recordErrors)
-  if (recordErrors && !history) throw new TypeError('once: recordErrors requires the history')
+  if (recordErrors && !history) throw new TypeError('once: recordErrors requires the history; remove history: false')
   check.positiveDuration('retainMs', retainMs, MAX_RETAIN_MS)
   if (overdueAfterMs !== undefined) check.positiveDuration('overdueAfterMs', overdueAfterMs, MAX_RETAIN_MS)
-  if (overdueAfterMs !== undefined && !history) throw new TypeError('once: overdueAfterMs requires the history')
+  if (overdueAfterMs !== undefined && !history)
+    throw new TypeError('once: overdueAfterMs requires the history; remove history: false')
   if (timeZone !== undefined && everyMs === undefined) throw new TypeError('once: timeZone requires everyMs')
   const wantsHistory = options.history === true || overdueAfterMs !== undefined
   const plan = {

@@ -121,6 +121,6 @@ function checkIdlePoll(jobs: SharedJobs, ms: number): void {
 
 function olderCopyError(option: string): LeaseError {
   const cause = `leases comes from an older copy of holdfast, which lacks ${option}`
-  const message = `schedule: ${cause}. Find it with npm ls holdfast`
+  const message = `schedule: ${cause}. Find it with npm ls holdfast, and upgrade it`
   return new LeaseError('ERR_LEASE_UNSUPPORTED', message)
 }

@@ -62,7 +62,9 @@ export class Registrar {
     )
     if (!other) return true
     const names = [calendar, other].map(({ cron, timeZone }) => `"${cron}" (${timeZone})`).join(' and ')
-    const message = `The job ${JSON.stringify(key)} has two schedules, ${names}. Give all replicas the same.`
+    const message =
+      `The job ${JSON.stringify(key)} has two schedules, ${names}. ` +
+      'Give all replicas the same expression and time zone.'
     jobs.host.settings.warn('HOLDFAST_SCHEDULE_CONFLICT', message, key)
     return true
   }

@@ -41,7 +41,7 @@ export class Triggers {
     if (stopped.aborted || (await this.#hasStarted(trigger)) || jobs.isClosed) return
     const message =
       `A trigger of the job ${JSON.stringify(key)} expired while its key was held, the store failed ` +
-      'or the limit on running jobs was reached.'
+      'or the limit on running jobs was reached. Trigger the job again.'
     jobs.host.settings.warn('HOLDFAST_TRIGGER_EXPIRED', message, key, true)
   }
 

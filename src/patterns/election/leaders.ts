@@ -56,7 +56,11 @@ export async function* leaders(
       } catch (error) {
         if (stopped.aborted) return
         if (reported === undefined && !waitForStore) throw error
-        warn('HOLDFAST_LEADER_UNKNOWN', `Retrying; the reported leader may be out of date: ${shortMessage(error)}`, key)
+        warn(
+          'HOLDFAST_LEADER_UNKNOWN',
+          `The leader that leaders() reported may be out of date. Retrying: ${shortMessage(error)}`,
+          key,
+        )
         await pause(pollMs + backoff(failures++, environment.random.next(), OUTAGE_BACKOFF))
         continue
       }

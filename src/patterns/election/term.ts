@@ -122,9 +122,8 @@ export class Term {
     this.#host.settings.warn(
       'HOLDFAST_ELECTION_DRAIN',
       `The leader callback for ${JSON.stringify(key)} was still running ${formatMs(drainMs)} after its term ended, ` +
-        'and may overlap the next leader. Make it return when lease.signal aborts, or increase drainMs. If it ' +
-        'waits for election.stopped, or for stop() or resign() through a stream, timer or shared promise, it is ' +
-        'waiting for itself: call them without waiting.',
+        'and may overlap the next leader. Make it return when lease.signal aborts, or increase drainMs. ' +
+        'Do not make it wait for election.stopped, stop() or resign(), because it may then be waiting for itself.',
       key,
     )
     // Unlike a plain release, a loss applies the lock delay.

@@ -34,7 +34,10 @@ export function readWrite(host: PatternHost, key: string, given: AllowUndefined<
   const { fencedReads = false } = given
   check.boolean('fencedReads', fencedReads)
   if (fencedReads && host.traits.fencing === 'none')
-    throw new RangeError(`fenced reads need fencing tokens, but ${host.storeName} is configured without them`)
+    throw new RangeError(
+      `fenced reads need fencing tokens, but ${host.storeName} is configured without them. ` +
+        'Turn on its fencing, or read without a token',
+    )
   const side = (acquire: (call: CompositeCall) => Promise<CompositeResult>) =>
     new Acquirer((mode: AcquireMode, options: AllowUndefined<AcquireOptions> | undefined, keepAlive: boolean) =>
       acquire(new CompositeCall(host, key, host.options.resolve(mode, options), keepAlive)),

@@ -234,7 +234,7 @@ describe('validation', () => {
   test('rejects arguments of the wrong type', () => {
     assert.throws(
       () => prometheus({} as never),
-      /^TypeError: leases must be the result of createLeases\(\), but got object/,
+      /^TypeError: leases must be the result of createLeases\(\) or connect\(\), but got object/,
     )
     assert.throws(() => prometheus(leases, {} as never), /^TypeError: register must be a prom-client Registry/)
     assert.throws(

@@ -16,7 +16,8 @@ const acquire = (options: object, on = store) => create({}, on).acquire('k', opt
 test('the heartbeat interval plus the call timeout must fit before the deadline', async () => {
   assert.throws(() => create({ ttlMs: 1000, renewEveryMs: 1000 }), {
     name: 'RangeError',
-    message: /^renewEveryMs \+ callTimeoutMs must be less .*\(988 ms for a ttlMs of 1000\), but got 1000 \+ 166$/,
+    message:
+      /^renewEveryMs \+ callTimeoutMs must be less .*\(988 ms for a ttlMs of 1000\), but got 1000 \+ 166\. Increase/,
   })
   assert.throws(() => create({ ttlMs: 1000, renewEveryMs: 822, callTimeoutMs: 166 }), RangeError)
   assert.ok(create({ ttlMs: 1000, renewEveryMs: 821, callTimeoutMs: 166 }))
