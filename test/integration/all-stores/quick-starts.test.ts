@@ -8,9 +8,10 @@ import { redisServer } from '../../support/servers/redis.js'
 const stepsOf = (page, port) =>
   section(page, '# Quick start', '## The functions').replaceAll(/localhost:\d+/g, `127.0.0.1:${port}`)
 
-const LOCK_AND_JOB = [
+/** The job calls `check()`, which gives `warns`. */
+const lockAndJob = (warns?) => [
   { command: 'node lock.mjs', prints: /^started with fencing token \d+\nfinished$/m },
-  { command: 'node job.mjs', schedules: 'report', prints: /^report for \d{4}-/m },
+  { command: 'node job.mjs', schedules: 'report', prints: /^report for \d{4}-/m, warns },
   { command: `${NPX} history report`, prints: /succeeded/ },
   { command: `${NPX} dashboard`, serves: />report</ },
 ]
@@ -26,7 +27,7 @@ describe('the quick start works from top to bottom', { concurrency: true }, () =
     await follow(t, text, url, [
       { command: `export HOLDFAST_STORE='${url}'` },
       { command: 'node check.mjs', prints: /^ready$/m },
-      ...LOCK_AND_JOB,
+      ...lockAndJob(),
     ])
   })
 
@@ -38,7 +39,7 @@ describe('the quick start works from top to bottom', { concurrency: true }, () =
       { command: `export HOLDFAST_STORE='${url}'` },
       { command: 'node check.mjs', prints: /^ready in \d+ s$/m, warns: /HOLDFAST_RESTART_GRACE.*trust-restart=yes/ },
       { command: `export HOLDFAST_STORE='${url}?trust-restart=yes'` },
-      ...LOCK_AND_JOB,
+      ...lockAndJob(/HOLDFAST_CHECK.*two holders/),
     ])
   })
 })

@@ -29,6 +29,15 @@ interface Step {
   readonly serves?: RegExp
 }
 
+interface Started {
+  readonly command: string
+  readonly warns: RegExp | undefined
+  readonly child: ChildProcess
+  stdout: string
+  stderr: string
+  code?: unknown
+}
+
 /** Returns the commands in `sh` blocks and the text, in order. Those of npm install holdfast or need a clone. */
 export function commandsOf(text: string): string[] {
   return [...text.matchAll(/^```(\w*)\n(.*?)^```$|`([^`\n]+)`/gms)]
@@ -66,24 +75,24 @@ export async function follow(t: TestContext, text: string, store: string, steps:
     steps.map(({ command }) => command),
   )
   const { cwd, env } = createProject()
-  const started: { command: string; child: ChildProcess; stdout: string; stderr: string; code?: unknown }[] = []
+  const started: Started[] = []
   t.after(() => {
     for (const { child } of started) child.kill('SIGKILL')
     rmSync(cwd, { recursive: true, force: true })
   })
   savePrograms(text, cwd)
-  const start = (command: string) => {
+  const start = (command: string, warns: RegExp | undefined) => {
     const child = spawn('sh', ['-c', `exec ${command}`], { cwd, env, stdio: ['ignore', 'pipe', 'pipe'] })
-    const state: (typeof started)[number] = { command, child, stdout: '', stderr: '' }
+    const state: Started = { command, warns, child, stdout: '', stderr: '' }
     for (const name of ['stdout', 'stderr'] as const) child[name].on('data', (data) => (state[name] += data))
     child.on('close', (code, signal) => (state.code = code ?? signal))
     started.push(state)
     return state
   }
-  const succeeds = async (state: (typeof started)[number], warns?: RegExp) => {
+  const succeeds = async (state: Started) => {
     await until(`${state.command} has ended`, async () => state.code !== undefined, PATIENCE_MS)
     assert.equal(state.code, 0, `${state.command}: ${state.stderr}`)
-    if (warns) assert.match(state.stderr, warns)
+    if (state.warns) assert.match(state.stderr, state.warns)
     else assert.doesNotMatch(state.stderr, /warning/i, state.command)
   }
   const holdfast = (...args: string[]) => run(process.execPath, [CLI, ...args, '--store', store], cwd)
@@ -96,14 +105,14 @@ export async function follow(t: TestContext, text: string, store: string, steps:
     }
     // The default port may be in use.
     const address = serves && `127.0.0.1:${await freePort()}`
-    const state = start(address ? `${command} --listen ${address}` : command)
+    const state = start(address ? `${command} --listen ${address}` : command, warns)
     if (schedules) {
       const isScheduled = async () => JSON.parse((await holdfast('history', schedules, '--json')).stdout).schedule
       await until(`${schedules} is scheduled`, isScheduled, PATIENCE_MS)
     } else if (serves) {
       const shows = async () => serves.test(await (await fetch(`http://${address}/`)).text())
       await until(`the dashboard shows ${serves}`, shows, PATIENCE_MS)
-    } else await succeeds(state, warns)
+    } else await succeeds(state)
     if (!prints) continue
     const isDecided = async () => state.code !== undefined || prints.test(state.stdout)
     await until(`${command} prints ${prints}`, isDecided, PATIENCE_MS)
