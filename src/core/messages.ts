@@ -21,8 +21,8 @@ export function unavailableError(store: Store, action: string, cause: unknown, a
 }
 
 export const describeUnreachable = (store: Store, cause: unknown): string =>
-  `${unavailableError(store, 'be used yet', shortMessage(cause)).message}. Retrying because ${optionName('waitForStore')} is set; ` +
-  'if this continues, check the address and credentials.'
+  `${unavailableError(store, 'be used yet', shortMessage(cause)).message}. ` +
+  `Retrying because ${optionName('waitForStore')} is set; if this continues, check the address and credentials.`
 
 interface NotReady {
   readonly why: string

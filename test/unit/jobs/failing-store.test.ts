@@ -18,7 +18,7 @@ const FAULTS = {
 
 for (const [name, [fault, cause]] of Object.entries(FAULTS)) {
   for (const options of [NIGHTLY, { ...NIGHTLY, idlePollMs: Number.POSITIVE_INFINITY }])
-    test(`${name} warns every ten minutes until it is fixed${options.idlePollMs ? ', also when asleep' : ''}`, async () => {
+    test(`${name} warns every ten minutes until fixed${options.idlePollMs ? ', also asleep' : ''}`, async () => {
       const fleet = createFleet(START)
       fleet.intercept = fault
       fleet.replica({ hasSteadyWall: false }).schedule(options)
