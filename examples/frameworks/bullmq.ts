@@ -18,11 +18,13 @@ export async function enqueueExport(leases: Leases, queue: Queue<ExportJob>, acc
   return true
 }
 
-export function exportWorker(
+export async function exportWorker(
   leases: Leases,
   connection: ConnectionOptions,
   exportAccount: (account: string, lease: Lease) => Promise<void>,
-): Worker<ExportJob> {
+): Promise<Worker<ExportJob>> {
+  // A worker that cannot use the store would fail every job that it takes.
+  await leases.check()
   const processJob = async ({ data }: { data: ExportJob }) => {
     // The heartbeat takes over from here, so a short TTL frees the key sooner if this worker dies.
     await using lease = await leases.adopt(data.token, { ttlMs: 10_000 }).catch((error) => {

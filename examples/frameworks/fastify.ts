@@ -6,6 +6,8 @@ const schema = { params: { type: 'object', properties: { user: { type: 'string',
 
 export function buildApp(leases: Leases, checkout: (user: string, lease: Lease) => Promise<object>) {
   const app = Fastify()
+  // Fastify's own time limit for hooks is 10 s.
+  app.addHook('onReady', async () => void (await leases.check({ timeoutMs: 9_000 })))
   app.addHook('onClose', () => leases.close({ drainMs: 15_000 }))
 
   app.post<{ Params: { user: string } }>('/checkout/:user', { schema }, async ({ params: { user }, log }, reply) => {

@@ -3,7 +3,8 @@ import type { Leases } from 'holdfast'
 import type { Knex } from 'knex'
 
 /** Returns the names of the migrations that this call applied. */
-export function migrate(leases: Leases, db: Knex): Promise<string[]> {
+export async function migrate(leases: Leases, db: Knex): Promise<string[]> {
+  await leases.check()
   return leases.run('migrations', { waitMs: 600_000 }, async (lease) => {
     const applied: string[] = []
     // A migration cannot be cancelled, so check the lease before each one.

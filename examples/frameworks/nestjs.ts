@@ -2,6 +2,7 @@
 import { setTimeout } from 'node:timers/promises'
 import { Injectable, Module } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
+import { Leases } from 'holdfast'
 import { type CronRun, CurrentRun, DistributedCron, HoldfastModule } from 'holdfast/nestjs'
 
 @Injectable()
@@ -21,6 +22,7 @@ class AppModule {}
 async function bootstrap(): Promise<void> {
   const app = await NestFactory.createApplicationContext(AppModule)
   app.enableShutdownHooks() // SIGTERM and SIGINT now wait for a running job.
+  await app.get(Leases).check() // Ends the process if LOCK_URL is wrong.
   console.log('ready')
 }
 void bootstrap()

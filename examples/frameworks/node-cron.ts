@@ -3,8 +3,13 @@ import type { Lease, Leases } from 'holdfast'
 import { runCoordinator } from 'holdfast/node-cron'
 import cron from 'node-cron'
 
-/** Returns a function to call on shutdown. */
-export function scheduleReport(leases: Leases, schedule: string, report: (time: Date, lease: Lease) => Promise<void>) {
+/** Rejects if the store cannot grant leases. Resolves to a function to call on shutdown. */
+export async function scheduleReport(
+  leases: Leases,
+  schedule: string,
+  report: (time: Date, lease: Lease) => Promise<void>,
+) {
+  await leases.check()
   const coordinator = runCoordinator(leases)
   const task = cron.schedule(schedule, (context) => report(context.date, coordinator.leaseFor(context)), {
     name: 'report',

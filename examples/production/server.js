@@ -28,6 +28,8 @@ app.use((error, _request, response, _next) => {
   else response.sendStatus(error.status ?? 500)
 })
 
+// A wrong password or a missing privilege ends the process here, which stops the deploy.
+await leases.check()
 const schema = await readFile(new URL('schema.sql', import.meta.url), 'utf8')
 await leases.run('migrations', { waitMs: 600_000 }, () => pool.query(schema))
 

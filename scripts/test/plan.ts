@@ -40,6 +40,7 @@ export const isSlow = matcher([
 /** CI runs part of each of these, as `test/support/host/sample.ts` tells them. The slow tier runs them whole. */
 export const isSampled = matcher([
   /^compat\/(?:cli|cli-patterns|dynamodb|etcd|jobs|kubernetes|mongodb|mysql|postgres|redis|sqlite|zookeeper)\./,
+  /^integration\/all-stores\/check-others\./,
   /^integration\/all-stores\/(?:distant-patterns|docs|heartbeat-thread|jobs|listing|read-write)\./,
   /^integration\/(?:dynamodb|etcd|postgres|redis)\/conformance\./,
   /^integration\/(?:all-stores\/cas-|etcd\/|redis\/|zookeeper\/)every-step\./,

@@ -15,11 +15,14 @@ export interface TrialClaim extends Claim {
 export const skipsGrace = (claim: Partial<TrialClaim>): boolean => claim.skipsGrace === true
 
 export interface QuorumProbe extends Probe {
-  /** The members that have responded at some time. The findings report the others. */
-  readonly members?: readonly { readonly index: number; readonly location: string }[]
+  /** `isUnknown` is set for a member that has never responded. */
+  readonly members?: readonly { readonly location: string; readonly isUnknown: boolean }[]
 }
 
 export interface MemberCall extends CallOptions {
   /** Makes a quorum pass a probe, acquisition, renewal or release to this member alone. */
   readonly memberIndex?: number | undefined
 }
+
+/** Ends a finding about a member that cannot grant leases. */
+export const NO_VOTE = '; this member has no vote'

@@ -38,7 +38,7 @@ test('node-cron: two replicas run each scheduled time once', async () => {
   const { scheduleReport } = await example('node-cron')
   const runs: { time: number; key: string; held: boolean }[] = []
   const report = async (time: Date, { key, held }: Lease) => runs.push({ time: time.getTime(), key, held })
-  const stops = (await replicas()).map((leases) => scheduleReport(leases, '* * * * * *', report))
+  const stops = await Promise.all((await replicas()).map((leases) => scheduleReport(leases, '* * * * * *', report)))
   await eventually('two runs', () => runs.length >= 2).finally(() => Promise.all(stops.map((stop) => stop())))
   assert.equal(new Set(runs.map(({ time }) => time)).size, runs.length)
   assert.ok(runs.every(({ key, held }) => key === 'cron:report' && held))
@@ -86,7 +86,7 @@ test('BullMQ: the key stays held in the queue, and a second delivery is refused'
   await queue.add('export', (await queue.getWaiting())[0].data)
 
   const fences: bigint[] = []
-  const worker = exportWorker(consumer, connection, async (_: string, { fence }: Lease) => fences.push(fence))
+  const worker = await exportWorker(consumer, connection, async (_: string, { fence }: Lease) => fences.push(fence))
   t.after(() => worker.close())
   const [[, error]] = await Promise.all([once(worker, 'failed'), once(worker, 'completed')])
   assert.equal(error.name, 'UnrecoverableError')
@@ -112,6 +112,20 @@ test('Fastify: one checkout per user, and 503 without the store', async () => {
   disconnect()
   assert.equal(await post('ann'), 503)
   await server.close()
+})
+
+test('each example refuses to start without its store', async () => {
+  const store = faultyStore(memoryStore())
+  store.fail('none')
+  await using leases = createLeases(store)
+  const starts = {
+    'node-cron': ({ scheduleReport }) => scheduleReport(leases, '* * * * * *', assert.fail),
+    bullmq: ({ exportWorker }) => exportWorker(leases, { host: '127.0.0.1', port: redis.port }, assert.fail),
+    fastify: ({ buildApp }) => buildApp(leases, assert.fail).ready(),
+    knex: ({ migrate }) => migrate(leases, undefined),
+  }
+  for (const [name, start] of Object.entries(starts))
+    await assert.rejects(async () => start(await example(name)), /could not be checked/, name)
 })
 
 test('Knex: replicas that start together apply each migration once', async (t) => {

@@ -44,6 +44,10 @@ for (const version of IS_SAMPLE ? [11] : [10, 11, 12]) {
       await Promise.all(replicas.map((replica) => replica.waitForOutput(/^ready/m)))
       await assertSharedAndDrained(replicas, redis.url())
       for (const replica of replicas) assert.doesNotMatch(replica.stdout(), /enableShutdownHooks|does nothing/)
+      const wrong = { LOCK_URL: redis.url({ username: 'nobody', password: 'wrong' }) }
+      const { code, stdout, stderr } = await cli.spawn(process.execPath, ['main.mjs'], { cwd, env: wrong }).ended
+      assert.equal(code, 1)
+      assert.match(stdout + stderr, /check the username and password/)
     })
 
     test('the decorator warns if the module is not imported', async () => {

@@ -7,6 +7,7 @@ const DRAIN_MS = Number(process.env.DRAIN_MS ?? 15_000)
 
 export async function startJobs() {
   const leases = await getLeases()
+  await leases.check()
   // For a nightly job, pass { cron: '30 2 * * *', timeZone: 'Europe/Berlin' }.
   const jobs = [schedule(leases, 'report', { cron: '*/2 * * * * *' }, report)]
 

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { CALL_TIMEOUT_MS, defaultLimitMs } from '../../core/check/check.js'
 import { type Examination, probeStore, runTrial, unsafeFindings } from '../../core/check/examine.js'
-import { tryMembers } from '../../core/check/members.js'
+import { findingsWithMembers } from '../../core/check/members.js'
 import { DEFAULTS } from '../../core/options.js'
 import { clockTime } from '../../display/wall-time.js'
 import { systemEnvironment } from '../../runtime/environment.js'
@@ -57,12 +57,10 @@ function examine(target: Target): Promise<Omit<Report, 'target'>> {
     const path = leaseFilePath(target)
     if (path !== null && !existsSync(path)) return { probe, findings, trial: { kind: 'none' } }
     const trial = await runTrial(examination)
+    if ('findings' in trial)
+      return { probe, trial, findings: [...(await findingsWithMembers(examination, probe)), ...trial.findings] }
     // A quorum's error already includes the error of each member.
-    const more =
-      trial.kind === 'unsafe' || trial.kind === 'unavailable'
-        ? [{ level: trial.kind, message: trial.error.message }]
-        : await tryMembers(examination, probe)
-    return { probe, trial, findings: [...findings, ...more] }
+    return { probe, trial, findings: [...findings, { level: trial.kind, message: trial.error.message }] }
   })
 }
 

@@ -14,7 +14,7 @@ import { checkCallOptions, MAX_MS } from '../options.js'
 import { effectOf } from '../store-errors.js'
 import { classifySilence } from '../wake-up.js'
 import { ask, type Examination, probeStore, runTrial, unsafeFindings } from './examine.js'
-import { tryMembers } from './members.js'
+import { findingsWithMembers } from './members.js'
 import { describeDelay, finalError, reportFindings } from './report.js'
 
 export interface CheckOptions {
@@ -44,6 +44,13 @@ const PAUSE_MS = { first: 100, max: 1_000 }
 /** How many rounds may fail in a way that a dropped connection would explain. */
 const MAX_UNCERTAIN_ROUNDS = 3
 
+interface Progress {
+  /** The error of the latest round. */
+  failure?: unknown
+  /** Set once the trial has succeeded. */
+  isUsable: boolean
+}
+
 export function defaultLimitMs({ tuning }: Store): number {
   const connectMs = tuning?.connectTimeout?.ms
   return connectMs ? Math.min(connectMs + LIMIT_MS.afterConnecting, MAX_MS) : LIMIT_MS.default
@@ -62,15 +69,16 @@ export async function checkStore(
   signal?.throwIfAborted()
   const { environment, warn } = host.settings
   const ended = new LazyAbortController()
-  const failures: unknown[] = []
-  const giveUp = () => ended.abort(finalError(store, failures.at(-1), limitMs))
-  const warnOfDelay = () => warn('HOLDFAST_STORE_UNREACHABLE', describeDelay(store, failures.at(-1), limitMs), 'check')
+  const progress: Progress = { isUsable: false }
+  const giveUp = () => ended.abort(finalError(store, progress.failure, limitMs))
+  const warnOfDelay = () =>
+    progress.isUsable || warn('HOLDFAST_STORE_UNREACHABLE', describeDelay(store, progress.failure, limitMs), 'check')
   const timers = [
     environment.clock.timer(limitMs, giveUp, { keepAlive: true, afterIo: true }),
     ...(limitMs > WARN_AFTER_MS ? [environment.clock.timer(WARN_AFTER_MS, warnOfDelay, { afterIo: true })] : []),
   ]
   const stopListening = onCancel(host, signal, (reason) => ended.abort(reason))
-  const rounds = repeat(host, store, limitMs, ended, failures)
+  const rounds = repeat(host, store, limitMs, ended, progress)
   // The store must stay open for the release of the trial lease.
   host.track(rounds)
   try {
@@ -83,13 +91,13 @@ export async function checkStore(
   }
 }
 
-/** Examines the store until it passes, or fails in a way that waiting will not fix. Adds each error to `failures`. */
+/** Examines the store until it passes, or fails in a way that waiting will not fix. */
 async function repeat(
   host: PatternHost,
   store: Store,
   limitMs: number,
   signal: LazyAbortController,
-  failures: unknown[],
+  progress: Progress,
 ): Promise<CheckResult> {
   const { environment, namespace, label, waitForStore } = host.settings
   const { ttlMs, lockDelayMs, extraTtlMs, fenceFloor, life } = host.options.resolve('try').options
@@ -100,7 +108,7 @@ async function repeat(
     const terms = { key, ttlMs, lockDelayMs: lockDelayMs + extraTtlMs, fenceFloor, label, life }
     const timeoutMs = Math.min(CALL_TIMEOUT_MS * 2 ** round, Math.max(limitMs, CALL_TIMEOUT_MS))
     try {
-      return await examine(host, { store, environment, terms, timeoutMs, signal }, endsAt)
+      return await examine(host, { store, environment, terms, timeoutMs, signal }, endsAt, progress)
     } catch (error) {
       const { cause = error, code } = error as { cause?: unknown; code?: string }
       const mayPass =
@@ -110,14 +118,19 @@ async function repeat(
         (effectOf(cause) !== 'none' && ++uncertain < MAX_UNCERTAIN_ROUNDS)
       if (signal.aborted || error instanceof StoreUnsafeError || isPermanent(cause) || !mayPass)
         throw finalError(store, error)
-      failures[0] = error
+      progress.failure = error
     }
     const pauseMs = Math.min(PAUSE_MS.first * 2 ** round, PAUSE_MS.max)
     await sleep(environment.clock, pauseMs, { signal, keepAlive: true })
   }
 }
 
-async function examine(host: PatternHost, examination: Examination, endsAt: number): Promise<CheckResult> {
+async function examine(
+  host: PatternHost,
+  examination: Examination,
+  endsAt: number,
+  progress: Progress,
+): Promise<CheckResult> {
   const { store, environment } = examination
   const probe = await probeStore(examination).catch((error) => {
     throw error instanceof StoreUnsafeError ? error : unavailableError(store, 'be checked', error)
@@ -127,16 +140,16 @@ async function examine(host: PatternHost, examination: Examination, endsAt: numb
   const startedAt = environment.clock.now()
   const trial = await runTrial(examination)
   if (trial.kind !== 'granted' && (trial.kind !== 'not-ready' || !trial.graceWarning)) throw trial.error
+  progress.isUsable = true
   // The rest can only warn, so a member that hangs must not use up the time limit.
   const leftMs = endsAt - environment.clock.now()
   const brief = { ...examination, timeoutMs: Math.max(Math.min(MEMBER_TIMEOUT_MS, leftMs / 3), 1) }
-  const others = await Promise.all([tryMembers(brief, probe), checkPlainKeys(brief)])
-  const findings = [...probe.findings, ...others.flat()]
+  const found = await Promise.all([findingsWithMembers(brief, probe), trial.findings, checkPlainKeys(brief)])
   if (examination.signal.aborted) throw examination.signal.reason
   const grace = trial.kind === 'not-ready' ? trial : undefined
   const elapsedMs = environment.clock.now() - startedAt
   const readyInMs = grace ? Math.max(Math.ceil(grace.retryAfterMs - elapsedMs), 1) : 0
-  return { findings: reportFindings(store, host.settings.warn, findings, grace), readyInMs }
+  return { findings: reportFindings(store, host.settings.warn, found.flat(), grace), readyInMs }
 }
 
 /**

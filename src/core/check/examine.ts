@@ -28,9 +28,10 @@ export interface Examination {
 }
 
 export type Trial =
-  | { readonly kind: 'granted' }
+  | { readonly kind: 'granted'; readonly findings: readonly Finding[] }
   | {
       readonly kind: 'not-ready'
+      readonly findings: readonly Finding[]
       readonly retryAfterMs: number
       /** Set in a restart grace period. */
       readonly graceWarning: string | undefined
@@ -54,14 +55,15 @@ export async function probeStore(examination: Examination): Promise<Probe> {
 /** Detects problems that a probe misses, such as full memory, missing privileges or exhausted fencing tokens. */
 export async function runTrial(examination: Examination): Promise<Trial> {
   const { store, terms } = examination
+  const findings: Finding[] = []
   try {
-    const refusal = await tryLease(examination, false)
-    if (!refusal) return { kind: 'granted' }
+    const refusal = await tryLease(examination, false, findings)
+    if (!refusal) return { kind: 'granted', findings }
     const { retryAfterMs, restartGrace } = refusal
     const graceWarning = restartGrace ? describeRestartGrace(store, refusal) : undefined
-    const wasTried = restartGrace === true && !(await tryLease(examination, true))
+    const wasTried = restartGrace === true && !(await tryLease(examination, true, findings))
     const error = notReadyError(store, terms.key.name, refusal)
-    return { kind: 'not-ready', retryAfterMs, graceWarning, wasTried, error }
+    return { kind: 'not-ready', findings, retryAfterMs, graceWarning, wasTried, error }
   } catch (error) {
     return { kind: error instanceof StoreUnsafeError ? 'unsafe' : 'unavailable', error: error as Error }
   }
@@ -70,7 +72,11 @@ export async function runTrial(examination: Examination): Promise<Trial> {
 type NotReady = Extract<AcquireOutcome, { kind: 'not-ready' }>
 
 /** Acquires, renews and releases the trial lease. Each step can need a privilege of its own. */
-async function tryLease(examination: Examination, skipsGrace: boolean): Promise<NotReady | undefined> {
+async function tryLease(
+  examination: Examination,
+  skipsGrace: boolean,
+  findings: Finding[],
+): Promise<NotReady | undefined> {
   const { store, environment, terms } = examination
   const owner = environment.random.id()
   const claim: TrialClaim = { ...terms, owner, minHoldMs: 0, queue: false, ...(skipsGrace && { skipsGrace }) }
@@ -91,6 +97,7 @@ async function tryLease(examination: Examination, skipsGrace: boolean): Promise<
     const renewal = await ask(examination, (call) => store.renew(held, call))
     if (renewal?.kind !== 'renewed')
       throw renewal?.kind === 'lost' ? lost(renewal.reason) : invalidResponseError(step, renewal)
+    findings.push(...(await tryQueue(examination, claim)))
     step = 'release'
     const release = await ask(examination, (call) => store.release({ key, owner }, call))
     if (release?.kind !== 'released')
@@ -99,6 +106,24 @@ async function tryLease(examination: Examination, skipsGrace: boolean): Promise<
   } catch (error) {
     if (step !== 'acquire' || effectOf(error) !== 'none') await cleanUp(examination, claim)
     throw error instanceof StoreUnsafeError ? error : unavailableError(store, `${step} a trial lease`, error)
+  }
+}
+
+/**
+ * Joins the wait queue of the held trial lease, which can need further privileges. A failure is only a warning, because
+ * an application may never wait. Session stores need none, and their waiters can take a connection each.
+ */
+async function tryQueue(examination: Examination, held: Claim): Promise<Finding[]> {
+  const { store, environment } = examination
+  if (store.traits.order !== 'fifo' || store.traits.expiry === 'session') return []
+  const waiter = { ...held, owner: environment.random.id(), queue: true }
+  try {
+    await acquire(examination, waiter)
+    return []
+  } catch (error) {
+    return [{ level: 'warning', message: unavailableError(store, 'wait for a key that is held', error).message }]
+  } finally {
+    await cleanUp(examination, waiter)
   }
 }
 
@@ -116,7 +141,7 @@ async function cleanUp(examination: Examination, { key, owner }: ClaimRef): Prom
   const { store, environment, timeoutMs } = examination
   const call = new CallContext(0, timeoutMs)
   const release = inRootContext(async () => store.release({ key, owner }, call))
-  await within(environment.clock, CLEANUP_MS, release).catch(() => {})
+  await within(environment.clock, Math.min(CLEANUP_MS, timeoutMs), release).catch(() => {})
 }
 
 /** Makes one call, and cancels it when its time is up or the examination is cancelled. */

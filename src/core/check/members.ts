@@ -1,13 +1,13 @@
 /** Tries each member of a quorum separately, because a working majority hides the failures of the others. */
 import type { CallOptions, Finding, Store } from '../../store.js'
 import { LazyAbortController } from '../../util/cancellation.js'
-import type { QuorumProbe } from '../../util/trial.js'
+import { NO_VOTE, type QuorumProbe } from '../../util/trial.js'
 import { unavailableError } from '../messages.js'
 import { type Examination, probeStore, runTrial, unsafeFindings } from './examine.js'
 
-/** Returns what the quorum's own probe has missed, within one call's timeout. Never rejects. */
-export async function tryMembers(examination: Examination, { members = [] }: QuorumProbe): Promise<Finding[]> {
-  if (members.length === 0) return []
+/** Returns the probe's findings, corrected by trials that take at most two timeouts. Never rejects. */
+export async function findingsWithMembers(examination: Examination, probe: QuorumProbe): Promise<readonly Finding[]> {
+  if (!probe.members) return probe.findings
   const { store, environment, terms, timeoutMs } = examination
   const signal = new LazyAbortController()
   const stop = () => signal.abort()
@@ -17,13 +17,17 @@ export async function tryMembers(examination: Examination, { members = [] }: Quo
   // A slow member may not have executed the release of the quorum's own trial yet.
   const key = { ...terms.key, name: `member-${terms.key.name}` }
   const findings = await Promise.all(
-    members.map(({ index, location }) =>
-      tryMember({ ...examination, store: memberOf(store, index, location), terms: { ...terms, key }, signal }),
+    probe.members.map(({ location, isUnknown }, index) =>
+      tryMember(
+        { ...examination, store: memberOf(store, index, location), terms: { ...terms, key }, signal },
+        isUnknown,
+      ),
     ),
   )
   timer.cancel()
   examination.signal.removeEventListener('abort', stop)
-  return findings.flat()
+  // The quorum's probe waits only for a majority, so it can take a distant member for a failed one.
+  return [...probe.findings.filter(({ message }) => !message.endsWith(NO_VOTE)), ...findings.flat()]
 }
 
 function memberOf(quorum: Store, memberIndex: number, location: string): Store {
@@ -40,17 +44,19 @@ function memberOf(quorum: Store, memberIndex: number, location: string): Store {
   }
 }
 
-const noVote = ({ message }: Error): Finding => ({ level: 'warning', message: `${message}; this member has no vote` })
+const noVote = ({ message }: Error): Finding => ({ level: 'warning', message: message + NO_VOTE })
 
-async function tryMember(examination: Examination): Promise<Finding[]> {
+async function tryMember(examination: Examination, isUnknown: boolean): Promise<Finding[]> {
   try {
     const probe = await probeStore(examination)
-    // The quorum's probe has already reported this.
-    if (unsafeFindings(probe).length > 0) return []
-    const trial = await runTrial(examination)
-    if (trial.kind === 'unsafe' || trial.kind === 'unavailable') return [noVote(trial.error)]
     // The quorum's own probes are too brief to check the records.
-    return probe.findings.filter(({ topic }) => topic === 'records')
+    const missed = probe.findings.filter(({ topic }) => isUnknown || topic === 'records')
+    const findings = missed.map(
+      ({ level, ...rest }): Finding => ({ level: level === 'info' ? level : 'warning', ...rest }),
+    )
+    if (unsafeFindings(probe).length > 0) return findings
+    const trial = await runTrial(examination)
+    return trial.kind === 'unsafe' || trial.kind === 'unavailable' ? [noVote(trial.error)] : findings
   } catch (error) {
     return [noVote(unavailableError(examination.store, 'be checked', error))]
   }

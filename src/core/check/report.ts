@@ -15,6 +15,8 @@ import type { Trial } from './examine.js'
 const REMEDIES: readonly (readonly [RegExp, string])[] = [
   [/ENOTFOUND|EAI_AGAIN/, 'Check the host name'],
   [/ECONNREFUSED|EHOSTUNREACH|ENETUNREACH/, 'Start the server, or correct the host and port'],
+  [/the database does not exist/, 'Create the database, or correct its name'],
+  [/wrong user name or password/, 'Correct the login. In a URL, percent-encode characters such as @, / and #'],
 ]
 const SILENCE_REMEDY =
   'Check the host, the port and any firewall. If the server needs longer to wake up, pass a higher timeoutMs to check()'
@@ -34,7 +36,7 @@ export function finalError(store: Store, failure: unknown, limitMs?: number): un
 
 export function describeDelay(store: Store, failure: unknown, limitMs: number): string {
   const explanation = explainTimeout(store)
-  const silence = `${store.location ?? store.name} has not responded yet${explanation ? `: ${explanation}` : ''}`
+  const silence = `${store.location ?? store.name} is not responding${explanation ? `: ${explanation}` : ''}`
   const advice = failure || explanation ? '' : ' Unless the server is waking up, check the host, port and firewall.'
   return `${failure ? errorMessage(failure) : silence}. check() keeps trying for up to ${formatMs(limitMs)}.${advice}`
 }

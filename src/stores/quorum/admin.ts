@@ -4,7 +4,7 @@ import { StoreError } from '../../errors.js'
 import type { CallOptions, Finding, Holding, Key, RevokeOutcome, StoreTraits } from '../../store.js'
 import { errorMessage } from '../../util/error-message.js'
 import { Steps } from '../../util/steps.js'
-import type { QuorumProbe } from '../../util/trial.js'
+import { NO_VOTE, type QuorumProbe } from '../../util/trial.js'
 import type { QuorumContext } from './context.js'
 import { fanOut, type Replies, untilMajority } from './fan-out.js'
 import { findGrant, mergeHoldings } from './holdings.js'
@@ -179,7 +179,7 @@ export async function probe(context: QuorumContext, traits: StoreTraits): Promis
     ...(ahead !== undefined && { serverTimeMs: context.environment.clock.now() + ahead }),
     traits: { ...traits, ...(isDurable && context.isFenced && { fencing: 'durable' }) },
     findings: [...collectFindings(members), ...members.mismatch.run(), describeTolerance(members)],
-    members: known.map(({ member: { index, location } }) => ({ index, location })),
+    members: members.all.map(({ location, server }) => ({ location, isUnknown: !server })),
   }
 }
 
@@ -195,7 +195,7 @@ function collectFindings({ all, majority }: QuorumContext['members']): Finding[]
       level: level === 'unsafe' && unsafe <= all.length - majority ? 'warning' : level,
       message: withLocation(message),
     }))
-    if (!server) found.push({ level: 'warning', message: `${withLocation(reason)}; this member has no vote` })
+    if (!server) found.push({ level: 'warning', message: withLocation(reason) + NO_VOTE })
     if (exclusionReason !== null) found.push({ level: 'warning', message: withLocation(exclusionReason) })
     return found
   })
