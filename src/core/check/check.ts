@@ -43,6 +43,8 @@ const WARN_AFTER_MS = 3_000
 const PAUSE_MS = { first: 100, max: 1_000 }
 /** How many rounds may fail in a way that a dropped connection would explain. */
 const MAX_UNCERTAIN_ROUNDS = 3
+/** The refusals of a server that is loading its data, recovering or electing a leader. */
+const STARTING = /retry later|starting up|no leader/
 
 interface Progress {
   /** The error of the latest round. */
@@ -115,6 +117,7 @@ async function repeat(
         waitForStore ||
         code === 'ERR_LEASE_NOT_READY' ||
         classifySilence(cause) !== undefined ||
+        STARTING.test(errorMessage(cause)) ||
         (effectOf(cause) !== 'none' && ++uncertain < MAX_UNCERTAIN_ROUNDS)
       if (signal.aborted || error instanceof StoreUnsafeError || isPermanent(cause) || !mayPass)
         throw finalError(store, error)

@@ -63,10 +63,15 @@ describe('one Redis server', () => {
   })
 
   test('times out if the server answers the probe but grants nothing', async (t) => {
+    // If later requests passed, the client would take their replies for that of the trial.
+    const blocked = new Set()
     const proxy = await relay(
       server.port,
       (chunk, client) => client.write(chunk),
-      (chunk, upstream) => chunk.includes('doctor-trial') || upstream.write(chunk),
+      (chunk, upstream) => {
+        if (chunk.includes('doctor-trial')) blocked.add(upstream)
+        if (!blocked.has(upstream)) upstream.write(chunk)
+      },
     )
     t.after(() => proxy.close())
     const { code, stdout, stderr } = await runDoctor(server.url().replace(`:${server.port}`, `:${proxy.port}`))

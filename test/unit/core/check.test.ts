@@ -149,6 +149,17 @@ describe('a store that fails', () => {
 })
 
 describe('time', () => {
+  test('a server that is still loading its data is waited for', async () => {
+    const loading = new StoreError('the server is still loading its data; retry later', 'none')
+    const { check } = custom((inner, clock) => {
+      const readyAt = clock.now() + 10_000
+      return {
+        acquire: (claim, call) => (clock.now() < readyAt ? Promise.reject(loading) : inner.acquire(claim, call)),
+      }
+    })
+    assert.deepEqual(await check(), PASSED)
+  })
+
   const waking =
     (ms: number, more = {}) =>
     (inner, clock) => {
