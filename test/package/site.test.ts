@@ -84,7 +84,7 @@ describe('the site', () => {
     if (server.kill()) await once(server, 'exit')
   })
 
-  /** Opens a page. `problems` collects script errors, failed requests, and requests outside the site, which it blocks. */
+  /** Opens a page. `problems` collects script errors, failed requests and blocked requests outside the site. */
   async function open(t, path: string, options = {}) {
     const page = await browser.newPage(options)
     t.after(() => page.close())
