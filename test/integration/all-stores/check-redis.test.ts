@@ -165,8 +165,9 @@ describe('a quorum', () => {
 })
 
 describe('Sentinel', () => {
+  const hosts = set.addresses.map(({ host, port }) => `${host}:${port}`).join()
   const url = (password = SECRET, master = 'mymaster') =>
-    `redis+sentinel://:${password}@${set.addresses.map(({ host, port }) => `${host}:${port}`)}/${master}?trust-restart=yes`
+    `redis+sentinel://:${password}@${hosts}/${master}?trust-restart=yes`
   checksOfEveryStore('sentinel', url(), { ...noKeysOn(set.servers), isDiscovered: true })
 
   test('passes at 60 ms while the instance is busy', () =>
