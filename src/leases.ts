@@ -377,7 +377,7 @@ export class Leases implements AsyncDisposable {
 
   /**
    * Asks the process that runs a job to abort `lease.signal`, and cancels the run's retries. The key stays held until
-   * the work has ended.
+   * the work has ended. Waiting triggers still run, unless `cancelTriggers` withdraws them.
    * @throws {LeaseError} `ERR_LEASE_NO_JOB` if no job has this key.
    */
   stopJob(key: string, options: StopOptions = {}): Promise<StopResult> {

@@ -82,7 +82,7 @@ const retryDeadline = ({ retry }: StoredRun): number => Number(retry?.[1]) || 0
 /** Returns when the last pause or trigger ends, which is never for a pause without a limit. */
 function outstandingUntil(control: Control, wallMs: number): number {
   const pause = activePause(control, wallMs)
-  return Math.max(pause ? endOf(pause) : 0, ...control.triggers.map(({ expiresAt }) => expiresAt))
+  return Math.max(pause ? endOf(pause) : 0, ...control.triggers.map((each) => each.withdrawn ?? each.expiresAt))
 }
 
 /** Writes a record again if it exists. After a failure, it warns and resolves with `false`. */

@@ -37,7 +37,7 @@ export interface SharedJobs {
   readonly clock: Clock
   readonly isClosed: boolean
   readonly companions: Pick<SideRecords, 'peek' | 'acquire' | 'release'> & { readonly isClosed?: boolean }
-  readonly controls: Pick<Controls, 'known' | 'load' | 'refresh'> &
+  readonly controls: Pick<Controls, 'known' | 'peek' | 'load' | 'refresh'> &
     Partial<Pick<Controls, 'follow'>> & { readonly inbox: Pick<Inbox, 'watch'> & { readonly hasIntervals?: boolean } }
   assertSupported(method: string): void
   peek(key: string, known?: HistoryRecord, sinceGrantTo?: string): Promise<HistoryRecord>

@@ -22,6 +22,9 @@ const MAX_STARTS = 4
  */
 type Start = readonly [id: Slot, fence: string, at?: number]
 
+/** The holder with this fencing token is about to use the named slot, unless it finds its trigger withdrawn. */
+type Intent = readonly [name: string, fence: string]
+
 interface StoredRecord {
   readonly v: typeof VERSION
   readonly floor: number | null
@@ -29,6 +32,7 @@ interface StoredRecord {
   readonly names: readonly (readonly [digest: string, order: number])[]
   readonly retainMs?: number
   readonly promised?: readonly Start[]
+  readonly intent?: Intent | undefined
 }
 
 export class SlotRecord {
@@ -41,12 +45,14 @@ export class SlotRecord {
   /** The digest of each name, with a number that orders the names by age. */
   readonly #names = new Map<string, number>()
   readonly #starts = new Map<Slot, Start>()
+  readonly #intents: Intent[] = []
 
   /** Merges the stored values, of which a quorum has one for each member. */
   constructor(key: string, values: readonly string[]) {
     this.#key = key
     for (const value of values) {
-      const { floor, times, names, retainMs = 0, promised = [] } = parse(key, value)
+      const { floor, times, names, retainMs = 0, promised = [], intent } = parse(key, value)
+      if (Array.isArray(intent)) this.#intents.push(intent)
       for (const each of promised) this.#starts.set(each[0], each)
       this.retainMs = Math.max(this.retainMs, retainMs)
       if (floor !== null) this.#floor = Math.max(this.#floor, floor)
@@ -67,6 +73,11 @@ export class SlotRecord {
   /** Returns the fencing token of the run that started the slot, if that run keeps a history. */
   fenceOf(id: Slot): string | undefined {
     return this.#starts.get(id)?.[1]
+  }
+
+  /** Returns the fencing tokens of the holders that have announced a start of the slot. */
+  intentsFor(slot: string): string[] {
+    return this.#intents.flatMap(([name, fence]) => (name === slot ? fence : []))
   }
 
   /** The name that released schedulers use. */
@@ -135,14 +146,15 @@ export class SlotRecord {
   }
 
   /** Evicts the earliest times, not the oldest entries, so that one slot far in the future cannot block the others. */
-  encode(): string {
+  encode(intent?: Intent): string {
     const times = [...this.#times].filter((time) => time > this.#floor).sort((a, b) => a - b)
     const floor = times.at(-CAPACITY - 1) ?? (Number.isFinite(this.#floor) ? this.#floor : null)
     const names = [...this.#names].sort(([, a], [, b]) => a - b)
     const stored: StoredRecord = { v: VERSION, floor, times: times.slice(-CAPACITY), names: names.slice(-CAPACITY) }
     const promised = [...this.#starts.values()].slice(-MAX_STARTS)
     const { retainMs } = this
-    return JSON.stringify({ ...stored, ...(retainMs > 0 && { retainMs }), ...(promised.length > 0 && { promised }) })
+    const optional = { ...(retainMs > 0 && { retainMs }), ...(promised.length > 0 && { promised }), intent }
+    return JSON.stringify({ ...stored, ...optional })
   }
 }
 

@@ -14,8 +14,9 @@ import {
   controlRecord,
   encodeControl,
   isFromNewerVersion,
+  keepWithdrawals,
   MAX_PAUSES,
-  MAX_TRIGGERS,
+  mergeTriggers,
   NO_CONTROL,
   parseControl,
   tryParse,
@@ -30,9 +31,11 @@ const FOLLOW_AFTER_MS = 4_000
 export type ControlChange = (control: Control) => Changes | Promise<Changes>
 type Changes = Partial<Omit<Control, 'order'>>
 
-/** Returns whether `known` lacks the newest pause, trigger or stop of `control`. */
-function hasNews({ pauses, triggers, stop }: Control, known: Control): boolean {
+/** Returns whether `known` lacks the newest pause, trigger, withdrawal or stop of `control`. */
+function hasNews(control: Control, known: Control): boolean {
+  const { pauses, triggers, stop } = control
   if (stop && stop.startedAt > (known.stop?.startedAt ?? 0)) return true
+  if (hasLostWithdrawal(known, control)) return true
   const [pause, trigger] = [pauses[0], triggers.at(-1)]
   if (trigger && !known.triggers.some(({ id }) => id === trigger.id)) return true
   return (
@@ -52,6 +55,9 @@ function hasLostChange(stored: Control, known: Control, wallMs: number): boolean
   // A trigger raises the order of the old record, and so does an operator with 0.4.0 who pauses the job again.
   return isOlder || (!!ended.resumedAt && pause.by === ended.by && hasNews({ ...stored, pauses: [] }, known))
 }
+
+const hasLostWithdrawal = (stored: Control, known: Control): boolean =>
+  keepWithdrawals(stored, known).some(({ withdrawn }, index) => withdrawn && !stored.triggers[index]?.withdrawn)
 
 export class Controls {
   readonly inbox: Inbox
@@ -85,13 +91,11 @@ export class Controls {
     const control = await this.peek(key, sinceGrantTo)
     const [known, wallMs] = [this.known(key), this.#clock.wall()]
     if (hasLostChange(control, known, wallMs)) return void this.#restore(key)
+    if (hasLostWithdrawal(control, known)) void this.#restore(key)
     // After a loss of data, the order starts again from an operator's clock, which can be behind the previous one's.
     if (control.order <= known.order && (activePause(known, wallMs) || !hasNews(control, known))) return
     // A lost trigger is not written again, because it may have run and lost its slot too.
-    const lost = known.triggers.filter(
-      ({ id, expiresAt }) => wallMs <= expiresAt && !control.triggers.some((each) => each.id === id),
-    )
-    const triggers = [...lost.slice(-MAX_TRIGGERS), ...control.triggers]
+    const triggers = mergeTriggers(control, known, wallMs)
     this.#known.set(key, this.#byOwnClock({ ...control, triggers }, known))
     this.#followers.get(key)?.()
   }
@@ -114,8 +118,11 @@ export class Controls {
   async #restore(key: string): Promise<void> {
     if (this.#restoring.has(key)) return
     this.#restoring.add(key)
-    const change: ControlChange = (stored) =>
-      hasLostChange(stored, this.known(key), this.#clock.wall()) ? { pauses: this.known(key).pauses } : {}
+    const change: ControlChange = (stored) => {
+      const known = this.known(key)
+      const { pauses } = hasLostChange(stored, known, this.#clock.wall()) ? known : stored
+      return { pauses, triggers: keepWithdrawals(stored, known) }
+    }
     for (let tries = 0; !this.#closing.aborted; tries++) {
       try {
         await this.update(key, change, this.known(key).order)

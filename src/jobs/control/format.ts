@@ -25,7 +25,14 @@ export interface StoredTrigger {
   readonly id: string
   readonly plannedAt: number
   readonly by: string
+  /** 0 once it is withdrawn, so that versions up to 0.6.0 neither start it nor list it as missed. */
   readonly expiresAt: number
+  /** When it was stored. Absent once it is withdrawn, and in versions up to 0.6.0. */
+  readonly at?: number | undefined
+  /** Marks it as withdrawn. The value is its original expiry. */
+  readonly withdrawn?: number
+  /** Set if a replica that does not read that mark before a start may have seen the trigger. */
+  readonly old?: 1
 }
 
 /** A request to end the run that has this fencing token and start. */
@@ -54,6 +61,27 @@ export const NO_CONTROL: Control = { order: 0, pauses: [], triggers: [] }
 export const controlRecord = (key: string): SideRecord => sideRecord(key, '#holdfast-control', 'pauses and triggers')
 
 export const triggerSlot = ({ id }: Pick<StoredTrigger, 'id'>): string => `trigger-${id}`
+
+export const asWithdrawn = (trigger: StoredTrigger): StoredTrigger =>
+  trigger.withdrawn ? trigger : { ...trigger, at: undefined, expiresAt: 0, withdrawn: trigger.expiresAt }
+
+/** Returns the stored triggers, with the withdrawals that a replica knows of and the store has lost. */
+export const keepWithdrawals = (stored: Control, known: Control): StoredTrigger[] =>
+  stored.triggers.map((each) => known.triggers.find(({ id, withdrawn }) => withdrawn && id === each.id) ?? each)
+
+/**
+ * Returns what a replica knows after it has read the record. A trigger that has vanished was lost and must still run,
+ * unless it has made room for another. A withdrawn one does that only in a full record, and after all earlier ones.
+ */
+export function mergeTriggers(stored: Control, known: Control, wallMs: number): StoredTrigger[] {
+  const isStored = ({ id }: StoredTrigger) => stored.triggers.some((each) => each.id === id)
+  const isFull = stored.triggers.length >= MAX_TRIGGERS && stored.order >= known.order
+  const vanished = known.triggers.flatMap((trigger, index) => {
+    if (isStored(trigger) || wallMs > (trigger.withdrawn ?? trigger.expiresAt)) return []
+    return isFull && !known.triggers.slice(0, index).some(isStored) ? asWithdrawn(trigger) : trigger
+  })
+  return [...vanished.slice(-MAX_TRIGGERS), ...keepWithdrawals(stored, known)]
+}
 
 export const endOf = ({ until, resumedAt }: StoredPause): number =>
   Math.min(until ?? Number.POSITIVE_INFINITY, resumedAt ?? Number.POSITIVE_INFINITY)
@@ -92,7 +120,10 @@ export function tryParse(value: string): Control | null {
       pauses.every(
         ({ id, by, from, until = 0, resumedAt = 0 }) => areTimes(from, until, resumedAt) && areText(id, by),
       ) &&
-      triggers.every(({ id, by, plannedAt, expiresAt }) => areTimes(plannedAt, expiresAt) && areText(id, by))
+      triggers.every(
+        ({ id, by, plannedAt, expiresAt, withdrawn = 0 }) =>
+          areTimes(plannedAt, expiresAt, withdrawn) && areText(id, by),
+      )
     return isValid ? { order, pauses, triggers, ...(stop && { stop }) } : null
   } catch {
     return null

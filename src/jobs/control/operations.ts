@@ -9,6 +9,7 @@ import { errorMessage } from '../../util/error-message.js'
 import { forAudience, optionName } from '../../util/message-style.js'
 import { nearest } from '../../util/nearest.js'
 import * as check from '../../util/validate.js'
+import { readWithdrawals } from '../history/current-status.js'
 import { shorten } from '../history/format.js'
 import type { HistoryRecord } from '../history/record.js'
 import { isHeldBy, type JobRun, type RunOutcome } from '../history/status.js'
@@ -22,12 +23,20 @@ import {
   EXPIRY_DELAY_MS,
   MAX_PAUSES,
   MAX_TRIGGERS,
+  NO_CONTROL,
   type StoredPause,
   type StoredTrigger,
   triggerSlot,
 } from './format.js'
 import { POLL_MS } from './inbox.js'
-import { type JobPause, type JobTrigger, toJobPause, toJobTrigger, waitingTriggers } from './status.js'
+import {
+  type JobPause,
+  type JobTrigger,
+  mayRunOnOldReplica,
+  toJobPause,
+  toJobTrigger,
+  waitingTriggers,
+} from './status.js'
 
 /** The option that `pauseJob()`, `triggerJob()` and `stopJob()` share. */
 export interface OperatorOptions {
@@ -53,7 +62,7 @@ export interface TriggerOptions extends OperatorOptions {
 
 /** The result of `triggerJob()`. */
 export interface TriggerResult extends JobTrigger {
-  /** `pending` if no replica has taken the trigger yet, and `expired` if none did in time. */
+  /** `pending` if no replica has taken the trigger yet, and `expired` if none did in time or it was `withdrawn`. */
   readonly outcome: 'pending' | 'expired' | RunOutcome
   /** Its entry in the history, once it has started. */
   readonly run?: JobRun
@@ -133,7 +142,13 @@ export async function triggerJob(
       `the job ${JSON.stringify(key)} has no schedule, so no replica is waiting for a trigger; run it with a new slot`,
     )
   const windowMs = Math.max(schedule.due - schedule.next, TRIGGER_LIFE.minMs)
-  const trigger = { id: newId(jobs), plannedAt: plannedAt.getTime(), by, expiresAt: 0 }
+  const trigger = {
+    id: newId(jobs),
+    plannedAt: plannedAt.getTime(),
+    by,
+    expiresAt: 0,
+    at: Math.floor(jobs.clock.wall()),
+  }
   await jobs.controls.update(key, async (control) => {
     if (assertWanted && !control.triggers.some(({ id }) => id === trigger.id)) await assertWanted(control)
     const wallMs = Math.floor(jobs.clock.wall())
@@ -185,11 +200,15 @@ function expiryOf(
   return wallMs + Math.ceil(Math.min(windowMs + ahead * (windowMs + 2 * longestMs), TRIGGER_LIFE.maxMs))
 }
 
-/** A trigger that has run makes room first, because an expired one is the only record of its miss. */
+/**
+ * A trigger that has run makes room first, because an expired one is the only record of its miss. `mergeTriggers` relies
+ * on the others leaving in order. An old replica would start a withdrawn one that vanished.
+ */
 function makeRoom(key: string, triggers: StoredTrigger[], slots: SlotRecord, wallMs: number): StoredTrigger[] {
   if (triggers.length < MAX_TRIGGERS) return triggers
   const over = triggers.find((each) => slots.has(triggerSlot(each))) ?? triggers.find((each) => each.expiresAt < wallMs)
-  if (over) return triggers.filter((each) => each !== over)
+  if (over && (slots.has(triggerSlot(over)) || !mayRunOnOldReplica(over, wallMs)))
+    return triggers.filter((each) => each !== over)
   throw new LeaseError(
     'ERR_LEASE_OVERLOADED',
     `${JSON.stringify(key)} has ${MAX_TRIGGERS} triggers waiting already. Try again when one has run or expired`,
@@ -242,8 +261,15 @@ export async function pollUntil<T>(jobs: Jobs, until: number, { first, read, isO
 
 async function readResult(jobs: Jobs, key: string, trigger: JobTrigger, signal: AbortSignal): Promise<TriggerResult> {
   const isLate = jobs.clock.wall() > +trigger.expiresAt + EXPIRY_DELAY_MS
-  if (!(await jobs.peekSlots(key)).has(triggerSlot(trigger)))
-    return { ...trigger, outcome: isLate ? 'expired' : 'pending' }
+  const control = await jobs.controls.peek(key).catch((error: LeaseError) => {
+    if (error.code !== 'ERR_LEASE_BAD_RECORD') throw error
+    return NO_CONTROL
+  })
+  const slots = await jobs.peekSlots(key)
+  if (!slots.has(triggerSlot(trigger))) {
+    const withdrawn = (await readWithdrawals(jobs, key, control, slots)).find(({ id }) => id === trigger.id)
+    return { ...(withdrawn ?? trigger), outcome: (withdrawn ? !withdrawn.mayStillRun : isLate) ? 'expired' : 'pending' }
+  }
   const find = async () =>
     (await readStatus(jobs, key, 'none', signal))?.runs.find((each) => each.trigger?.id === trigger.id)
   let run = await find()
@@ -297,8 +323,9 @@ function warnOfOldReplica(jobs: Jobs, record: HistoryRecord, slots: SlotRecord):
   jobs.host.settings.warn('HOLDFAST_OLD_REPLICA', message, record.key)
 }
 
-/** Replicas read a pause before each run. The notice only brings their metrics up to date sooner. */
-const announceQuietly = (jobs: Jobs, key: string): Promise<void> => jobs.controls.inbox.announce(key).catch(() => {})
+/** Replicas read a pause or a withdrawal before they start a run. The notice only tells them sooner. */
+export const announceQuietly = (jobs: Jobs, key: string): Promise<void> =>
+  jobs.controls.inbox.announce(key).catch(() => {})
 
 /** The history of `once()` would otherwise expire during a long pause. Its next run sets the retention again. */
 async function keepListed(jobs: Jobs, { key, retainMs }: HistoryRecord): Promise<void> {

@@ -20,6 +20,14 @@ export interface JobTrigger {
   readonly plannedAt: Date
   /** No replica starts it after this time. */
   readonly expiresAt: Date
+  /** Set if `stopJob()` has withdrawn it. It then never runs, unless it has `mayStillRun`. */
+  readonly withdrawn?: true
+  /**
+   * Why a withdrawn trigger may run all the same.
+   * - `starting`: a replica had begun to start it.
+   * - `old-replica`: a replica with version 0.6.0 or older may be present, and may not notice in time.
+   */
+  readonly mayStillRun?: 'starting' | 'old-replica'
 }
 
 export const toJobPause = ({ by, reason, from, until }: StoredPause): JobPause => ({
@@ -29,18 +37,27 @@ export const toJobPause = ({ by, reason, from, until }: StoredPause): JobPause =
   ...(until !== undefined && { until: new Date(until) }),
 })
 
-export const toJobTrigger = ({ id, by, plannedAt, expiresAt }: StoredTrigger): JobTrigger => ({
+export const toJobTrigger = ({ id, by, plannedAt, expiresAt, withdrawn }: StoredTrigger): JobTrigger => ({
   id,
   by,
   plannedAt: new Date(plannedAt),
-  expiresAt: new Date(expiresAt),
+  expiresAt: new Date(withdrawn ?? expiresAt),
+  ...(withdrawn && { withdrawn: true }),
 })
 
 export const waitingTriggers = ({ triggers }: Control, slots: SlotRecord, wallMs: number): StoredTrigger[] =>
   triggers.filter((trigger) => wallMs <= trigger.expiresAt && !slots.has(triggerSlot(trigger)))
 
 export const expiredTriggers = ({ triggers }: Control, slots: SlotRecord, wallMs: number): StoredTrigger[] =>
-  triggers.filter((trigger) => wallMs > trigger.expiresAt + EXPIRY_DELAY_MS && !slots.has(triggerSlot(trigger)))
+  triggers.filter(
+    (trigger) => !trigger.withdrawn && wallMs > trigger.expiresAt + EXPIRY_DELAY_MS && !slots.has(triggerSlot(trigger)),
+  )
+
+export const withdrawnTriggers = ({ triggers }: Control, slots: SlotRecord): StoredTrigger[] =>
+  triggers.filter((trigger) => trigger.withdrawn && !slots.has(triggerSlot(trigger)))
+
+export const mayRunOnOldReplica = ({ old, withdrawn = 0 }: StoredTrigger, wallMs: number): boolean =>
+  !!old && wallMs <= withdrawn + EXPIRY_DELAY_MS
 
 /** A job's next run, and when it becomes overdue for lack of it. */
 export interface Expectation {

@@ -2,15 +2,20 @@
 
 import { checkCallOptions } from '../../core/options.js'
 import type { LeaseError } from '../../errors.js'
-import type { JobRun } from '../history/status.js'
+import * as check from '../../util/validate.js'
+import type { JobRun, JobStatus } from '../history/status.js'
 import type { Jobs } from '../jobs.js'
 import { readStatus } from '../queries.js'
 import { checkWait, findJob, type OperatorOptions, operatorOf, pollUntil, storedDespite } from './operations.js'
+import type { JobTrigger } from './status.js'
+import { withdrawTriggers } from './withdraw.js'
 
 /** The options of `stopJob()`. */
 export interface StopOptions extends OperatorOptions {
   /** How long to wait for the run to end. Default 0. */
   readonly waitMs?: number | undefined
+  /** Also withdraws the triggers that are waiting. Default `false`, so they run once the key is free. */
+  readonly cancelTriggers?: boolean | undefined
 }
 
 /** The result of `stopJob()`. */
@@ -25,9 +30,11 @@ export interface StopResult {
    */
   readonly outcome: 'asked' | 'stopped' | 'ended' | 'retry-cancelled' | 'not-running' | 'unsupported'
   readonly run?: JobRun
+  /** The triggers that were waiting, if there were any. Each will still run unless it is `withdrawn`. */
+  readonly triggers?: readonly JobTrigger[]
 }
 
-export const STOP_OPTIONS = ['by', 'waitMs']
+export const STOP_OPTIONS = ['by', 'waitMs', 'cancelTriggers']
 
 const STORED = 'the request is stored and may still stop the run'
 
@@ -36,7 +43,25 @@ export async function stopJob(jobs: Jobs, key: string, options: StopOptions): Pr
   checkCallOptions('stopJob', options, STOP_OPTIONS)
   const until = jobs.clock.now() + checkWait(options.waitMs)
   const by = operatorOf(jobs, options)
+  const { cancelTriggers = false } = options
+  check.boolean('cancelTriggers', cancelTriggers)
+  // The triggers go first, so that none starts when the run ends, and one that has just started is stopped.
+  const withdrawn = cancelTriggers ? await withdrawTriggers(jobs, key) : []
   const status = await readStatus(jobs, key)
+  const others = status?.triggers?.filter(({ id }) => !withdrawn.some((each) => each.id === id)) ?? []
+  const triggers = [...withdrawn, ...others].filter(
+    ({ id }) => !status?.runs.some(({ trigger, startedAt }) => trigger?.id === id && startedAt),
+  )
+  return { ...(await stopRun(jobs, key, status, by, until)), ...(triggers.length > 0 && { triggers }) }
+}
+
+async function stopRun(
+  jobs: Jobs,
+  key: string,
+  status: JobStatus | null,
+  by: string,
+  until: number,
+): Promise<StopResult> {
   const { record, damage } = await findJob(jobs, key)
   if (!record) throw damage
   const running = status?.runs.find(({ outcome }) => outcome === 'running')

@@ -1,15 +1,43 @@
 /** Completes the status of a job by asking the store who holds its key. */
 import type { Archive } from '../archive/format.js'
-import type { Control } from '../control/format.js'
+import { type Control, triggerSlot } from '../control/format.js'
+import { type JobTrigger, mayRunOnOldReplica, toJobTrigger, withdrawnTriggers } from '../control/status.js'
 import type { SharedJobs } from '../shared.js'
 import type { SideRecords } from '../side-records.js'
 import type { SlotRecord } from '../slot-record.js'
 import type { HistoryRecord } from './record.js'
 import { isHeldBy, type JobStatus, type OpenRun, openRuns, statusOf } from './status.js'
 
+type Reader = SharedJobs & { readonly sideRecords: SideRecords }
+
+/** Returns the withdrawn triggers that have not started. The answer is final if `slots` was read after `control`. */
+export async function readWithdrawals(
+  jobs: Reader,
+  key: string,
+  control: Control,
+  slots: SlotRecord,
+): Promise<JobTrigger[]> {
+  const isStarting = async (slot: string) => {
+    const fences = slots.intentsFor(slot)
+    if (fences.length === 0) return false
+    const holding = await jobs.sideRecords.inspect(key)
+    // A holder that has gone may have used the slot first.
+    return (
+      fences.some((fence) => isHeldBy({ slot, attempt: 0, fence }, holding)) || (await jobs.peekSlots(key)).has(slot)
+    )
+  }
+  const withdrawals: JobTrigger[] = []
+  for (const trigger of withdrawnTriggers(control, slots)) {
+    const isOld = mayRunOnOldReplica(trigger, jobs.clock.wall())
+    const mayStillRun = (await isStarting(triggerSlot(trigger))) ? 'starting' : isOld && 'old-replica'
+    withdrawals.push({ ...toJobTrigger(trigger), ...(mayStillRun && { mayStillRun }) })
+  }
+  return withdrawals
+}
+
 /** Makes no further request once `signal` has aborted. */
 export async function currentStatus(
-  jobs: SharedJobs & { readonly sideRecords: SideRecords },
+  jobs: Reader,
   first: HistoryRecord,
   slots: SlotRecord,
   control: Control,
@@ -29,7 +57,9 @@ export async function currentStatus(
   const record = over.length > 0 ? await jobs.peek(key) : first
   const isRunning = (run: OpenRun) =>
     !over.some(({ slot, attempt, fence }) => slot === run.slot && attempt === run.attempt && fence === run.fence)
-  const status = statusOf(record, slots, isRunning, jobs.clock.wall(), control, archive)
+  let status = statusOf(record, slots, isRunning, jobs.clock.wall(), control, archive)
+  const unsettled = (await readWithdrawals(jobs, key, control, slots)).filter(({ mayStillRun }) => mayStillRun)
+  if (status && unsettled.length > 0) status = { ...status, triggers: [...unsettled, ...(status.triggers ?? [])] }
   if (status?.problem !== 'overdue' || status.runs.some(({ outcome }) => outcome === 'running')) return status
   // The holder may be what keeps the job from running. An account may be unable to see it.
   if (holding === undefined) holding = await inspect().catch(() => null)

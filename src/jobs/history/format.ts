@@ -44,7 +44,7 @@ export interface StoredRun extends Ordered {
   /** Set if a schedule would retry the run: the most attempts, and the latest start of the next. */
   readonly retry?: readonly [maxAttempts: number, until: number]
   /** The request, if the slot is that of a trigger. */
-  readonly trigger?: Omit<StoredTrigger, 'expiresAt'> | undefined
+  readonly trigger?: Pick<StoredTrigger, 'id' | 'by' | 'plannedAt'> | undefined
   /** For `running`, with retries: when the run last reported that it was alive. */
   readonly aliveAt?: number
   readonly error?: string
@@ -90,6 +90,8 @@ export interface Confirmation {
   readonly idlePollMs?: number | undefined
   /** The writer's option. It is absent with `maxRunningJobs`, and versions up to 0.5.0 do not store it. */
   readonly jitterMs?: number | undefined
+  /** Set if the writer reads a withdrawal before it starts a trigger, which 0.6.0 does not. */
+  readonly withdraws?: 1
 }
 
 export interface StoredHistory {

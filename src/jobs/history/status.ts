@@ -12,6 +12,7 @@ import {
   toJobPause,
   toJobTrigger,
   waitingTriggers,
+  withdrawnTriggers,
 } from '../control/status.js'
 import { wakeTimeOf } from '../idle-poll.js'
 import type { JobReplicas } from '../replicas/status.js'
@@ -51,7 +52,7 @@ export interface JobStatus {
   readonly state: 'ok' | 'running' | 'failed' | 'overdue' | 'new' | 'paused'
   /** With the state `paused`: by whom, why and until when. */
   readonly pause?: JobPause
-  /** The triggers that are waiting for a replica, if there are any. */
+  /** The triggers that are waiting for a replica, if there are any. A withdrawn one is listed while it may still run. */
   readonly triggers?: readonly JobTrigger[]
   /** Absent if the job is healthy or paused. Unlike `state`, it stays during the next run. Alert on this. */
   readonly problem?: JobProblem
@@ -234,7 +235,11 @@ function listRuns(
   control: Control,
 ): JobRun[] {
   const latest = record.runs.find(({ attempt }) => attempt > 0)
-  const entries = record.runs.map((run) => ({ at: timeOf(run), run: toRun(run, run === latest && isRunning(run)) }))
+  // A trigger whose start has failed in the store stays waiting, and is no failure once it is withdrawn.
+  const withdrawn = withdrawnTriggers(control, slots)
+  const entries = record.runs
+    .filter(({ attempt, trigger }) => attempt > 0 || !withdrawn.some(({ id }) => id === trigger?.id))
+    .map((run) => ({ at: timeOf(run), run: toRun(run, run === latest && isRunning(run)) }))
   const insert = (at: number, run: JobRun) => {
     // A trigger that expires during a run goes below it, so that the run's success ends the problem.
     const outlasts = ({ outcome, endedAt }: JobRun) =>

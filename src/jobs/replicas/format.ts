@@ -16,6 +16,8 @@ export interface StoredReplica {
   readonly id: string
   readonly label: string
   readonly version: string
+  /** Set if it reads a withdrawal before it starts a trigger, which 0.6.0 does not. */
+  readonly withdraws?: 1
   readonly state: 'alive' | 'asleep' | 'stopped'
   readonly startedAt: number
   readonly at: number

@@ -1,4 +1,5 @@
 /** Reads the replicas of a namespace, and finds those of a job. */
+import { confirmationOf } from '../history/deadline.js'
 import type { HistoryRecord } from '../history/record.js'
 import type { SideRecords } from '../side-records.js'
 import { DAY_MS } from '../slot-record.js'
@@ -28,7 +29,12 @@ export interface JobReplicas {
   readonly list: readonly Replica[]
 }
 
-export type ReplicaList = readonly { readonly replica: Replica; readonly until: number; readonly filter: Uint8Array }[]
+export type ReplicaList = readonly {
+  readonly replica: Replica
+  readonly until: number
+  readonly filter: Uint8Array
+  readonly withdraws: boolean
+}[]
 
 /** The smallest blocks are read even if they are empty, in case the store has lost some records. */
 const MIN_BLOCK_READ = 8
@@ -52,7 +58,7 @@ export async function readReplicaList(sideRecords: SideRecords, wallMs: number):
     const state = stored.state !== 'stopped' && wallMs > until ? 'silent' : stored.state
     const times = { startedAt: new Date(stored.startedAt), lastContactAt: new Date(stored.at) }
     const filter = Buffer.from(stored.keys, 'base64')
-    return { replica: { id, label, version, state, ...times, jobCount }, until, filter }
+    return { replica: { id, label, version, state, ...times, jobCount }, until, filter, withdraws: !!stored.withdraws }
   })
 }
 
@@ -76,4 +82,22 @@ export function replicasOf(all: ReplicaList, { key, schedules, runs }: HistoryRe
     runs.some(({ startedAt = 0, stoppable }) => !stoppable && startedAt > since) ||
     all.some(({ replica, filter }) => filter.length === 0 && isPresent(replica))
   return { state: mayHaveOthers ? 'unknown' : 'absent', list }
+}
+
+/** Returns whether a replica with version 0.6.0 or older may have had the job since this time, and not have stopped. */
+export function mayHaveOldReplica(all: ReplicaList, { key, schedules, runs }: HistoryRecord, since: number): boolean {
+  const hashes = hashesOf(key)
+  const own = all.filter(({ filter }) => filter.length === 0 || hasKey(filter, hashes))
+  const old = own.filter(({ withdraws }) => !withdraws)
+  if (old.some(({ replica, until }) => replica.state !== 'stopped' && until + SKEW_MS >= since)) return true
+  // Version 0.4.0 does not report, and the later ones not at once, so they show only in what they have written.
+  const isListed = (at: number) =>
+    old.some(({ replica, until }) => +replica.startedAt <= at + SKEW_MS && at <= until + SKEW_MS)
+  const upSince = Math.min(...own.flatMap(({ replica }) => (isPresent(replica) ? +replica.startedAt : [])))
+  return (
+    schedules.map(confirmationOf).some(({ withdraws, at, by }) => !withdraws && by >= since && !isListed(at)) ||
+    runs
+      .filter(({ controlled }) => controlled)
+      .some(({ stoppable, startedAt = 0 }, index) => !stoppable && (index === 0 || startedAt > upSince))
+  )
 }

@@ -30,7 +30,7 @@ type Report = Omit<StoredReplica, 'order'>
 
 export class Presence {
   readonly #jobs: SharedJobs
-  readonly #identity: Pick<Report, 'id' | 'label' | 'version' | 'startedAt'>
+  readonly #identity: Pick<Report, 'id' | 'label' | 'version' | 'withdraws' | 'startedAt'>
   readonly #members = new Set<Schedule>()
   /** The keys that were stopped within the last minute, with when. The last report has them. */
   readonly #left = new Map<string, number>()
@@ -53,6 +53,7 @@ export class Presence {
       id: jobs.host.settings.environment.random.id().slice(0, 12),
       label: shorten(jobs.host.options.resolve('try').label),
       version: PACKAGE_VERSION,
+      withdraws: 1,
       startedAt: Math.floor(jobs.clock.wall()),
     }
   }

@@ -1,14 +1,14 @@
 /** Starts the runs that `triggerJob()` asks for. Each is a named slot, so it runs once and uses up no planned time. */
 import type { ActiveLease } from '../../core/active-lease.js'
-import { type StoredTrigger, triggerSlot } from '../control/format.js'
+import { mergeTriggers, type StoredTrigger, triggerSlot } from '../control/format.js'
 import type { SlotRun } from '../run/finish.js'
 import { startRun } from '../run/start.js'
-import { DEFAULT_RETAIN_MS } from '../slot-record.js'
+import { DEFAULT_RETAIN_MS, type SlotRecord } from '../slot-record.js'
 import type { ScheduleContext } from './context.js'
 
 export class Triggers {
   readonly #context: ScheduleContext
-  /** The triggers that have started here or elsewhere, or have expired. */
+  /** The triggers that have started here or elsewhere, have expired or were withdrawn. */
   readonly #finished = new Set<string>()
   /** Those that this process has seen before their expiry. */
   readonly #awaited = new Set<string>()
@@ -23,6 +23,7 @@ export class Triggers {
     const { triggers } = jobs.controls.known(key)
     for (const ids of [this.#finished, this.#awaited])
       for (const id of ids) if (!triggers.some((each) => each.id === id)) ids.delete(id)
+    for (const { id, withdrawn } of triggers) if (withdrawn) this.#finished.add(id)
     const open = triggers.filter((trigger) => !this.#finished.has(trigger.id) && !this.#hasExpired(trigger))
     for (const { id } of open) this.#awaited.add(id)
     return open[0]
@@ -38,7 +39,8 @@ export class Triggers {
   /** Another replica may have run it while this one was busy. */
   async #warnUnlessStarted(trigger: StoredTrigger): Promise<void> {
     const { jobs, key, stopped } = this.#context
-    if (stopped.aborted || (await this.#hasStarted(trigger)) || jobs.isClosed) return
+    if (stopped.aborted || (await this.#hasStarted(trigger))) return
+    if ((await this.#isWithdrawn(trigger).catch(() => false)) || jobs.isClosed) return
     const message =
       `A trigger of the job ${JSON.stringify(key)} expired while its key was held, the store failed ` +
       'or the limit on running jobs was reached. Trigger the job again.'
@@ -49,6 +51,23 @@ export class Triggers {
     const { jobs, key } = this.#context
     const slots = await jobs.peekSlots(key).catch(() => undefined)
     return !!slots?.has(triggerSlot(trigger))
+  }
+
+  async #isWithdrawn({ id }: StoredTrigger): Promise<boolean> {
+    const { jobs, key } = this.#context
+    const triggers = mergeTriggers(await jobs.controls.peek(key), jobs.controls.known(key), jobs.clock.wall())
+    return triggers.some((each) => each.id === id && each.withdrawn)
+  }
+
+  /**
+   * Announces the start in the slot record, and then reads the mark. `stopJob()` writes the mark and then reads the slot
+   * record, so at least one of the two sees the other.
+   */
+  async #claim(trigger: StoredTrigger, lease: ActiveLease, slots: SlotRecord): Promise<void> {
+    const value = slots.encode([triggerSlot(trigger), String(lease.fence)])
+    // A repeated write could arrive late, and replace the one that records the slot.
+    await lease.writeRecord({ value, retainMs: Math.max(slots.retainMs, DEFAULT_RETAIN_MS) }, 0)
+    if (await this.#isWithdrawn(trigger)) this.#finished.add(trigger.id)
   }
 
   /** The slots often show that another replica has taken the trigger, which saves taking the key. */
@@ -62,12 +81,14 @@ export class Triggers {
     const { jobs, registrar, recording, stopped } = this.#context
     const { id, by, plannedAt } = trigger
     const slot = triggerSlot(trigger)
+    const mayStart = () => !this.#finished.has(id) && !stopped.aborted && !this.#hasExpired(trigger)
     const run = await startRun<null>(jobs, lease, {
       slot,
       readsPause: false,
-      decide: (slots) => {
+      decide: async (slots) => {
         if (slots.has(slot)) this.#finished.add(id)
-        if (this.#finished.has(id) || stopped.aborted || this.#hasExpired(trigger)) return null
+        if (mayStart()) await this.#claim(trigger, lease, slots)
+        if (!mayStart()) return null
         const closedUpTo = registrar.latestClosed()
         return {
           ...recording,

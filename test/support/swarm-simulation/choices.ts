@@ -122,6 +122,7 @@ export const EXCLUDED: Record<string, string> = {
   recordErrors: 'It affects no lease. The simulation of job health draws it.',
   details: 'It only reads. The simulation of job health checks its results.',
   by: 'It only replaces the label in a record. The tests of stopJob() check it.',
+  cancelTriggers: 'It belongs to stopJob(). The simulation of job health draws it.',
   timeoutMs: 'It belongs to check(), which no seed calls.',
   futureSlots: 'It needs a clock that is minutes ahead. The tests of clearHistory() have one.',
 }

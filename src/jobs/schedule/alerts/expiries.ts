@@ -1,4 +1,4 @@
-/** Follows each trigger that this process has heard of until it starts or expires, even if the store loses it. */
+/** Follows each trigger that this process has heard of until it starts, expires or is withdrawn, even if the store loses it. */
 import { EXPIRY_DELAY_MS, type StoredTrigger, triggerSlot } from '../../control/format.js'
 import type { JobRun } from '../../history/status.js'
 import type { ScheduleContext } from '../context.js'
@@ -28,6 +28,7 @@ export class Expiries {
     const added = triggers.filter(({ id }) => !this.#seen.some((each) => each.id === id))
     this.#seen = triggers
     for (const trigger of added) this.#open.set(triggerSlot(trigger), trigger)
+    for (const trigger of triggers) if (trigger.withdrawn) this.#open.delete(triggerSlot(trigger))
     return added.length > 0
   }
 

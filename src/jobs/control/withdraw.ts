@@ -1,0 +1,45 @@
+/** Withdraws the waiting triggers of a job. See "Withdrawing a trigger" in `docs/internals/jobs.md`. */
+import { readWithdrawals } from '../history/current-status.js'
+import type { Jobs } from '../jobs.js'
+import { mayHaveOldReplica, readReplicaList } from '../replicas/status.js'
+import { DAY_MS } from '../slot-record.js'
+import { asWithdrawn, type Control, EXPIRY_DELAY_MS, triggerSlot } from './format.js'
+import { announceQuietly, findJob, pollUntil } from './operations.js'
+import { type JobTrigger, toJobTrigger, waitingTriggers } from './status.js'
+
+/** How long to wait for a start that is under way, whose run can be stopped only once it is in the history. */
+const START_WAIT_MS = 3_000
+
+/** Resolves with the triggers that it has marked, except those that have started all the same. */
+export async function withdrawTriggers(jobs: Jobs, key: string): Promise<JobTrigger[]> {
+  const { record, slots, damage } = await findJob(jobs, key)
+  if (!record || !slots) throw damage
+  const waitingIn = (control: Control) => waitingTriggers(control, slots, jobs.clock.wall() - EXPIRY_DELAY_MS)
+  if (waitingIn(await jobs.controls.peek(key)).length === 0) return []
+  const replicas = await readReplicaList(jobs.sideRecords, jobs.clock.wall())
+  const ids = new Set<string>()
+  await jobs.controls.update(key, (control) => {
+    for (const { id } of waitingIn(control)) ids.add(id)
+    const triggers = control.triggers.map((trigger) => {
+      if (!ids.has(trigger.id) || trigger.withdrawn) return trigger
+      const isOld = mayHaveOldReplica(replicas, record, trigger.at ?? trigger.expiresAt - DAY_MS)
+      return { ...asWithdrawn(trigger), ...(isOld && ({ old: 1 } as const)) }
+    })
+    return { triggers }
+  })
+  const [control] = await Promise.all([jobs.controls.peek(key), announceQuietly(jobs, key)])
+  const marked = { ...control, triggers: control.triggers.filter(({ id }) => ids.has(id)) }
+  const read = async (): Promise<JobTrigger[]> => {
+    const [slots, history] = await Promise.all([jobs.peekSlots(key), jobs.peek(key)])
+    const unlisted = marked.triggers
+      .filter((each) => slots.has(triggerSlot(each)) && history.runsOf(triggerSlot(each)).length === 0)
+      .map((each) => ({ ...toJobTrigger(each), mayStillRun: 'starting' as const }))
+    return [...unlisted, ...(await readWithdrawals(jobs, key, marked, slots))]
+  }
+  return pollUntil(jobs, jobs.clock.now() + START_WAIT_MS, {
+    first: await read(),
+    read,
+    isOpen: (triggers) => triggers.some(({ mayStillRun }) => mayStillRun === 'starting'),
+    stored: 'the withdrawal is stored',
+  })
+}
