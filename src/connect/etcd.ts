@@ -4,7 +4,7 @@ import type { Warn } from '../util/warnings.js'
 import { type StoreAdapter, serverId } from './adapter.js'
 import { withWarnings } from './extend-store.js'
 import { nonEmpty, type ParameterTable, readParameters, writeParameters } from './parameters.js'
-import { rejectTlsParameters, TLS_PARAMETERS, type TlsParameters, validateTls } from './tls-files.js'
+import { rejectTlsParameters, splitTls, TLS_PARAMETERS, type TlsParameters, validateTls } from './tls-files.js'
 import { type Credentials, formatCredentials, formatHosts, formatQuery, invalidUrl, splitUrl } from './url-parts.js'
 
 export interface EtcdDescription {
@@ -39,12 +39,12 @@ async function etcdOptions(
   warn: Warn,
 ): Promise<EtcdOptions> {
   const { tlsOptions } = await import('./renewable-tls.js')
-  const { prefix, ...files } = parameters
+  const [files, options] = splitTls(parameters)
   return {
+    ...options,
     endpoints: endpoints.map((endpoint) => `http${tls ? 's' : ''}://${formatHosts([endpoint])}`),
     ...(credentials && { auth: credentials }),
     ...(tls && { tls: tlsOptions(files, warn) }),
-    ...(prefix !== undefined && { prefix }),
   }
 }
 

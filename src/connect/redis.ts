@@ -10,6 +10,7 @@ import {
   parseSentinelUrl,
   parseSocketUrl,
 } from './redis-url.js'
+import { splitTls } from './tls-files.js'
 import { formatHosts } from './url-parts.js'
 
 function describe(store: AnyRedis): string {
@@ -43,8 +44,8 @@ export const redisAdapter: StoreAdapter<AnyRedis> = {
   async open(description, { trustRestart }) {
     const { createRedisClient } = await import('./redis-client.js')
     const { redisStore } = await import('../stores/redis.js')
-    const { family, socket, sentinelUser, sentinelPasswordFile, ca, cert, key, verify, serverName, ...options } =
-      description.parameters
+    const [, others] = splitTls(description.parameters)
+    const { family, socket, sentinelUser, sentinelPasswordFile, serverName, ...options } = others
     const plainKey = options.plainKey === undefined ? undefined : mappingFromTemplate(options.plainKey)
     return withWarnings((warn) =>
       redisStore(createRedisClient(description, warn), { ...options, plainKey, ...(trustRestart && { trustRestart }) }),

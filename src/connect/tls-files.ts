@@ -21,6 +21,15 @@ export const TLS_PARAMETERS: ParameterTable<TlsParameters> = {
   verify: flag('tls-verify'),
 }
 
+/** Separates the keys of `TLS_PARAMETERS` from all others, so that no other parameter counts as a TLS setting. */
+export function splitTls<Others>(
+  parameters: TlsParameters & Others,
+): [TlsParameters, Omit<Others, keyof TlsParameters>] {
+  const select = (isTls: boolean) =>
+    Object.fromEntries(Object.entries(parameters).filter(([key]) => Object.hasOwn(TLS_PARAMETERS, key) === isTls))
+  return [select(true), select(false) as Omit<Others, keyof TlsParameters>]
+}
+
 /** Rejects TLS parameters in a URL whose scheme does not use TLS. */
 export function rejectTlsParameters(url: string, query: Query, tlsScheme: string): void {
   const name = namesOf(TLS_PARAMETERS).find((each) => query.has(each))

@@ -14,7 +14,7 @@ import {
   translate,
   writeParameters,
 } from './parameters.js'
-import { TLS_PARAMETERS, type TlsParameters, validateTls } from './tls-files.js'
+import { splitTls, TLS_PARAMETERS, type TlsParameters, validateTls } from './tls-files.js'
 import { type Credentials, formatCredentials, formatHosts, formatQuery, invalidUrl, splitUrl } from './url-parts.js'
 
 interface ZookeeperParameters extends TlsParameters {
@@ -67,13 +67,13 @@ async function zookeeperOptions(
   warn: Warn,
 ): Promise<ZookeeperOptions> {
   const { tlsOptions } = await import('./renewable-tls.js')
-  const { maxTtlMs, maxSessionBytes, ...tls } = parameters
+  const [files, { tls, maxTtlMs, ...options }] = splitTls(parameters)
   return {
+    ...options,
     servers: `${formatHosts(endpoints)}${chroot}`,
-    tls: Object.keys(tls).length > 0 && tlsOptions(tls, warn),
+    tls: (tls === 'yes' || Object.keys(files).length > 0) && tlsOptions(files, warn),
     ...(credentials && { auth: credentials }),
     ...(maxTtlMs !== undefined && { sessionTimeoutMs: maxTtlMs }),
-    ...(maxSessionBytes !== undefined && { maxSessionBytes }),
   }
 }
 
