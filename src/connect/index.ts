@@ -3,6 +3,7 @@ import { createLeases, type Leases } from '../leases.js'
 import type { QuorumOptions } from '../stores/quorum.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import { describeValue } from '../util/validate.js'
+import { describeClient } from '../util/wrong-argument.js'
 import { InputError } from './input-error.js'
 import { openMembers, validateQuorum } from './open.js'
 import { parameterFor, parseStoreUrl, type StoreDescription } from './store-url.js'
@@ -55,7 +56,8 @@ export async function connect(
   url: string | UrlObject | undefined | readonly (string | UrlObject | undefined)[],
   options: AllowUndefined<Omit<ConnectOptions, 'quorum'> & { readonly quorum?: AllowUndefined<QuorumOptions> }> = {},
 ): Promise<Leases> {
-  const members = Array.from(Array.isArray(url) ? url : [url], parseMember)
+  const urls = Array.isArray(url) ? url : [url]
+  const members = Array.from(urls, (each) => parseMember(each, urls.length > 1))
   if (members.length === 0) throw new InputError('connect: the array is empty; pass at least one store URL')
   validateOptions(options)
   validateHeartbeat(options)
@@ -68,19 +70,33 @@ export async function connect(
   return createLeases(await openMembers(members, { trustRestart: false }, quorum), leasesOptions)
 }
 
-function parseMember(given: unknown): StoreDescription {
+function parseMember(given: unknown, isMember: boolean): StoreDescription {
   const url = given instanceof URL ? given.href : given
-  if (typeof url !== 'string' || url.trim() === '') {
-    // The value is not shown, because a configuration object can contain a password.
-    const got = typeof url === 'string' ? 'an empty string' : url === null ? 'null' : typeof url
+  if (typeof url !== 'string' || url.trim() === '')
     throw new InputError(
-      `connect: the store URL must be a string such as 'redis://localhost', but got ${got}; ` +
-        'if it comes from an environment variable, check that the variable is set',
+      `connect: the store URL must be a string such as 'redis://localhost', but got ${describeMistake(url, isMember)}`,
     )
-  }
   const description = parseStoreUrl(url.trim())
   if (description.kind !== 'refuse') return description
   throw new InputError('connect: refuse: is the placeholder set by holdfast run --no-inherit-store; pass a store URL')
+}
+
+/** The value is not shown, because a configuration object can contain a password. */
+function describeMistake(value: unknown, isMember: boolean): string {
+  if (value === undefined || value === null || typeof value === 'string') {
+    const got = typeof value === 'string' ? 'an empty string' : value
+    return `${got}; if it comes from an environment variable, check that the variable is set`
+  }
+  if (value instanceof Promise) return 'a promise; await it first'
+  const isStore = 'traits' in Object(value)
+  const known = isStore ? "a store. Pass it to createLeases() from 'holdfast' instead" : describeClient(value)
+  if (known)
+    return isMember ? `${known}. Combine several stores with quorumStore(stores) from 'holdfast/quorum'` : known
+  return (
+    `${typeof value === 'object' ? 'an object' : `a ${typeof value}`}. Pass the URL first and any options second, as ` +
+    "in connect(url, { ttlMs }). To use a client's own settings, pass the client to a store's factory, such as " +
+    "redisStore(client) from 'holdfast/redis', and the store to createLeases()"
+  )
 }
 
 function validateHeartbeat({

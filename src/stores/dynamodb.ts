@@ -1,5 +1,6 @@
 import type { Store } from '../store.js'
 import * as check from '../util/validate.js'
+import { rejectUrl } from '../util/wrong-argument.js'
 import { type CasOptions, casStore } from './cas.js'
 import { dynamodbBackend } from './dynamodb/backend.js'
 import { toLayout } from './dynamodb/layout.js'
@@ -37,6 +38,7 @@ export interface DynamodbOptions extends CasOptions {
  * ```
  */
 export function dynamodbStore(client: DynamodbClientLike, options: DynamodbOptions): Store {
+  rejectUrl('dynamodbStore', client)
   if (typeof client?.send !== 'function')
     throw new TypeError('dynamodbStore: client must be a DynamoDBClient from @aws-sdk/client-dynamodb (version 3)')
   check.knownOptions('dynamodbStore', options, OPTIONS)

@@ -1,5 +1,6 @@
 import type { Store } from '../store.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
+import { rejectUrl } from '../util/wrong-argument.js'
 import { Client } from './etcd/client/client.js'
 import { KeySpace } from './etcd/keys.js'
 import { type EtcdOptions, resolveOptions } from './etcd/options.js'
@@ -25,6 +26,7 @@ export { type EtcdOptions, etcdTraits } from './etcd/options.js'
  * ```
  */
 export function etcdStore(options: AllowUndefined<EtcdOptions>): Store {
+  rejectUrl('etcdStore', options)
   const { servers, prefix, environment } = resolveOptions(options)
   return new EtcdStore(new Client(servers, environment), new KeySpace(prefix), environment)
 }

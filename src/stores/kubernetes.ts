@@ -1,6 +1,7 @@
 import { systemEnvironment } from '../runtime/environment.js'
 import type { Store } from '../store.js'
 import * as check from '../util/validate.js'
+import { rejectUrl } from '../util/wrong-argument.js'
 import { type CasOptions, casStore } from './cas.js'
 import { kubernetesBackend } from './kubernetes/backend.js'
 import { ApiClient } from './kubernetes/client.js'
@@ -40,6 +41,7 @@ const OPTIONS = [
  * ```
  */
 export function kubernetesStore(options: KubernetesOptions = {}): Store {
+  rejectUrl('kubernetesStore', options)
   check.knownOptions('kubernetesStore', options, OPTIONS)
   const { prunePlainNames = false, maxClockSkewMs, environment = systemEnvironment() } = options
   check.boolean('prunePlainNames', prunePlainNames)

@@ -1,6 +1,7 @@
 import { systemEnvironment } from '../runtime/environment.js'
 import type { Store } from '../store.js'
 import * as check from '../util/validate.js'
+import { rejectUrl } from '../util/wrong-argument.js'
 import { type CasOptions, casStore } from './cas.js'
 import { DEFAULT_COLLECTION, mongodbBackend } from './mongodb/backend.js'
 import type { MongodbDatabase } from './mongodb/driver.js'
@@ -33,6 +34,7 @@ export interface MongodbOptions extends CasOptions {
  * ```
  */
 export function mongodbStore(database: MongodbDatabase | MongooseConnectionLike, options: MongodbOptions = {}): Store {
+  rejectUrl('mongodbStore', database)
   check.knownOptions('mongodbStore', options, ['collection', 'maxClockSkewMs', 'environment'])
   const db = toDatabase(database)
   const { collection = DEFAULT_COLLECTION, environment = systemEnvironment(), maxClockSkewMs } = options

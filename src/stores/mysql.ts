@@ -1,6 +1,7 @@
 import type { Store, StoreTraits } from '../store.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import { integer } from '../util/option-table.js'
+import { rejectUrl } from '../util/wrong-argument.js'
 import { MysqlAdmin } from './mysql/admin.js'
 import { mysqlBackend } from './mysql/backend.js'
 import { type MysqlConnect, validateConnect } from './mysql/driver.js'
@@ -65,6 +66,7 @@ export const mysqlTraits: StoreTraits = traitsOf(DEFAULTS)
  * ```
  */
 export function mysqlStore(connect: MysqlConnect, options: AllowUndefined<MysqlOptions> = {}): Store {
+  rejectUrl('mysqlStore', connect)
   const validConnect = validateConnect(connect)
   const { maxConnections, ...settings } = resolveSessionOptions('mysqlStore', options, {
     maxConnections: { default: MAX_CONNECTIONS.default, check: integer(1, MAX_CONNECTIONS.max) },
@@ -108,6 +110,7 @@ export function mysqlStore(connect: MysqlConnect, options: AllowUndefined<MysqlO
  * ```
  */
 export function mysqlTableStore(pool: MysqlQueryable, options: AllowUndefined<MysqlTableOptions> = {}): Store {
+  rejectUrl('mysqlTableStore', pool, 'locks=table')
   const client = adaptClient(pool)
   const settings = resolveTableOptions('mysqlTableStore', options)
   return new TableStore(mysqlTableBackend(client, settings), settings)

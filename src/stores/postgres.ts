@@ -1,6 +1,7 @@
 import type { Store, StoreTraits } from '../store.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import { OFF_BY_DEFAULT } from '../util/option-table.js'
+import { rejectUrl } from '../util/wrong-argument.js'
 import { PostgresAdmin } from './postgres/admin.js'
 import { postgresBackend } from './postgres/backend.js'
 import { type Connect, validateConnect } from './postgres/driver.js'
@@ -38,6 +39,7 @@ export type { PostgresQueryable } from './postgres/table/client.js'
  * ```
  */
 export function postgresStore(connect: Connect, options: AllowUndefined<PostgresOptions> = {}): Store {
+  rejectUrl('postgresStore', connect)
   const validConnect = validateConnect(connect)
   const settings = resolveOptions(options)
   const { clock } = settings.environment
@@ -86,6 +88,7 @@ export interface PostgresTableOptions extends TableStoreOptions {
  * ```
  */
 export function postgresTableStore(pool: PostgresQueryable, options: AllowUndefined<PostgresTableOptions> = {}): Store {
+  rejectUrl('postgresTableStore', pool, 'locks=table')
   const settings = resolveTableOptions('postgresTableStore', options, { schema: SCHEMA_RULE, prepare: OFF_BY_DEFAULT })
   const client = adaptClient(pool, settings.prepare)
   const connectTimeoutMs = settings.connectTimeoutMs ?? (client.pool?.isDedicated ? undefined : connectTimeoutOf(pool))

@@ -4,6 +4,7 @@ import type { AllowUndefined } from '../util/allow-undefined.js'
 import { cancellationOf, cancelledError } from '../util/cancellation.js'
 import { explainTimeout } from '../util/timeout-error.js'
 import type { MemberCall } from '../util/trial.js'
+import { rejectUrl } from '../util/wrong-argument.js'
 import { QuorumAcquire } from './quorum/acquire.js'
 import { inspect, list, probe, revoke, revokeGrant } from './quorum/admin.js'
 import { adopt, detach } from './quorum/adoption.js'
@@ -46,6 +47,7 @@ export type { QuorumOptions } from './quorum/options.js'
  * ```
  */
 export function quorumStore(members: readonly Store[], options: AllowUndefined<QuorumOptions> = {}): Store {
+  rejectUrl('quorumStore', members)
   const { fencing, memberTimeoutMs, environment = systemEnvironment() } = validateOptions(members, options)
   const isFenced = fencing !== 'none'
   const traits = combineTraits(members, isFenced)

@@ -1,5 +1,6 @@
 import type { Store } from '../store.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
+import { rejectUrl } from '../util/wrong-argument.js'
 import { ClusterStore } from './redis/cluster/store.js'
 import { ConnectionManager } from './redis/connection-manager.js'
 import { detectClient } from './redis/drivers/detect.js'
@@ -39,6 +40,7 @@ export { type RedisSentinelOptions, redisSentinel } from './redis/sentinel/drive
  * ```
  */
 export function redisStore(client: RedisClientLike, options: AllowUndefined<RedisOptions> = {}): Store {
+  rejectUrl('redisStore', client)
   const settings = { ...validateOptions(options), ignoredKeyPrefix: options.prefix ? '' : keyPrefixOf(client) }
   if (!settings.plainKey) return createStore(client, settings)
   const store = createStore(client, {

@@ -1,6 +1,7 @@
 import type { Environment } from '../runtime/environment.js'
 import type { Store } from '../store.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
+import { rejectUrl } from '../util/wrong-argument.js'
 import type { SqliteDatabase } from './sqlite/driver.js'
 import { resolveOptions, type SqliteOptions } from './sqlite/options.js'
 import { SqliteStore } from './sqlite/store.js'
@@ -32,5 +33,6 @@ export function sqliteStore(
   from: AllowUndefined<SqliteOptions> | SqliteDatabase,
   options: { readonly environment?: Environment | undefined } = {},
 ): Store {
+  rejectUrl('sqliteStore', from)
   return new SqliteStore(resolveOptions(from, options))
 }

@@ -1,5 +1,6 @@
 import type { Store } from '../store.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
+import { rejectUrl } from '../util/wrong-argument.js'
 import { resolveOptions, type ZookeeperOptions } from './zookeeper/options.js'
 import { ZookeeperStore } from './zookeeper/store.js'
 
@@ -24,5 +25,6 @@ export { type ZookeeperOptions, zookeeperTraits } from './zookeeper/options.js'
  * ```
  */
 export function zookeeperStore(options: AllowUndefined<ZookeeperOptions>): Store {
+  rejectUrl('zookeeperStore', options)
   return new ZookeeperStore(resolveOptions(options))
 }

@@ -2,7 +2,9 @@
  * Validates arguments and options. A value of the wrong type throws a TypeError, and one that is out of range throws a
  * RangeError. Import the module as a namespace, so that a call reads `check.duration(...)`.
  */
+
 import { forAudience, optionMs, optionName } from './message-style.js'
+import { describeClient } from './wrong-argument.js'
 
 export const describeValue = (value: unknown): string => {
   // A connection string that was passed by mistake can contain a password.
@@ -105,10 +107,11 @@ export function boolean(option: string, value: unknown): asserts value is boolea
 export function store(option: string, value: unknown): void {
   const members = ['traits', 'acquire', 'renew', 'release', 'inspect', 'close']
   if (typeof value !== 'object' || value === null || !members.every((member) => member in value)) {
-    throw new TypeError(
-      `${optionName(option)} must be a store, but got ${describeValue(value)}. Wrap a client in a store such as ` +
-        "redisStore(client) or postgresTableStore(pool), or pass a URL to connect() from 'holdfast/connect'",
-    )
+    const got =
+      describeClient(value) ??
+      `${describeValue(value)}. Wrap a client in a store such as redisStore(client) or postgresTableStore(pool), ` +
+        "or pass a URL to connect() from 'holdfast/connect'"
+    throw new TypeError(`${optionName(option)} must be a store, but got ${got}`)
   }
 }
 

@@ -23,7 +23,7 @@ function wrongClients(): [description: string, client: unknown, expected: RegExp
   return [
     ['undefined', undefined, /but got undefined$/],
     ['null', null, /but got null$/],
-    ['a URL', 'redis://localhost', /but got string$/],
+    ['a host', 'localhost', /but got string$/],
     ['a class', require('ioredis').Redis, /but got function$/],
     ['a promise', Promise.resolve({}), /but got a promise; await it first$/],
     ['options', { ...unusedAddress }, /an object without duplicate\(\)$/],

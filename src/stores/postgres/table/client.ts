@@ -51,8 +51,7 @@ function queryFunction(pool: Members): (text: string, values: string[]) => unkno
   // The value is not quoted, because it may be a URL with a password.
   throw new TypeError(
     'postgresTableStore needs a pg.Pool, a postgres.js instance, a Prisma client or an object with ' +
-      'query(text, values). With Drizzle, pass db.$client. ' +
-      "For a URL, add the parameter locks=table and use connect() from 'holdfast/connect'",
+      'query(text, values). With Drizzle, pass db.$client',
   )
 }
 
