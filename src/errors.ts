@@ -245,6 +245,8 @@ export class StoreError extends Error {
     brand(StoreError, 'StoreError')
   }
   readonly effect: 'none' | 'unknown' | 'released'
+  /** `ERR_LEASE_UNSUPPORTED` if the store's driver is missing or too old. */
+  declare readonly code?: string
   /** The individual errors, if the request went to several servers. */
   readonly errors: readonly unknown[]
   constructor(

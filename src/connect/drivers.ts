@@ -2,8 +2,9 @@
  * Finds database drivers. One that is registered or installed beside holdfast takes precedence over the bundled copy.
  * The working directory is never searched: a job may run as root in a directory that other users can write to.
  */
-import { StoreError } from '../errors.js'
+
 import { loadOptionalModule, registeredModules } from '../runtime/optional-module.js'
+import { missingDriverError } from '../stores/shared/missing-driver.js'
 import { forAudience } from '../util/message-style.js'
 
 export const BUNDLED_DRIVERS = ['ioredis', 'pg', 'mysql2'] as const
@@ -47,12 +48,11 @@ export function bundledDriver(name: (typeof BUNDLED_DRIVERS)[number]): unknown {
   // In an application's bundle, the same relative path would lead to an unrelated directory.
   const driver = manifest?.name === 'holdfast' && loadOptionalModule(`../../bundle/cli/drivers/${name}.js`)
   if (driver) return driver
-  throw new StoreError(
+  throw missingDriverError(
     registeredModules.has(name)
       ? `the store URL needs a recent version of ${name}; run "npm install ${name}@latest", and prove the version by ` +
           `passing '${name}/package.json' to registerDrivers() as well`
       : `cannot load ${name}: a bundled or traced build lacks holdfast's drivers; import ${name} and call ` +
           `registerDrivers({ ${name} }), in the heartbeat thread too if there is one, ${OR_EXTERNAL}`,
-    'none',
   )
 }

@@ -1,7 +1,7 @@
-import { StoreError } from '../errors.js'
 import { executable, notInExecutable } from '../runtime/executable.js'
 import { loadOptionalModule } from '../runtime/optional-module.js'
 import type { DynamodbClientLike, Sdk } from '../stores/dynamodb/requests.js'
+import { missingDriverError } from '../stores/shared/missing-driver.js'
 import type { StoreAdapter } from './adapter.js'
 import { orRegister } from './drivers.js'
 import { withCleanup } from './extend-store.js'
@@ -79,12 +79,11 @@ export const dynamodbAdapter: StoreAdapter<DynamodbDescription> = {
     const sdk = loadOptionalModule(SDK) as
       | (Sdk & { DynamoDBClient: new (config: object) => DynamodbClientLike & { destroy(): void } })
       | undefined
-    if (executable()) throw new StoreError(notInExecutable('the AWS SDK, which DynamoDB needs', SDK), 'none')
+    if (executable()) throw missingDriverError(notInExecutable('the AWS SDK, which DynamoDB needs', SDK))
     if (!sdk)
-      throw new StoreError(
+      throw missingDriverError(
         `DynamoDB needs the AWS SDK; run "npm install ${SDK}" where holdfast is installed ` +
           `(add --global if holdfast is installed globally)${orRegister(SDK)}`,
-        'none',
       )
     const { casStore } = await import('../stores/cas.js')
     const { dynamodbBackend } = await import('../stores/dynamodb/backend.js')

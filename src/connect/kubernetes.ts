@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
-import { StoreError } from '../errors.js'
 import { executable, notInExecutable } from '../runtime/executable.js'
 import { loadOptionalModule } from '../runtime/optional-module.js'
 import { type KubeConfigLike, NAMESPACE_NAME } from '../stores/kubernetes/cluster.js'
+import { missingDriverError } from '../stores/shared/missing-driver.js'
 import { errorMessage } from '../util/error-message.js'
 import { quoteInput } from '../util/redact.js'
 import type { StoreAdapter } from './adapter.js'
@@ -101,7 +101,7 @@ function loadKubeConfig(path: string, context: string | undefined): KubeConfig {
 }
 
 function loadClient(): Client {
-  if (executable()) throw new StoreError(notInExecutable('kubeconfig support', '@kubernetes/client-node@1'), 'none')
+  if (executable()) throw missingDriverError(notInExecutable('kubeconfig support', '@kubernetes/client-node@1'))
   // Version 2 does not load in Node.js 20.
   const install = 'run "npm install @kubernetes/client-node@1" where holdfast is installed'
   const remedy = install + orRegister('@kubernetes/client-node')
@@ -109,9 +109,9 @@ function loadClient(): Client {
   try {
     client = loadOptionalModule('@kubernetes/client-node')
   } catch (cause) {
-    throw new StoreError(`cannot load @kubernetes/client-node (${errorMessage(cause)}); ${remedy}`, 'none', { cause })
+    throw missingDriverError(`cannot load @kubernetes/client-node (${errorMessage(cause)}); ${remedy}`, { cause })
   }
-  if (!client) throw new StoreError(`reading a kubeconfig file requires @kubernetes/client-node; ${remedy}`, 'none')
+  if (!client) throw missingDriverError(`reading a kubeconfig file requires @kubernetes/client-node; ${remedy}`)
   return client as Client
 }
 

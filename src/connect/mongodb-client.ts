@@ -1,6 +1,6 @@
 /** Opens a store on a client of its own, for a `mongodb://` URL. */
+
 import { existsSync } from 'node:fs'
-import { StoreError } from '../errors.js'
 import { systemEnvironment } from '../runtime/environment.js'
 import type { Store } from '../store.js'
 import { casStore } from '../stores/cas.js'
@@ -8,6 +8,7 @@ import { DEFAULT_COLLECTION, mongodbBackend } from '../stores/mongodb/backend.js
 import type { MongodbDatabase } from '../stores/mongodb/driver.js'
 import { lacksPackage } from '../stores/mongodb/errors.js'
 import { describeRefusedCertificate } from '../stores/shared/certificates.js'
+import { missingDriverError } from '../stores/shared/missing-driver.js'
 import { errorMessage } from '../util/error-message.js'
 import { quoteInput, redactText } from '../util/redact.js'
 import type { Warn } from '../util/warnings.js'
@@ -70,11 +71,10 @@ export function loadMongoClient(neededBy: string): MongoClientClass {
   const driver = installedDriver('mongodb', 6, 13) as { MongoClient: MongoClientClass } | undefined
   if (driver) return driver.MongoClient
   const version = installedVersion('mongodb')
-  throw new StoreError(
+  throw missingDriverError(
     `${neededBy} needs the mongodb package, 6.13 or later${version ? `, but found ${version}` : ''}; ` +
       'run "npm install mongodb@latest" where holdfast is installed (with -g if holdfast is global)' +
       orRegister('mongodb'),
-    'none',
   )
 }
 

@@ -1,6 +1,6 @@
 /** The advice for a missing driver, which differs between the CLI, the executable and an application. */
 import assert from 'node:assert/strict'
-import { cpSync, writeFileSync } from 'node:fs'
+import { cpSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { notInExecutable } from '../../src/runtime/executable.js'
@@ -31,6 +31,28 @@ test('an application is told to install or register the driver', async () => {
   const lines = stdout.split('\n')
   for (const [index, name] of Object.keys(URLS).entries())
     assert.match(lines[index] ?? '', RegExp(`npm install ${name}.*registerDrivers\\(\\{ '?${name}`), stdout + stderr)
+})
+
+test('a missing driver is a StoreError with a code, also from the heartbeat thread, and the CLI exits with 69', async (t) => {
+  // A traced build lacks the bundled drivers.
+  const drivers = join(at.directory, 'dist/bundle/cli/drivers')
+  renameSync(drivers, `${drivers}.absent`)
+  t.after(() => renameSync(`${drivers}.absent`, drivers))
+  const urls = [...Object.values(URLS), 'redis://127.0.0.1:1', 'postgres://127.0.0.1:1/a', 'mysql://127.0.0.1:1/a']
+  // SQLite loads its driver at the first call, which reports that error as its cause.
+  const program = `import { connect } from './dist/bundle/lib/connect.js'
+    import { StoreError } from './dist/bundle/lib/index.js'
+    const report = (error) => console.log(error instanceof StoreError, error.code)
+    for (const heartbeat of ['event-loop', 'thread']) {
+      for (const url of process.argv.slice(2)) await connect(url, { heartbeat }).catch(report)
+      const leases = await connect('sqlite:leases.db', { heartbeat })
+      await leases.tryAcquire('k').catch((error) => report(error.cause))
+      await leases.close()
+    }`
+  writeFileSync(join(at.directory, 'codes.mjs'), program)
+  const { stdout, stderr } = await node('codes.mjs', ...urls)
+  assert.equal(stdout, 'true ERR_LEASE_UNSUPPORTED\n'.repeat(2 * (urls.length + 1)), stderr)
+  for (const url of urls) assert.equal((await cli('run', '--store', url, 'k', '--', 'true')).code, 69, url)
 })
 
 test('the CLI does not mention registerDrivers()', async () => {

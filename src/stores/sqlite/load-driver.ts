@@ -1,6 +1,6 @@
-import { StoreError } from '../../errors.js'
 import { loadOptionalModule } from '../../runtime/optional-module.js'
 import { forAudience } from '../../util/message-style.js'
+import { missingDriverError } from '../shared/missing-driver.js'
 import { type ConnectionClass, createDriver, type Driver } from './driver.js'
 import { loadPrebuiltDriver } from './prebuilt-driver.js'
 
@@ -22,9 +22,9 @@ export async function loadDriver(): Promise<Driver> {
   try {
     Connection = loadBuiltIn() ?? loadInstalled()
   } catch (cause) {
-    throw new StoreError(noDriver(), 'none', { cause })
+    throw missingDriverError(noDriver(), { cause })
   }
-  if (!Connection) throw new StoreError(noDriver(), 'none')
+  if (!Connection) throw missingDriverError(noDriver())
   return createDriver(Connection)
 }
 
