@@ -13,7 +13,12 @@ import { readLoginFile, setTlsHost } from './tls-files.js'
 
 type Callback = (error: unknown, connection?: Connection) => void
 type Connection = MysqlConnectionLike &
-  EventEmitter & { readonly stream: Socket; readonly config: ConnectionSettings; connect(callback: Callback): void }
+  EventEmitter & {
+    readonly stream: Socket
+    readonly config: ConnectionSettings
+    connect(callback: Callback): void
+    query(text: string, callback: Callback): void
+  }
 type AuthPlugin = (context: object) => (data: Buffer) => Buffer | null
 
 /** These plugins send the password itself, encrypted with the server's RSA key or by TLS. */
@@ -151,6 +156,8 @@ export function createPool(description: MysqlDescription, warn: Warn): { pool: P
     .createPool({ ...config, stream, connectionLimit: maxConnections, connectTimeout: connectTimeoutMs })
     // The pool discards a broken connection, and its query reports the error.
     .on('connection', (connection: Connection) => connection.on('error', () => {}))
+    // A server can turn autocommit off for every session. If this statement fails, the store refuses the connection.
+    .on('connection', (connection: Connection) => connection.query('SET autocommit = 1', () => {}))
     .on('acquire', (connection: Connection) => connection.stream.ref())
     .on('release', (connection: Connection) => connection.stream.unref())
   if (tls) {

@@ -29,12 +29,16 @@ interface NodeRedis {
   readonly createClient: (options: object) => RedisClientLike
 }
 
+/** The default of ioredis 6. Version 5 leaves the delay to the system, which waits two hours. */
+const KEEP_ALIVE = { keepAlive: 30_000 }
+
 const IOREDIS: Library = {
   name: 'ioredis',
   minMajor: 5,
   minMajorForCluster: 5,
   client: ({ default: Redis }: { readonly default: Ioredis }, { database, ...description }, tls) => {
     return new Redis({
+      ...KEEP_ALIVE,
       ...addressOptions(description),
       ...authOptions(description),
       db: database,
@@ -45,6 +49,7 @@ const IOREDIS: Library = {
   sentinel: ({ default: Redis }: { readonly default: Ioredis }, description, tls, warn) => {
     const { username, password } = readSentinelAuth(description, warn)
     return new Redis({
+      ...KEEP_ALIVE,
       sentinels: description.endpoints.map((endpoint) => ({ ...endpoint, ...familyOption(description) })),
       ...familyOption(description),
       name: description.master,
@@ -61,7 +66,12 @@ const IOREDIS: Library = {
     description,
     tls,
   ) => {
-    const redisOptions = { ...familyOption(description), ...authOptions(description), ...(tls && { tls }) }
+    const redisOptions = {
+      ...KEEP_ALIVE,
+      ...familyOption(description),
+      ...authOptions(description),
+      ...(tls && { tls }),
+    }
     return new Cluster([...description.endpoints], { redisOptions, lazyConnect: true })
   },
 }
@@ -121,8 +131,9 @@ function addressOptions({ endpoints, parameters }: Pick<RedisDescription, 'endpo
   return parameters.socket ? { path: parameters.socket } : { ...endpoints[0], ...familyOption({ parameters }) }
 }
 
-function familyOption({ parameters: { family } }: Pick<RedisDescription, 'parameters'>): object {
-  return family === undefined ? {} : { family }
+/** Before 5.8.2, ioredis looks up only IPv4 addresses by default. */
+function familyOption({ parameters: { family = 0 } }: Pick<RedisDescription, 'parameters'>): object {
+  return { family }
 }
 
 function authOptions({ credentials }: Pick<RedisDescription, 'credentials'>): { username?: string; password?: string } {
