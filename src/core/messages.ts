@@ -12,17 +12,28 @@ const MIN_REPORTED_DELAY_MS = 20
 
 const storeLocation = (store: Store): string => store.location ?? store.name
 
+/** Remedies for the errors that stores pass on from the network. The first match applies. */
+const NETWORK_REMEDIES: readonly (readonly [RegExp, string])[] = [
+  [/ENOTFOUND|EAI_AGAIN/, '. Check the host name'],
+  [/ECONNREFUSED|EHOSTUNREACH|ENETUNREACH/, '. Start the server, or correct the host and port'],
+  [/connect ENOENT/, '. Start the server, or correct the path of its socket'],
+]
+
 /** Wraps the error of a failed store call. `action` completes the phrase "could not ...". */
 export function unavailableError(store: Store, action: string, cause: unknown, advice = ''): StoreUnavailableError {
   const location = storeLocation(store)
   const reason = stripLocation(errorMessage(cause), location)
   const errors = cause instanceof StoreError ? cause.errors : []
-  return new StoreUnavailableError(`${location} could not ${action}: ${reason}${advice}`, { errors }, { cause })
+  const remedy = advice || (NETWORK_REMEDIES.find(([pattern]) => pattern.test(reason))?.[1] ?? '')
+  return new StoreUnavailableError(`${location} could not ${action}: ${reason}${remedy}`, { errors }, { cause })
 }
 
-export const describeUnreachable = (store: Store, cause: unknown): string =>
-  `${unavailableError(store, 'be used yet', shortMessage(cause)).message}. ` +
-  `Retrying because ${optionName('waitForStore')} is set; if this continues, check the address and credentials.`
+export function describeUnreachable(store: Store, cause: unknown): string {
+  const advice =
+    `. Retrying because ${optionName('waitForStore')} is set; ` +
+    'if this continues, check the address and credentials.'
+  return unavailableError(store, 'be used yet', shortMessage(cause), advice).message
+}
 
 interface NotReady {
   readonly why: string

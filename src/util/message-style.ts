@@ -34,3 +34,7 @@ export const optionName = (name: string): string => style.optionName(name)
 
 /** Selects the text for the current audience, such as `allowEviction` or `allow-eviction=yes`. */
 export const forAudience = (text: Record<MessageStyle['audience'], string>): string => text[style.audience]
+
+/** Names a store option in advice. A store does not know whether its options came from a URL, so it names both. */
+export const storeOption = (option: string, parameter: string): string =>
+  forAudience({ library: `${option} (${parameter} in a URL)`, cli: parameter })

@@ -15,9 +15,9 @@ function findFactory(value: Members): readonly [client: string, factory: string]
   if (has(value, '$queryRawUnsafe')) return ['a Prisma client', `${postgres} or ${mysql}`]
   const inner = value.$client ? findFactory(Object(value.$client)) : undefined
   if (inner) return ['a Drizzle database (use db.$client)', inner[1]]
-  if (has(value, 'duplicate')) return ['a Redis client', use('redisStore', 'client', 'redis')]
   if (has(value, 'getMasterNode'))
     return ['a Sentinel client', use('redisStore', 'redisSentinel(createClient, options)', 'redis')]
+  if (has(value, 'duplicate')) return ['a Redis client', use('redisStore', 'client', 'redis')]
   if ('totalCount' in value || has(value, 'unsafe', 'begin')) return ['a PostgreSQL pool', postgres]
   if ('connectionParameters' in value) return ['a pg.Client (use a pg.Pool)', postgres]
   if (has(value, 'getConnection')) return ['a MySQL pool', mysql]

@@ -33,7 +33,7 @@ test('an application is told to install or register the driver', async () => {
     assert.match(lines[index] ?? '', RegExp(`npm install ${name}.*registerDrivers\\(\\{ '?${name}`), stdout + stderr)
 })
 
-test('a missing driver is a StoreError with a code, also from the heartbeat thread, and the CLI exits with 69', async (t) => {
+test('a missing driver is a StoreError with a code, on either thread, and the CLI exits with 69', async (t) => {
   // A traced build lacks the bundled drivers.
   const drivers = join(at.directory, 'dist/bundle/cli/drivers')
   renameSync(drivers, `${drivers}.absent`)

@@ -11,13 +11,6 @@ import { CallTimeoutError } from '../store-errors.js'
 import { classifySilence } from '../wake-up.js'
 import type { Trial } from './examine.js'
 
-/** Remedies for the errors that stores pass on from the network or from a driver. The first match applies. */
-const REMEDIES: readonly (readonly [RegExp, string])[] = [
-  [/ENOTFOUND|EAI_AGAIN/, 'Check the host name'],
-  [/ECONNREFUSED|EHOSTUNREACH|ENETUNREACH/, 'Start the server, or correct the host and port'],
-  [/the database does not exist/, 'Create the database, or correct its name'],
-  [/wrong user name or password/, 'Correct the login. In a URL, percent-encode characters such as @, / and #'],
-]
 const SILENCE_REMEDY =
   'Check the host, the port and any firewall. If the server needs longer to wake up, pass a higher timeoutMs to check()'
 
@@ -28,7 +21,7 @@ export function finalError(store: Store, failure: unknown, limitMs?: number): un
   if (!(error instanceof StoreUnavailableError) || error.code !== 'ERR_LEASE_UNAVAILABLE') return error
   const { message, errors, cause } = error
   const isSilent = classifySilence(cause) === 'unexplained' && store.traits.scope === 'network'
-  const remedy = REMEDIES.find(([pattern]) => pattern.test(message))?.[1] ?? (isSilent && SILENCE_REMEDY)
+  const remedy = isSilent && SILENCE_REMEDY
   const effort = failure && limitMs && `The check gave up after ${formatMs(limitMs)}`
   const text = [message.replace(/\.$/, ''), effort, remedy].filter(Boolean).join('. ')
   return new StoreUnavailableError(text, { errors }, { cause })

@@ -104,15 +104,16 @@ const CONNECTION_USAGE =
 
 const EXPLANATIONS: Readonly<Record<number, string>> = {
   [ERRNO.tooManyConnections]: `too many connections; raise max_connections (${CONNECTION_USAGE})`,
-  [ERRNO.databaseAccessDenied]: 'permission denied for the database',
-  [ERRNO.accessDenied]: 'authentication failed: wrong user name or password',
-  [ERRNO.unknownDatabase]: 'the database does not exist',
-  [ERRNO.hostNotPrivileged]: 'the server does not allow connections from this host',
+  [ERRNO.databaseAccessDenied]: 'permission denied for the database; check its name, or grant the user access to it',
+  [ERRNO.accessDenied]:
+    'authentication failed: wrong user name or password. Correct the login, and in a URL percent-encode @, / and #',
+  [ERRNO.unknownDatabase]: 'the database does not exist; create it, or correct its name',
+  [ERRNO.hostNotPrivileged]: 'the server does not allow connections from this host; create an account for it',
   [ERRNO.tooManyUserConnections]: `too many user connections; raise max_user_connections (${CONNECTION_USAGE})`,
   [ERRNO.userLimitReached]:
     'the account has reached a resource limit; raise it, for example with ' +
     `ALTER USER … WITH MAX_USER_CONNECTIONS 100 (${CONNECTION_USAGE})`,
-  [ERRNO.optionPreventsStatement]: 'the server is read-only',
+  [ERRNO.optionPreventsStatement]: 'the server is read-only; connect to the primary',
   [ERRNO.mustChangePassword]: PASSWORD,
   [ERRNO.mustChangePasswordLogin]: PASSWORD,
   [ERRNO.accountLocked]: LOCKED,
@@ -143,7 +144,8 @@ export function describeError(error: unknown): string {
       'authentication failed: the password is wrong, or the server has not cached it and needs a secure connection ' +
       `to check it (caching_sha2_password). Enable TLS with ${forAudience({
         library:
-          "the driver's ssl: { ca }, or with ssl: { rejectUnauthorized: false } if the server need not be verified; " +
+          "the driver's ssl: { ca } (ssl-ca=FILE in a URL), or with ssl: { rejectUnauthorized: false } (ssl=encrypt) " +
+          'if the server need not be verified; ' +
           'without TLS, set serverPublicKey',
         cli: 'ssl-ca=FILE, or with ssl=encrypt if the server need not be verified',
       })}`

@@ -1,7 +1,7 @@
 /** Creates and diagnoses the fence table. It is created by the first acquisition, never by inspection. */
 
 import { StoreError, StoreUnsafeError } from '../../errors.js'
-import { forAudience } from '../../util/message-style.js'
+import { storeOption } from '../../util/message-style.js'
 import { FenceTableLockedError, TABLE_STALL_MS } from '../sql-session/backend.js'
 import type { QueryResult } from '../sql-session/driver.js'
 import { type Executor, type FenceRowOperations, operation } from '../sql-session/operations.js'
@@ -81,7 +81,7 @@ export async function ensureFenceTable(session: Executor): Promise<void> {
     if (!isFenceTableUnavailable(cause)) throw await diagnose(session, cause)
     throw new StoreUnsafeError(
       `${session.location}: ${await describeUnavailable(session, cause)} ` +
-        `(or disable fencing tokens with ${forAudience({ library: "fencing: 'none'", cli: '?fencing=none' })})`,
+        `(or disable fencing tokens with ${storeOption("fencing: 'none'", '?fencing=none')})`,
       { cause },
     )
   }

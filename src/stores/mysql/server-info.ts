@@ -2,7 +2,7 @@
 
 import { StoreUnsafeError } from '../../errors.js'
 import type { Finding } from '../../store.js'
-import { optionName } from '../../util/message-style.js'
+import { optionName, storeOption } from '../../util/message-style.js'
 import type { Executor } from '../sql-session/operations.js'
 import type { SessionSettings } from '../sql-session/options.js'
 import { useTableStore } from '../sql-session/remedies.js'
@@ -115,7 +115,7 @@ export async function inspectServer(
     refusal ??= new StoreUnsafeError(
       `${location} does not report its Uptime (SHOW GLOBAL STATUS), so a restart cannot be detected. ` +
         'Connect to the server directly, or accept the risk of two holders after a restart with ' +
-        optionName('trustRestart'),
+        storeOption('trustRestart', 'trust-restart=yes'),
     )
   const id = idOf(facts)
   const readiness = restartGrace((upS ?? 0) * 1_000, 'started', receivedAt, settings, 'mysql')

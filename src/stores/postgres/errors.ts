@@ -48,14 +48,15 @@ export const isServerLimit = (error: unknown): boolean =>
   [SQLSTATE.outOfMemory, SQLSTATE.tooManyConnections].includes(codeOf(error))
 
 const EXPLANATIONS: Readonly<Record<string, string>> = {
-  '28P01': 'authentication failed: wrong user name or password',
+  '28P01':
+    'authentication failed: wrong user name or password. Correct the login, and in a URL percent-encode @, / and #',
   '28000': 'authentication failed: check the role and pg_hba.conf',
-  '3D000': 'the database does not exist',
+  '3D000': 'the database does not exist; create it, or correct its name',
   '53300': 'too many connections; raise max_connections, or the CONNECTION LIMIT of the role or database',
   '53200': 'the lock table is full; raise max_locks_per_transaction',
-  '53100': "the server's disk is full",
-  '57P03': 'the server is starting up or shutting down',
-  '25006': 'the server is read-only',
+  '53100': "the server's disk is full; free some space",
+  '57P03': 'the server is starting up or shutting down; retry later',
+  '25006': 'the server is read-only; connect to the primary',
   '57P01': 'an administrator terminated the session, or the server is shutting down',
   '57P02': 'the server has crashed',
   [SQLSTATE.idleSessionTimeout]: 'the server closed the session after its idle timeout',
@@ -67,12 +68,16 @@ const TLS: TlsSettings = { option: "the driver's ssl.", ca: 'sslrootcert=FILE', 
 export function describeError(error: unknown): string {
   const message = errorMessage(error)
   const explanation = EXPLANATIONS[sqlStateOf(error) ?? '']
+  // The server may only accept this role over TLS.
+  if (explanation && /^no pg_hba\.conf entry.*(?:no encryption|SSL off)/.test(message))
+    return `${explanation} (${message}); if the server requires TLS, set sslmode=verify-full in the URL`
+  if (/no PostgreSQL user name/.test(message)) return `${message}; name the user, as in postgres://user@host/database`
   if (explanation) return `${explanation} (${message})`
   if (/client password must be a string/.test(message))
     return 'authentication failed: the server requires a password; put it in the URL or in PGPASSWORD'
   // These are pg's messages for data that it cannot parse.
   if (/^received (?:unexpected .* from backend|invalid response)/i.test(message))
-    return `the address is not a PostgreSQL server (${message})`
+    return `the address is not a PostgreSQL server (${message}); check the host and port`
   if (/does not support SSL/.test(message)) return `${message}; enable TLS on the server, or remove ssl (sslmode)`
   return describeCertificateError(error, TLS) ?? message
 }

@@ -1,7 +1,7 @@
 /** The fence table. It is created by the first acquisition, never by inspection. */
 
 import type { StoreError } from '../../errors.js'
-import { forAudience } from '../../util/message-style.js'
+import { storeOption } from '../../util/message-style.js'
 import { FenceTableLockedError, TABLE_STALL_MS } from '../sql-session/backend.js'
 import type { Executor } from '../sql-session/operations.js'
 import { PROMOTION_US } from '../sql-table/promotions.js'
@@ -73,8 +73,8 @@ async function ensureFenceTable(session: Executor, schema: string): Promise<void
     missingGrantsError(
       `${session.location}: ${what}`,
       `Ask an administrator to run: ${statements.join('; ')}; ` +
-        `(or name a schema that you own with ${forAudience({ library: 'schema', cli: '?holdfast-schema=' })}, ` +
-        `or disable fencing tokens with ${forAudience({ library: "fencing: 'none'", cli: '?fencing=none' })})`,
+        `(or name a schema that you own with ${storeOption('schema', '?holdfast-schema=')}, ` +
+        `or disable fencing tokens with ${storeOption("fencing: 'none'", '?fencing=none')})`,
       cause,
     )
   if (access !== 'missing') throw permissionError(grant, `permission denied for table ${table}`)

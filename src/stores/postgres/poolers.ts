@@ -1,6 +1,6 @@
 /** Detects connection poolers that would share a session, and therefore its locks, between clients. */
 import { StoreUnsafeError } from '../../errors.js'
-import { forAudience } from '../../util/message-style.js'
+import { storeOption } from '../../util/message-style.js'
 import type { DriverConnection } from '../sql-session/driver.js'
 import type { Executor } from '../sql-session/operations.js'
 import { useTableStore } from '../sql-session/remedies.js'
@@ -11,7 +11,7 @@ import { SESSIONS } from './keys.js'
 /** The address that the client connected to, and the backend process ID announced during the handshake. */
 export type Endpoint = Pick<DriverConnection, 'host' | 'port' | 'pid'>
 
-const sessionOption = (): string => forAudience({ library: "pooler: 'session'", cli: '?pooler=session' })
+const sessionOption = (): string => storeOption("pooler: 'session'", '?pooler=session')
 
 /** Explains why an endpoint is unsuitable, or returns `null`. `isDeclared` is whether the `pooler` option is set. */
 export function describePooler(

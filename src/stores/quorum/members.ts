@@ -1,7 +1,7 @@
 import { StoreUnsafeError } from '../../errors.js'
 import type { Environment } from '../../runtime/environment.js'
 import type { Key, Store } from '../../store.js'
-import { forAudience } from '../../util/message-style.js'
+import { storeOption } from '../../util/message-style.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { compareClocks, MAX_SKEW_MS } from './clock-skew.js'
 import { fanOut, type Replies, untilMajority } from './fan-out.js'
@@ -177,7 +177,7 @@ export class Members {
         this.#duplicateMessage = `${problem}, so its vote would count twice; use a separate server for each member`
       }
       if (member.server?.anonymous) {
-        const option = forAudience({ library: 'serverChecks: false', cli: 'server-checks=no' })
+        const option = storeOption('serverChecks: false', 'server-checks=no')
         this.#duplicateMessage =
           `${member.location} hides its identity (${option}), ` +
           'so the quorum cannot verify that its members are distinct servers, and a vote could count twice; ' +

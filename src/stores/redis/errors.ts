@@ -86,8 +86,8 @@ const REJECTIONS: Readonly<Record<string, string>> = {
   READONLY: 'the server is a read-only replica; connect to the master',
   OOM: 'the server is out of memory; free memory or raise maxmemory',
   MISCONF: 'the server cannot save to disk and rejects writes; check its log',
-  NOREPLICAS: 'fewer replicas are connected than min-replicas-to-write requires',
-  MASTERDOWN: 'the server is a replica that has lost its master',
+  NOREPLICAS: 'fewer replicas are connected than min-replicas-to-write requires; restore the replicas',
+  MASTERDOWN: 'the server is a replica that has lost its master; connect to the master',
   CLUSTERDOWN: 'the cluster is down; run redis-cli --cluster check',
   MOVED: 'the key belongs to another cluster node',
   ASK: 'the key is migrating to another cluster node',
@@ -96,14 +96,24 @@ const REJECTIONS: Readonly<Record<string, string>> = {
   WRONGPASS: `authentication failed: check the username and password; ${IN_URL}`,
   NOPERM: 'permission denied; see the required ACL rules in docs/stores/redis.md',
   NOSCRIPT: "the script is not in the server's script cache",
-  WRONGTYPE: 'the key contains a value of another type',
+  WRONGTYPE: 'the key contains a value of another type; give holdfast a prefix that no other program uses',
 }
+
+/** Refusals of a new connection that have only the generic code ERR. */
+const LOGIN_REMEDIES: readonly (readonly [RegExp, string])[] = [
+  [/DB index is out of range|SELECT is not allowed/, 'use a database that the server has, such as 0'],
+  [/without any password configured|no password is set/, 'remove the password, or check that this is the right server'],
+  [/unknown command .SENTINEL/i, "this is not a sentinel; use the sentinel's port (usually 26379), or redis://"],
+  [/max number of clients/, 'close other clients, or raise maxclients'],
+]
 
 /** Explains why a connection closed. `hasReplied` is whether the server had ever replied on it. */
 export function describeDisconnect(error: unknown, hasReplied: boolean): string {
   const message = redactedMessage(error)
   const meaning = REJECTIONS[serverErrorCode(error) ?? '']
   if (meaning) return `${meaning} (${message})`
+  const remedy = LOGIN_REMEDIES.find(([pattern]) => pattern.test(message))?.[1]
+  if (remedy) return `${message}; ${remedy}`
   const tlsError = describeTlsError(message)
   if (tlsError !== null) return tlsError
   if (hasReplied || !/^(?:read|write) E|closed/.test(message)) return message

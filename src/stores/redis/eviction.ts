@@ -1,13 +1,13 @@
 /** Decides from INFO whether the server can evict leases, and whether it has evicted keys. */
 import type { Finding } from '../../store.js'
-import { forAudience } from '../../util/message-style.js'
+import { storeOption } from '../../util/message-style.js'
 import type { Settings } from './options.js'
 
 type Info = ReadonlyMap<string, string>
 
 const REMEDY = "Set maxmemory-policy to noeviction in redis.conf or in your provider's console or parameter group"
 
-const allowEvictionName = (): string => forAudience({ library: 'allowEviction', cli: 'allow-eviction=yes' })
+const allowEvictionName = (): string => storeOption('allowEviction', 'allow-eviction=yes')
 
 /** Whether the server has an eviction policy, or hides it. Its memory limit and evictions are then monitored. */
 export const monitorsEviction = (info: Info, { serverChecks }: Settings): boolean =>

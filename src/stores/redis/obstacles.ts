@@ -1,10 +1,10 @@
 /** Finds every reason why a server cannot grant leases, so that one error can name all the options it needs. */
-import { forAudience } from '../../util/message-style.js'
+import { storeOption } from '../../util/message-style.js'
 import { evictionObstacle } from './eviction.js'
 import type { Settings } from './options.js'
 
-export const noServerChecksName = (): string => forAudience({ library: 'serverChecks: false', cli: 'server-checks=no' })
-const hashTagName = (): string => forAudience({ library: 'hashTag: true', cli: 'hash-tag=yes' })
+export const noServerChecksName = (): string => storeOption('serverChecks: false', 'server-checks=no')
+const hashTagName = (): string => storeOption('hashTag: true', 'hash-tag=yes')
 
 export const shardsObstacle = (): string =>
   `spreads keys over several shards. Set ${hashTagName()} in every process, or use a cluster client for a Redis Cluster`

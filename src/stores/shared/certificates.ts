@@ -1,5 +1,5 @@
 import { errorMessage } from '../../util/error-message.js'
-import { forAudience } from '../../util/message-style.js'
+import { storeOption } from '../../util/message-style.js'
 
 /** How a store's TLS settings are written. */
 export interface TlsSettings {
@@ -40,8 +40,7 @@ export function describeCertificateError(error: unknown, settings = TLS_SETTINGS
     return describeRefusedCertificate(error)
   // Node.js may append advice of its own.
   if (howToTrust) return `the server certificate is not trusted (${message.split(';')[0]}); ${howToTrust}`
-  const set = (name: string, cli: string) =>
-    forAudience({ library: `${settings.option}${name} (${cli} in a URL)`, cli })
+  const set = (name: string, cli: string) => storeOption(`${settings.option}${name}`, cli)
   return (
     `the server certificate is not trusted (${message}). Provide its CA certificate with ${set('ca', settings.ca)}, ` +
     `or encrypt without verifying the server with ${set('rejectUnauthorized: false', settings.unverified)}`

@@ -13,8 +13,9 @@ export const graceAdvice = (page = GRACE_PERIOD_PAGE, url?: string): string =>
 
 /** Table leases and session locks ignore each other and have unrelated tokens, so only a new setup can just switch. */
 export const tableAdvice = (database: 'postgres' | 'mysql'): string =>
-  `For a new setup, add locks=table to the URL${forAudience({ library: ` (or use ${database}TableStore)`, cli: '' })}, ` +
-  'which needs no grace period on a durable server. ' +
+  'For a new setup, add locks=table to the URL' +
+  forAudience({ library: ` (or use ${database}TableStore)`, cli: '' }) +
+  ', which needs no grace period on a durable server. ' +
   'An existing setup must follow "Changing stores" (docs/stores/README.md#changing-stores)'
 
 /** Removes the advice from a member's explanation, so that a quorum can give it once. */

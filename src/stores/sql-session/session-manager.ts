@@ -2,7 +2,7 @@ import { StoreError, StoreUnsafeError } from '../../errors.js'
 import type { Clock } from '../../runtime/environment.js'
 import type { Cancellation, Claim } from '../../store.js'
 import { cancelledError, unlessAborted } from '../../util/cancellation.js'
-import { formatMs, optionName } from '../../util/message-style.js'
+import { formatMs, storeOption } from '../../util/message-style.js'
 import { silenceError } from '../../util/timeout-error.js'
 import { closedError } from '../shared/outcomes.js'
 import type { Backend } from './backend.js'
@@ -107,7 +107,7 @@ export class SessionManager {
     })
     const timedOut =
       `connection timed out after ${formatMs(connectTimeoutMs)}; ` +
-      `check that the address is a ${product} server, or raise ${optionName('connectTimeoutMs')}`
+      `check that the address is a ${product} server, or raise ${storeOption('connectTimeoutMs', 'connect-timeout')}`
     const timer = this.#clock.timer(connectTimeoutMs, () => abandon(silenceError(timedOut, 'explained')), {
       keepAlive: true,
       afterIo: true,

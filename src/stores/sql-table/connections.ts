@@ -1,7 +1,7 @@
 import { StoreError } from '../../errors.js'
 import { type Clock, type Environment, sleep, type Timer } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
-import { formatMs, optionName } from '../../util/message-style.js'
+import { formatMs, storeOption } from '../../util/message-style.js'
 import { markSilence, silenceError } from '../../util/timeout-error.js'
 import { type ConnectionPool, onReturn, type PooledConnection, type Query } from './client.js'
 import { ConnectionLimit } from './connection-limit.js'
@@ -114,7 +114,8 @@ export class Connections<Reply = unknown> {
     if (isExhausted === false) return undefined
     const guess = `if the server is responding, the client's connection pool may be exhausted. ${POOL_REMEDY}`
     if (this.#hasReplied) return guess
-    return `${guess}; if the server needs time to wake up, raise the store's ${optionName('connectTimeoutMs')}`
+    const option = storeOption('connectTimeoutMs', 'connect-timeout')
+    return `${guess}; if the server needs time to wake up, raise the store's ${option}`
   }
 
   /** Stops waiting for `work` if the application holds the whole pool, perhaps until that very work has ended. */

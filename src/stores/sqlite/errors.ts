@@ -66,7 +66,7 @@ export function translateSqliteError(error: unknown, path: string, committing: b
         ),
       )
     case 'FULL':
-      return new StoreError(`no space left to write ${path}; nothing was changed`, 'none', options)
+      return new StoreError(`no space left to write ${path}; nothing was changed. Free some space`, 'none', options)
     case 'READONLY':
       return new StoreError(
         `cannot write ${path}: ${diagnoseAccess(path) ?? 'the file, its directory or its file system is read-only'}`,

@@ -88,7 +88,7 @@ describe('PostgreSQL', async () => {
     test(`${kind}: a wrong password, user or database`, async () => {
       await refused(url(`guarded:wrong-${SECRET}`), /password/)
       await refused(url('nobody'), /"nobody" does not exist/)
-      await refused(url('postgres', 'nothing'), /"nothing" does not exist.*Create the database/)
+      await refused(url('postgres', 'nothing'), /create it.*"nothing" does not exist/)
     })
 
     test(`${kind}: the SQL in the error for missing tables makes the check pass`, async () => {

@@ -29,7 +29,10 @@ describe('unsafe servers', () => {
         const error = await captureAcquireError(DRIVER, { port: server.port })
         assert.ok(error instanceof StoreUnsafeError, `${error}`)
         assert.ok(error.message.startsWith(`redis at 127.0.0.1:${server.port} may evict leases`), error.message)
-        assert.match(error.message, new RegExp(`maxmemory_policy:${policy}.*noeviction.*allowEviction$`))
+        assert.match(
+          error.message,
+          new RegExp(`maxmemory_policy:${policy}.*noeviction.*allowEviction \\(allow-eviction=yes in a URL\\)$`),
+        )
       }
 
       // Control: with allowEviction, the lease is granted and then evicted.
@@ -62,7 +65,7 @@ describe('unsafe servers', () => {
         warnings.map(({ level }) => level),
         ['warning'],
       )
-      assert.match(warnings[0]?.message ?? '', /allowEviction is set and maxmemory-policy is allkeys-lfu/)
+      assert.match(warnings[0]?.message ?? '', /allowEviction .* is set and maxmemory-policy is allkeys-lfu/)
     } finally {
       await store.close()
       DRIVER.close(client)
@@ -176,10 +179,14 @@ describe('endpoints that are not Redis', { concurrency: true }, () => {
   test('a closed port, through every library', async () => {
     const port = await freePort()
     const address = `127.0.0.1:${port}`
+    const remedy = 'Start the server, or correct the host and port'
     for (const library of CLIENTS) {
       const error = await captureAcquireError(library, { port, password: SECRET })
       assert.ok(error instanceof StoreUnavailableError, `${error}`)
-      assert.equal(error.message, `redis at ${address} could not acquire "k": connect ECONNREFUSED ${address}`)
+      assert.equal(
+        error.message,
+        `redis at ${address} could not acquire "k": connect ECONNREFUSED ${address}. ${remedy}`,
+      )
     }
   })
 })

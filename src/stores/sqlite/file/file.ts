@@ -185,6 +185,9 @@ function findBrokenLink(path: string): string | null {
   }
 }
 
+const OTHER_PATH = 'choose another path'
+const GRANT_ACCESS = `give this user access, or ${OTHER_PATH}`
+
 /** Describes why the file, its directory or a sidecar file is inaccessible. Returns null if no cause is found. */
 export function diagnoseAccess(path: string): string | null {
   const { R_OK, W_OK, X_OK } = constants
@@ -193,8 +196,8 @@ export function diagnoseAccess(path: string): string | null {
     const parts = [dirname(real), real, ...SIDECAR_SUFFIXES.map((suffix) => real + suffix)]
     for (const [index, part] of parts.entries()) {
       const code = accessErrorCode(part, index === 0 ? R_OK | W_OK | X_OK : R_OK | W_OK)
-      if (code === 'EROFS') return 'its file system is mounted read-only'
-      if (code === 'EACCES' || code === 'EPERM') return `permission denied to read and write ${part}`
+      if (code === 'EROFS') return `its file system is mounted read-only; ${OTHER_PATH}`
+      if (code === 'EACCES' || code === 'EPERM') return `permission denied to read and write ${part}; ${GRANT_ACCESS}`
     }
   } catch {}
   return null
@@ -216,14 +219,26 @@ export function translateFileError(error: unknown, path: string): unknown {
   switch ((error as NodeJS.ErrnoException).code) {
     case 'EACCES':
     case 'EPERM':
-      return new StoreError(`permission denied for ${path} or one of its parent directories`, 'none', options)
+      return new StoreError(
+        `permission denied for ${path} or one of its parent directories; ${GRANT_ACCESS}`,
+        'none',
+        options,
+      )
     case 'EROFS':
-      return new StoreError(`cannot create ${path}: its file system is mounted read-only`, 'none', options)
+      return new StoreError(
+        `cannot create ${path}: its file system is mounted read-only; ${OTHER_PATH}`,
+        'none',
+        options,
+      )
     case 'ENOSPC':
     case 'EDQUOT':
-      return new StoreError(`no space left to create ${path}`, 'none', options)
+      return new StoreError(`no space left to create ${path}; free some space`, 'none', options)
     case 'ENOTDIR':
-      return new StoreError(`cannot open ${path}: a component of the path is not a directory`, 'none', options)
+      return new StoreError(
+        `cannot open ${path}: a component of the path is not a directory; ${OTHER_PATH}`,
+        'none',
+        options,
+      )
     case 'ENOENT':
       return new StoreError(`${path} was deleted while it was being opened`, 'none', options)
     case 'ENAMETOOLONG':
