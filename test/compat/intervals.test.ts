@@ -48,6 +48,26 @@ for (const [first, second] of bothOrders('skips')) {
   })
 }
 
+for (const [first, second] of bothOrders('skips')) {
+  test(`a time that comes during a rerun on ${first.name} starts afterwards, beside ${second.name}`, async () => {
+    const { fleet, upgrade } = await mixedFleet(first)
+    const alerts = []
+    const options = { cron: '40 0 * * *', skipWhileRunning: true, maxHoldMs: HOUR, onAlert: (a) => alerts.push(a) }
+    const work = (_lease, { triggered }, self) => triggered && self.sleep(20 * MINUTE)
+    const { leases, schedule } = fleet.replica({ hasSteadyWall: false })
+    schedule(options, work)
+    await fleet.env.advance(MINUTE)
+    await fleet.env.runUntil(leases.triggerJob('job', { plannedAt: new Date('2029-12-31T00:40Z') }))
+    await fleet.env.advance(MINUTE)
+    await upgrade(second)
+    fleet.replica({ hasSteadyWall: false }).schedule(options, work)
+    await fleet.until('2030-01-01T01:45Z')
+
+    assert.deepEqual(fleet.started(), ['2029-12-31T00:40', '2030-01-01T00:40'])
+    assert.deepEqual([await fleet.outcomes(), alerts, fleet.warnings], [['succeeded', 'succeeded'], [], []])
+  })
+}
+
 for (const [first, second] of bothOrders('storedJitter')) {
   test(`${second.name} allows for the jitter of ${first.name} before it calls a start late`, async () => {
     const { fleet, upgrade } = await mixedFleet(first)

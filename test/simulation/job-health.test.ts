@@ -16,9 +16,10 @@ test(`in ${HISTORIES} random histories, jobs --check agrees with what happened`,
   const soak = new URL('../../scripts/soak.js', import.meta.url)
   const { code, stdout, stderr } = await runChild(soak, ['job-health', String(HISTORIES)])
   assert.equal(code, 0, stdout + stderr)
-  const { histories, failed, skips, ...tally } = JSON.parse(/^\{.*/m.exec(stdout)[0])
+  const { histories, failed, skips, reruns, ...tally } = JSON.parse(/^\{.*/m.exec(stdout)[0])
   assert.deepEqual([histories, failed], [HISTORIES, 0])
   assert.ok(skips > HISTORIES / 10, `${skips} skips`)
+  assert.ok(reruns > 0, 'no time came during a rerun')
   assert.ok(
     Object.values(tally).every((count) => count > HISTORIES / 4),
     JSON.stringify(tally),
@@ -100,7 +101,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'missed in a pause',
     'paused times count as missed',
     ['pause'],
-    cron('misses', '!isExcused(this.#schedule, time)', 'true'),
+    cron('skips', 'if (isInPause(this.#schedule, time))', 'if (false)'),
   ],
   [
     'triggered twice',
@@ -218,14 +219,21 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'missed in a run',
     'a skip is a miss',
     ['skip', 'interval'],
-    cron('misses', '!this.ownRuns.skips(time, record)', 'true'),
+    cron('misses', '!this.#skips.excuses(time, record)', 'true'),
   ],
   [
     'silent',
     'a run that has died goes on causing skips',
     ['skip', 'crash later', 'hold'],
-    cron('own-runs', '&& heldKey(run)', ''),
+    cron('skips', 'isCertain ? endedAt', 'true ? endedAt'),
     14,
+  ],
+  ['swallowed', 'a rerun skips like any run', ['skip', 'rerun'], cron('skips', 'at >= time', 'true')],
+  [
+    'missed in a run',
+    'a time whose window a rerun outlasts is a miss',
+    ['skip', 'rerun'],
+    cron('skips', ' - EXCUSE_AHEAD_MS', ' + Infinity'),
   ],
   [
     'stalled',

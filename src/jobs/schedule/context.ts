@@ -2,11 +2,13 @@ import type { RunDetails } from '../run/recorder.js'
 import type { HistoryView } from './history-view.js'
 import type { Registrar } from './registrar.js'
 import type { Schedule } from './schedule.js'
+import type { Skips } from './skips.js'
 
 /** The settings and the parts that the tasks of one schedule share. */
 export interface ScheduleContext extends Schedule {
   readonly history: HistoryView
   readonly registrar: Registrar
+  readonly skips: Skips
   /** What the records of all its runs have in common. */
   readonly recording: Pick<RunDetails, 'request' | 'recordErrors' | 'unsavedEnds' | 'onSaved'>
 }

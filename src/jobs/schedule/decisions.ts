@@ -41,7 +41,7 @@ export interface StartFacts {
   readonly wasStopped: boolean
   /** The job has been paused while the time was waiting: since it came, or since its last attempt was alive. */
   readonly wasPaused: boolean
-  /** The time came during a run, and the schedule has `skipWhileRunning`. */
+  /** See `skips.ts`. */
   readonly isSkipped: boolean
   readonly isScheduleStopped: boolean
 }

@@ -28,6 +28,7 @@ import { resolveOptions, type ScheduledRun, type ScheduleOptions } from './optio
 import { type PlannedTime, planTime } from './planned-time.js'
 import { Registrar } from './registrar.js'
 import { type Schedule, windowEnd } from './schedule.js'
+import { Skips } from './skips.js'
 import type { StartQueue } from './start-queue.js'
 import { begin, delayRetry, recordsToRead } from './starter.js'
 import { Triggers } from './triggers.js'
@@ -107,7 +108,8 @@ export class ScheduledJob implements AsyncDisposable {
     const history: HistoryView = new HistoryView(schedule, (record) => {
       if (registrar.examine(record)) this.#alerts?.examine(record)
     })
-    const registrar = new Registrar(schedule, history, poller)
+    const skips = new Skips(schedule, history)
+    const registrar = new Registrar(schedule, history, poller, skips)
     const unsavedEnds = new UnsavedEnds(jobs, {
       signal: ended,
       pauseMs: (tries, refusals) => unsavedPauseMs(tries, refusals, environment.random),
@@ -118,7 +120,7 @@ export class ScheduledJob implements AsyncDisposable {
       unsavedEnds.hurry(key)
     }
     const recording = { request, recordErrors: timing.recordErrors, unsavedEnds, onSaved }
-    this.#context = Object.assign(schedule, { history, registrar, recording })
+    this.#context = Object.assign(schedule, { history, registrar, skips, recording })
     this.#triggers = new Triggers(this.#context)
     this.#failures = new FailureStreak(request.options)
     this.#alerts = onAlert && new AlertMonitor(this.#context, this.#times, onAlert)
@@ -277,9 +279,7 @@ export class ScheduledJob implements AsyncDisposable {
       held(holder) {
         registrar.misses.obstacles.set(time.at, { holder: shorten(holder ?? 'another process') })
         time.sawHolder(holder, context.jobs.clock)
-        // Without the option, only the warning about a miss needs this, and a first refusal seldom leads to one.
-        if (time.state === 'due' && (count > 0 || context.skipWhileRunning))
-          void registrar.misses.ownRuns.inspectHolder(time.at)
+        if (time.state === 'due') void context.skips.refused(time.at, count === 0)
       },
     })
     this.#afterTry(time, run)
@@ -322,7 +322,7 @@ export class ScheduledJob implements AsyncDisposable {
 
   /** Lets the runner try once, and reports how that ends. Resolves with the run, if it started. */
   async #tryStart({ begin, readAhead, ...due }: StartCandidate): Promise<SlotRun | undefined> {
-    const { jobs, key, registrar, request, skipWhileRunning, stopped } = this.#context
+    const { jobs, key, skips, request, stopped } = this.#context
     let started: StartedRun | undefined
     let failure: { readonly error: unknown } | undefined
     const beginWith: DueRun['begin'] = async (lease) => {
@@ -331,10 +331,10 @@ export class ScheduledJob implements AsyncDisposable {
       this.#failures.end()
       if (!started) return null
       this.#alerts?.began(started.id)
-      registrar.misses.ownRuns.began(active, started.run.startedAt)
+      skips.began(active, started.run.startedAt, started.scheduled)
       this.#upkeep.yieldToStart(false)
       // The upkeep must now wake at the next planned time.
-      if (skipWhileRunning) this.#upkeep.request(JUST_SEEN_MS)
+      if (skips.isOn) this.#upkeep.request(JUST_SEEN_MS)
       return { run: started.run, ...started.scheduled }
     }
     const triedAt = jobs.clock.now()

@@ -1,13 +1,12 @@
 /** Records the planned times that did not start, with what kept them from it, and reports them. */
 
 import { BoundedMap } from '../../util/bounded-map.js'
-import { optionName } from '../../util/message-style.js'
 import { addUnrecordedStart, type HistoryRecord, type Obstacle } from '../history/record.js'
 import type { SlotRecord } from '../slot-record.js'
 import type { Calendar } from './calendar.js'
-import { OwnRuns } from './own-runs.js'
 import type { Predecessor } from './predecessors.js'
-import { isExcused, MISS_DELAY_MS, type Schedule, windowEnd } from './schedule.js'
+import { MISS_DELAY_MS, type Schedule, windowEnd } from './schedule.js'
+import type { Skips } from './skips.js'
 
 /** Computing a planned time takes about 0.25 ms, so earlier ones are left out of a count. */
 const MAX_COUNTED = 1_000
@@ -16,8 +15,8 @@ const MAX_OBSTACLES = 8
 export class Misses {
   /** What last kept this process from starting each recent planned time. */
   readonly obstacles = new BoundedMap<number, Obstacle>(MAX_OBSTACLES)
-  readonly ownRuns: OwnRuns
   readonly #schedule: Schedule
+  readonly #skips: Skips
   readonly #createdAt: number
   /** The latest missed time that this process has reported. */
   #reported = Number.NaN
@@ -25,9 +24,9 @@ export class Misses {
   #inGraceAt = Number.NEGATIVE_INFINITY
   #hasWritten = false
 
-  constructor(schedule: Schedule) {
-    this.ownRuns = new OwnRuns(schedule)
+  constructor(schedule: Schedule, skips: Skips) {
     this.#schedule = schedule
+    this.#skips = skips
     this.#createdAt = Math.floor(schedule.jobs.clock.wall())
   }
 
@@ -52,7 +51,7 @@ export class Misses {
       if (count++ === MAX_COUNTED) time = calendar.latest(upTo)
       through = time
       const hasStarted = slots.hasRun(time, wallMs) || record.attemptsAt(time) > 0 || record.runsOf(time).length > 0
-      if (!hasStarted && !isExcused(this.#schedule, time) && !this.ownRuns.skips(time, record)) missed.push(time)
+      if (!hasStarted && !this.#skips.excuses(time, record)) missed.push(time)
       else {
         flush()
         addUnrecordedStart(record, time, slots, wallMs)
@@ -76,7 +75,7 @@ export class Misses {
 
   /** The writer repeats a change after a failure, so some of these times may have been reported already. */
   #report(missed: readonly number[], record: HistoryRecord): void {
-    const { jobs, key, skipWhileRunning } = this.#schedule
+    const { jobs, key } = this.#schedule
     const unreported = missed.slice(missed.indexOf(this.#reported) + 1)
     const latest = unreported.at(-1)
     if (latest === undefined) return
@@ -88,10 +87,7 @@ export class Misses {
     const count = `${unreported.length >= MAX_COUNTED ? 'at least ' : ''}${unreported.length}`
     const runs = from === to ? `its run at ${to}` : `${count} runs, from ${from} to ${to}`
     const cause = this.obstacles.get(latest)?.error
-    const advice =
-      !skipWhileRunning && this.ownRuns.wasRunning(latest, record)
-        ? `An earlier run had not ended. If that is expected, set ${optionName('skipWhileRunning')}. `
-        : ''
+    const advice = this.#skips.adviceFor(latest, record)
     const message =
       `The job ${JSON.stringify(key)} missed ${runs}: the store has no record of a start ` +
       `within the catch-up window${cause ? ` (${cause})` : ''}. ${advice}` +

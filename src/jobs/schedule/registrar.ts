@@ -10,7 +10,8 @@ import type { HistoryView } from './history-view.js'
 import { Misses } from './misses.js'
 import { warnOfOtherZoneData } from './mistakes.js'
 import { inheritedTime, type Predecessor, predecessorsOf } from './predecessors.js'
-import { isExcused, MISS_DELAY_MS, type Schedule, windowEnd } from './schedule.js'
+import { MISS_DELAY_MS, type Schedule, windowEnd } from './schedule.js'
+import type { Skips } from './skips.js'
 
 /** A scheduler counts as silent after this many intervals without a confirmation. */
 const SILENT_INTERVALS = 2.5
@@ -21,6 +22,7 @@ export class Registrar {
   readonly #schedule: Schedule
   readonly #view: HistoryView
   readonly #poller: HistoryPoller
+  readonly #skips: Skips
   /** What the registration says about `idlePollMs`, and whether the store has had that since this process began. */
   readonly #idlePollMs: number | undefined
   #isPollPublished = false
@@ -31,13 +33,14 @@ export class Registrar {
   #cursor: number
   #wasCurrent = false
 
-  constructor(schedule: Schedule, view: HistoryView, poller: HistoryPoller) {
+  constructor(schedule: Schedule, view: HistoryView, poller: HistoryPoller, skips: Skips) {
     const { jobs, key, idlePollMs } = schedule
     this.clockCheck = new ClockCheck(jobs, key)
-    this.misses = new Misses(schedule)
+    this.misses = new Misses(schedule, skips)
     this.#schedule = schedule
     this.#view = view
     this.#poller = poller
+    this.#skips = skips
     this.#idlePollMs = sleepsWhenIdle(idlePollMs) ? Math.min(idlePollMs, Number.MAX_SAFE_INTEGER) : undefined
     this.#createdAt = this.#since = this.#cursor = Math.floor(jobs.clock.wall())
   }
@@ -109,16 +112,16 @@ export class Registrar {
     const ends = times.filter((time) => time > this.#cursor).map((time) => windowEnd(this.#schedule, time))
     const predecessors = record ? predecessorsOf(record, calendar, this.#since, after) : []
     ends.push(...predecessors.map(({ registration }) => registration.due))
-    const skipsAt = this.misses.ownRuns.isSkipping ? calendar.next(after) : Number.POSITIVE_INFINITY
-    return Math.min(skipsAt, ...ends.map((end) => end + MISS_DELAY_MS + 1).filter((at) => at > after))
+    const missesAt = ends.map((end) => end + MISS_DELAY_MS + 1).filter((at) => at > after)
+    return Math.min(this.#skips.nextExcuseAt(after), ...missesAt)
   }
 
-  /** Returns the time up to which no planned time can start any more. A resume can move it back. */
+  /** Returns the time up to which no planned time is expected to start any more. A resume can move it back. */
   latestClosed(): number {
     const { jobs, calendar } = this.#schedule
     const wallMs = jobs.clock.wall()
     const current = calendar.latest(wallMs)
-    if (isExcused(this.#schedule, current) || this.misses.ownRuns.skips(current, this.#view.record)) return current
+    if (this.#skips.excuses(current)) return current
     const time = wallMs - MISS_DELAY_MS
     const latest = calendar.latest(time)
     return time > windowEnd(this.#schedule, latest) ? latest : latest - 1

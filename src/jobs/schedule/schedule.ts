@@ -27,7 +27,7 @@ export const windowEnd = ({ calendar, catchUpMs }: Schedule, plannedAt: number, 
   Math.min(from + catchUpMs, calendar.next(plannedAt) - 1)
 
 /** Returns whether the job was paused during the window of a planned time, which is then not missed. */
-export function isExcused(schedule: Schedule, plannedAt: number): boolean {
+export function isInPause(schedule: Schedule, plannedAt: number): boolean {
   const control = schedule.jobs.controls.known(schedule.key)
   return control.pauses.length > 0 && wasPaused(control, plannedAt, windowEnd(schedule, plannedAt))
 }

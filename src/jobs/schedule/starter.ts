@@ -55,7 +55,7 @@ export async function begin(
 
 /** Tells the time what the records show, and applies the decision about it. The caller holds the job's key. */
 function planIfDue(context: ScheduleContext, time: PlannedTime, slots: SlotRecord): RunPlan | null {
-  const { jobs, key, history, registrar, retries, stopped } = context
+  const { jobs, key, history, registrar, skips, retries, stopped } = context
   const wallMs = jobs.clock.wall()
   time.learn(history.record, retries)
   if (registrar.clockCheck.isBehind) return null
@@ -71,7 +71,7 @@ function planIfDue(context: ScheduleContext, time: PlannedTime, slots: SlotRecor
     isPassed: registrar.isPassed(time.at),
     wasStopped: control.stop?.plannedAt === time.at,
     wasPaused: wasPaused(control, Math.min(time.aliveAt, wallMs), Number.POSITIVE_INFINITY),
-    isSkipped: registrar.misses.ownRuns.skips(time.at, history.record),
+    isSkipped: skips.forbids(time.at),
     isScheduleStopped: stopped.aborted,
   })
   if (decision.kind === 'finished') time.finish(decision.reason)
@@ -92,7 +92,7 @@ export function delayRetry(schedule: Schedule, time: PlannedTime, isOwn: boolean
 
 /** Starts to read the history, and returns a function that waits for it. Counted attempts and skips depend on it. */
 function readHistory(
-  { jobs, calendar, history, retries, skipWhileRunning }: ScheduleContext,
+  { jobs, calendar, history, retries, skips }: ScheduleContext,
   time: PlannedTime,
   { owner }: ActiveLease,
 ): () => Promise<unknown> {
@@ -101,7 +101,7 @@ function readHistory(
   const optional = reading.catch((error) => jobs.warn(error))
   return () => {
     if (isCounted) return reading
-    return history.record && !skipWhileRunning ? within(jobs.clock, HISTORY_PATIENCE_MS, optional) : optional
+    return history.record && !skips.isOn ? within(jobs.clock, HISTORY_PATIENCE_MS, optional) : optional
   }
 }
 

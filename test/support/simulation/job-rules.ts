@@ -21,6 +21,8 @@ const VISIT_MS = 3 * MINUTE
 const SILENCE_MS = 25 * MINUTE
 /** What a replica needs to start a run: a dead holder's lease, and a few polls. */
 const START_MS = TTL_MS + 15 * SECOND
+/** A rerun that ends this close to the end of a window may have skipped its time. */
+const EXCUSE_MS = 30 * SECOND
 
 const between = (times: number[], from: number, to: number) => times.some((each) => each >= from && each <= to)
 
@@ -33,22 +35,24 @@ function timesOf({ periodMs, offsetMs }, from: number, to: number): number[] {
 function study(truth) {
   const { options, intended, lives, runs, outages, losses } = truth
   /** With `marginMs`, every replica's clock agrees. With its negative, some replica's may. */
-  const isInRun = (at: number, marginMs: number) =>
+  const isInRun = (at: number, marginMs: number, rerunUntil: number) =>
     options.skipWhileRunning &&
     [...runs, ...truth.triggered].some(
       ({ plannedAt, from, to, outcome }) =>
         plannedAt !== at &&
         from + marginMs < at &&
-        at < to - marginMs + (marginMs < 0 && outcome !== 'succeeded' ? DEATH_MS : 0),
+        (isRerun(plannedAt) ? rerunUntil : at) <
+          to - marginMs + (marginMs < 0 && outcome !== 'succeeded' ? DEATH_MS : 0),
     )
-  const plan = (calendar) => (at: number) => ({
-    at,
-    calendar,
-    mayBeSkipped: isInRun(at, -2 * SKEW_MS) && !runs.some(({ plannedAt }) => plannedAt === at),
-    mustBeSkipped: isInRun(at, 2 * SKEW_MS),
-    closes: at + Math.min(options.catchUpMs, calendar.periodMs),
-    runs: runs.filter(({ plannedAt }) => plannedAt === at),
-  })
+  const isRerun = (plannedAt: number) => truth.triggers.some((each) => each.isRerun && each.plannedAt === plannedAt)
+  const hasOneCalendar = lives.every(({ calendar }) => calendar === lives[0].calendar)
+  const plan = (calendar) => (at: number) => {
+    const closes = at + Math.min(options.catchUpMs, calendar.periodMs)
+    const own = runs.filter(({ plannedAt }) => plannedAt === at)
+    // A rerun skips only a time whose window it outlasts. Another expression may not know that it is a rerun.
+    const mayBeSkipped = isInRun(at, -2 * SKEW_MS, hasOneCalendar ? closes - EXCUSE_MS : at) && own.length === 0
+    return { at, calendar, mayBeSkipped, mustBeSkipped: isInRun(at, 2 * SKEW_MS, closes), closes, runs: own }
+  }
   const isAnyKilled = (from: number, to: number) => lives.some((life) => life.to >= from && life.to <= to)
   const { idlePollMs = 0 } = options
   const wakeOf = (life, at: number) =>
@@ -56,6 +60,7 @@ function study(truth) {
   return {
     ...truth,
     plan,
+    isRerun,
     /** Within the skew of a change of schedule, a time may belong to either. */
     planned: intended.flatMap(({ from, calendar }, index) => {
       const next = intended[index + 1]
@@ -349,6 +354,26 @@ function* skips({ planned, calls, checks, wrongClocks, lives, isDisturbed, runs,
   }
 }
 
+/** A time that comes during a rerun starts after it, however it ends, if the time's window is still open. */
+function* reruns(world, tally) {
+  const { planned, runs, triggered, lives, outages, holds, pauses, neighbours, wrongClocks, losses } = world
+  if (wrongClocks.length + losses.length > 0 || lives.some(({ calendar }) => calendar !== lives[0].calendar)) return
+  for (const { at, calendar, closes, runs: own, mayBeSkipped } of planned) {
+    const rerun = triggered.find(({ plannedAt, from, to }) => world.isRerun(plannedAt) && from < at && at < to)
+    if (!rerun || mayBeSkipped) continue
+    const until = Math.max(rerun.to, at + SKEW_MS + world.jitterOf(calendar)) + START_MS
+    const others = [...runs, ...triggered].filter((run) => run !== rerun && !own.includes(run))
+    const isClear =
+      until < Math.min(closes - SKEW_MS, world.to) &&
+      lives.some((life) => life.from < at - MINUTE && life.to > until) &&
+      !overlaps([...others, ...outages, ...holds, ...pauses, ...neighbours], at - DEATH_MS - SKEW_MS, until) &&
+      !world.faults.includes('kill at a request')
+    if (!isClear) continue
+    tally.reruns++
+    if (!(own[0]?.from < until)) yield `swallowed: ${time(at)} did not start after the rerun`
+  }
+}
+
 /** No replica runs more jobs than its limit allows. Work that has lost its lease no longer counts. */
 function* overruns({ runs, triggered, neighbours }) {
   for (const { life, from, to, lostAt = to } of neighbours)
@@ -369,6 +394,7 @@ export const newTally = () => ({
   deliveries: 0,
   recoveries: 0,
   skips: 0,
+  reruns: 0,
 })
 
 /**
@@ -387,6 +413,7 @@ export async function checkJob(seed: number, tally = newTally(), under = undefin
     stalls,
     overruns,
     skips,
+    reruns,
     alertRules,
     deliveryRules,
     successRules,

@@ -89,6 +89,7 @@ export async function playJob(seed: number, { code = undefined, explain = curren
   if (takes('skip', seed % 5 === 4)) {
     Object.assign(options, { skipWhileRunning: true, maxHoldMs: pick([12, 25, 25]) * MINUTE })
     endings.push('slow', 'slow', 'slow')
+    if (takes('rerun', seed % 10 === 9)) operations.push('rerun', 'rerun', ...(only ? [] : ['run now']))
   }
   const failureRate = pick(recovers || options.skipWhileRunning ? [0.5, 1] : [0.2, 0.5, 1])
   const truth = {
@@ -276,8 +277,16 @@ export async function playJob(seed: number, { code = undefined, explain = curren
     async backfill() {
       for (let count = 0; count < 3; count++) await inject.trigger()
     },
-    async trigger() {
-      const entry = { from: now(), plannedAt: truth.from + 1 + truth.triggers.length, hasReturned: false }
+    /** Each is for another planned time, from before this history. */
+    rerun() {
+      const { periodMs, offsetMs } = intended()
+      const periods = Math.floor(truth.from / periodMs) - 2 - truth.triggers.length
+      const plannedAt = periods * periodMs + offsetMs
+      return truth.triggers.some((each) => each.plannedAt === plannedAt) || inject.trigger(plannedAt, true)
+    },
+    'run now': () => inject.trigger(Math.floor(now())),
+    async trigger(plannedAt = truth.from + 1 + truth.triggers.length, isRerun = false) {
+      const entry = { from: now(), plannedAt, isRerun, hasReturned: false }
       truth.triggers.push(entry)
       await operator
         .triggerJob('job', { plannedAt: new Date(entry.plannedAt) })

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { StoreError } from '../../../src/index.js'
-import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+import { createFleet, DAY, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const FIRST = Date.parse('2030-01-01T00:05Z')
 const minutesOf = (fleet) => fleet.starts.map(({ plannedAt }) => (plannedAt - FIRST) / MINUTE)
@@ -19,6 +19,9 @@ function setUp(options, firstRun, skews = [0, -SECOND]) {
   return { fleet, alerts, start }
 }
 const slow = (self) => self.sleep(17 * MINUTE)
+const NIGHT = { cron: '5 0 * * *' }
+const rerun = (fleet, plannedAt = FIRST - DAY) =>
+  fleet.env.runUntil(fleet.replica().leases.triggerJob('job', { plannedAt: new Date(plannedAt) }))
 
 test('times during a run are neither missed nor caught up, and the job is never unhealthy', async () => {
   for (const skews of [[0], [0, -SECOND]])
@@ -58,6 +61,14 @@ test('a run that hangs is reported at maxHoldMs, and the later times run', async
   const { fleet, alerts } = setUp({ maxHoldMs: 12 * MINUTE }, () => new Promise(() => {}))
   await fleet.until(FIRST + 21 * MINUTE)
   assert.deepEqual([minutesOf(fleet), alerts], [[0, 15, 20], ['lost 0']])
+})
+
+test('a time stays skipped if a trigger starts right after the run that hung', async () => {
+  const { fleet } = setUp({ maxHoldMs: 12 * MINUTE }, () => new Promise(() => {}), [0])
+  await fleet.until(FIRST + 9 * MINUTE)
+  await rerun(fleet)
+  await fleet.until(FIRST + 16 * MINUTE)
+  assert.deepEqual(minutesOf(fleet), [0, -1440, 15])
 })
 
 test('the skips end with the lease of a run that dies', async () => {
@@ -119,18 +130,82 @@ test('a time that comes while a run is starting on a distant store is skipped to
   )
 })
 
-test('a triggered run causes skips, but another holder of the key causes misses', async () => {
+test('a run that is triggered for now causes skips, but another holder of the key causes misses', async () => {
   const { fleet, alerts } = setUp({}, (self) => self.sleep(7 * MINUTE))
   const { leases } = fleet.replica()
   await fleet.until(FIRST - 30 * SECOND)
-  await fleet.env.runUntil(leases.triggerJob('job', { plannedAt: new Date(FIRST - HOUR) }))
+  await fleet.env.runUntil(leases.triggerJob('job'))
   await fleet.until(FIRST + 11 * MINUTE)
   const lease = await fleet.env.runUntil(leases.acquire('job'))
   await fleet.until(FIRST + 21 * MINUTE)
   await fleet.env.runUntil(lease.release())
   await fleet.until(FIRST + 22 * MINUTE)
-  assert.deepEqual([minutesOf(fleet), alerts], [[-60, 10, 20], ['missed 15']])
+  assert.deepEqual([minutesOf(fleet), alerts], [[-0.5, 10, 20], ['missed 15']])
   assert.doesNotMatch(fleet.messages.join(), /skipWhileRunning/)
+})
+
+/** Asserts that the job has no problem at any moment, including just after each planned time. */
+async function watchUntil(fleet, end: number) {
+  for (let at = FIRST + 1; at < end; at += MINUTE) {
+    await fleet.until(at)
+    const { problem, isLate } = await fleet.history()
+    assert.deepEqual([problem, isLate], [undefined, undefined], `at ${(at - FIRST) / MINUTE}`)
+  }
+}
+
+test('after a rerun, the latest time that came due starts if its window is open, and the others are skipped', async () => {
+  for (const skews of [[0], [0, -SECOND, 10 * SECOND]])
+    for (const [options, plannedAt, expected] of [
+      [NIGHT, FIRST - DAY, [0]],
+      [{ ...NIGHT, retries: 2 }, FIRST - DAY, [0]],
+      // The operator has named only the date.
+      [NIGHT, Date.parse('2029-12-31'), [0]],
+      [{ ...NIGHT, catchUpMs: 10 * MINUTE }, FIRST - DAY, []],
+      [{}, FIRST - HOUR, [15, 20]],
+      [{ catchUpMs: 10 * SECOND }, FIRST - HOUR, [20]],
+      // A trigger for the time itself takes its place.
+      [NIGHT, FIRST, []],
+    ]) {
+      const { fleet, alerts } = setUp(options, slow, skews)
+      await fleet.until(FIRST - 40 * SECOND)
+      await rerun(fleet, plannedAt)
+      await watchUntil(fleet, FIRST + 24 * MINUTE)
+      assert.deepEqual([minutesOf(fleet).slice(1), alerts, fleet.warnings], [expected, [], []], JSON.stringify(options))
+    }
+})
+
+test('a time of the previous expression is a rerun too', async () => {
+  const fleet = createFleet('2029-12-31T11:59Z')
+  const replica = fleet.replica()
+  const old = replica.schedule({ cron: '0 12 * * *', onError() {} }, () => assert.fail())
+  await fleet.env.advance(2 * MINUTE)
+  await fleet.env.runUntil(old.stop())
+  await fleet.until(FIRST - 5 * MINUTE)
+  replica.schedule({ ...NIGHT, skipWhileRunning: true, maxHoldMs: HOUR }, () => slow(replica))
+  await fleet.env.advance(MINUTE)
+  await rerun(fleet, Date.parse('2029-12-31T12:00Z'))
+  await fleet.until(FIRST + 20 * MINUTE)
+  assert.deepEqual(fleet.started(), ['2029-12-31T12:00', '2029-12-31T12:00', '2030-01-01T00:05'])
+})
+
+test('the time starts elsewhere, or is missed, if the replica of the rerun crashes or stops', async () => {
+  const crash = (self) => slow(self).then(self.kill)
+  const close = (self) => self.leases.close({ drainMs: HOUR }) && slow(self)
+  for (const [firstRun, joinsAt, expected, reported] of [
+    [crash, 1, [0], ['unknown -1440']],
+    [crash, 30, [0], ['unknown -1440']],
+    [crash, 70, [], ['missed 0', 'unknown -1440']],
+    [close, 1, [0], []],
+    [close, 70, [], ['missed 0']],
+  ]) {
+    const { fleet, alerts, start } = setUp(NIGHT, firstRun, [0])
+    await fleet.until(FIRST - 40 * SECOND)
+    await rerun(fleet)
+    await fleet.until(FIRST + joinsAt * MINUTE)
+    start()
+    await fleet.until(FIRST + 75 * MINUTE)
+    assert.deepEqual([minutesOf(fleet).slice(1), alerts.sort()], [expected, reported], `${firstRun.name} ${joinsAt}`)
+  }
 })
 
 test('times are skipped while the history cannot be written', async () => {

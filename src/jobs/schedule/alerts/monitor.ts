@@ -7,7 +7,7 @@ import type { JobRun } from '../../history/status.js'
 import { Alarm } from '../../tasks.js'
 import type { ScheduleContext } from '../context.js'
 import type { PlannedTime } from '../planned-time.js'
-import { isExcused, MISS_DELAY_MS, windowEnd } from '../schedule.js'
+import { MISS_DELAY_MS, windowEnd } from '../schedule.js'
 import { Expiries } from './expiries.js'
 import { alertOf, type FailureId, idOf, type JobAlert } from './failure.js'
 import { Outage } from './outage.js'
@@ -112,11 +112,11 @@ export class AlertMonitor {
 
   /** Reports the times that a failing store kept from starting here. Another replica may have run them. */
   historyFailed(): void {
-    const { key, registrar } = this.#context
+    const { key, registrar, skips } = this.#context
     for (const time of this.#times.values()) {
       if (!time.error || time.state !== 'due' || !this.#isClosed(time.at)) continue
       time.finish('unreachable')
-      if (!this.#isExcused(time.at) && !registrar.isPassed(time.at)) this.#outage.add(time.at, time.error)
+      if (!skips.excuses(time.at) && !registrar.isPassed(time.at)) this.#outage.add(time.at, time.error)
     }
     const alert = this.#outage.takeAlert(key)
     // What the history later shows about these times is reported as usual.
@@ -217,9 +217,10 @@ export class AlertMonitor {
 
   /** Without a preceding `check`, only what this process saw happen can be due. */
   async #report(check?: Check): Promise<void> {
-    const { jobs, stopped } = this.#context
+    const { jobs, skips, stopped } = this.#context
     for (const [id, { alert }] of this.#suspects) {
-      const isNoMiss = alert.outcome === 'missed' && !alert.triggered && this.#isExcused(+alert.plannedAt)
+      // A status shows a time as missed until the registration has moved past its pause or skip.
+      const isNoMiss = alert.outcome === 'missed' && !alert.triggered && skips.excuses(+alert.plannedAt)
       const isRerun = !this.#isLast(alert) && this.#times.get(+alert.plannedAt)?.state === 'rerun'
       if (isNoMiss || isRerun || this.#reporter.has(id)) this.#suspects.delete(id)
     }
@@ -254,15 +255,6 @@ export class AlertMonitor {
   #isGivenUp(plannedAt: number): boolean {
     const time = this.#times.get(plannedAt)
     return this.#isClosed(plannedAt) || (time?.ending !== undefined && time.attempts <= this.#context.retries)
-  }
-
-  /** A status shows a time as missed until the registration has moved past its pause or skip. */
-  #isExcused(plannedAt: number): boolean {
-    const { history, registrar } = this.#context
-    const isRecorded = history.record?.runs.some(({ slot, outcome }) => slot === plannedAt && outcome === 'missed')
-    return (
-      isExcused(this.#context, plannedAt) || (!isRecorded && registrar.misses.ownRuns.skips(plannedAt, history.record))
-    )
   }
 
   #isClosed(plannedAt: number): boolean {
