@@ -228,12 +228,13 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     cron('skips', 'isCertain ? endedAt', 'true ? endedAt'),
     14,
   ],
-  ['swallowed', 'a rerun skips like any run', ['skip', 'rerun'], cron('skips', 'at >= time', 'true')],
+  ['swallowed', 'a rerun skips like any run', ['skip', 'rerun'], cron('skips', 'at >= time', 'true'), 2],
   [
     'missed in a run',
     'a time whose window a rerun outlasts is a miss',
     ['skip', 'rerun'],
     cron('skips', ' - EXCUSE_AHEAD_MS', ' + Infinity'),
+    3,
   ],
   [
     'stalled',
@@ -256,9 +257,9 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     }
     const { module, end } = await mutate([edit].flat())
     t.after(end)
-    symlinkSync(new URL('../../../node_modules', import.meta.url), new URL('../../node_modules', module))
+    symlinkSync(new URL('../../../node_modules', import.meta.url), new URL('../../../node_modules', module))
     const load = (path: string) => import(new URL(path, module).href)
-    const code = { ...(await load('../index.js')), ...(await load('../jobs/schedule/index.js')) }
+    const code = { ...(await load('../../index.js')), ...(await load('../../jobs/schedule/index.js')) }
     await assertCaught(t, rule, only, { code }, firstSeed)
   })
 
