@@ -11,6 +11,7 @@ import { eventually } from '../cli/fixture.js'
 import { consumerTool } from '../host/packaging.js'
 import { establishedPostgres } from '../servers/postgres.js'
 import { redisServer } from '../servers/redis.js'
+import { until } from '../waiting/until.js'
 
 const EVERY_SECOND = '* * * * * *'
 const PACKAGES = '@nestjs/common @nestjs/core @nestjs/schedule holdfast holdfast/memory holdfast/nestjs'.split(' ')
@@ -150,8 +151,8 @@ export function nestjsCases(project: string): void {
     const leases = app.get(nest.Leases)
     const hasEnded = (key, outcome) => async () =>
       (await leases.history(key))?.runs.some((run) => run.outcome === outcome)
-    await eventually('the generator has failed', hasEnded('generator', 'failed'))
-    await eventually('the other job has ended', hasEnded('observable', 'succeeded'))
+    await until('the generator has failed', hasEnded('generator', 'failed'))
+    await until('the other job has ended', hasEnded('observable', 'succeeded'))
     assert.equal(logged('warn', /"observable".*lastValueFrom/).length, 1)
     assert.equal(logged('warn', /"generator".*for await/).length, 1)
     assert.deepEqual(ran, [])
