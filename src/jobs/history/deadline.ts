@@ -81,7 +81,7 @@ function ownDeadline(registration: Registration, used: readonly number[]): Deadl
 }
 
 /** A start counts as late this long after it was possible. */
-const LATE_AFTER_MS = 60_000
+export const LATE_AFTER_MS = 60_000
 
 /** Returns when the start of the next time becomes late. Jitter, the job's own runs and a deploy postpone that. */
 export function lateAfter({ registration, due }: Deadline, runs: readonly StoredRun[]): number {

@@ -90,6 +90,8 @@ export interface Confirmation {
   readonly idlePollMs?: number | undefined
   /** The writer's option. It is absent with `maxRunningJobs`, and versions up to 0.5.0 do not store it. */
   readonly jitterMs?: number | undefined
+  /** Set if `next` has waited for a place on some replica: that time, and the replica's `maxRunningJobs`. */
+  readonly queued?: readonly [plannedAt: number, limit: number] | undefined
   /** Set if the writer reads a withdrawal before it starts a trigger, which 0.6.0 does not. */
   readonly withdraws?: 1
 }

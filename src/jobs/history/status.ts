@@ -18,7 +18,7 @@ import { wakeTimeOf } from '../idle-poll.js'
 import type { JobReplicas } from '../replicas/status.js'
 import { digest, type SlotRecord } from '../slot-record.js'
 import { confirmationOf, deadlineOf, isFromFuture, lateAfter, rivalOf } from './deadline.js'
-import { type StoredRun, shorten, slotId } from './format.js'
+import { type Confirmation, type StoredRun, shorten, slotId } from './format.js'
 import type { JobRun, RunOutcome } from './job-run.js'
 import { type HistoryRecord, MAX_RUNS, MAX_SKEW_MS, timeOf } from './record.js'
 
@@ -58,6 +58,11 @@ export interface JobStatus {
   readonly problem?: JobProblem
   /** Set if `nextRunAt` is not overdue yet, but over a minute later than jitter, limits and its own runs explain. */
   readonly isLate?: true
+  /**
+   * Set if `nextRunAt` is over a minute late, because a replica already runs as many jobs as its `maxRunningJobs` allows.
+   * `isLate` follows only after half of the catch-up window. Neither affects `state` or `problem`.
+   */
+  readonly waitsForPlace?: { readonly maxRunningJobs: number }
   /** The last ten, newest first. */
   readonly runs: readonly JobRun[]
   /** Set between a failed attempt and the next. */
@@ -191,12 +196,14 @@ export function statusOf(
 }
 
 function lateness(
-  { next, due = 0, lateAt = due }: ReturnType<typeof expectationOf>,
+  { next, due = 0, lateAt = due, queued }: ReturnType<typeof expectationOf>,
   runs: readonly JobRun[],
   wallMs: number,
-): Pick<JobStatus, 'isLate'> {
+): Pick<JobStatus, 'isLate' | 'waitsForPlace'> {
   const isWaiting = next !== undefined && wallMs <= due && !runs.some(({ outcome }) => outcome === 'running')
-  return isWaiting && wallMs > lateAt ? { isLate: true } : {}
+  if (!isWaiting) return {}
+  const isQueued = Array.isArray(queued) && queued[0] === next
+  return { ...(wallMs > lateAt && { isLate: true }), ...(isQueued && { waitsForPlace: { maxRunningJobs: queued[1] } }) }
 }
 
 /** Returns the stop and the retry that have yet to happen. */
@@ -273,12 +280,14 @@ function expectationOf(
   readonly next?: number | undefined
   readonly due?: number
   readonly lateAt?: number
+  readonly queued?: Confirmation['queued']
 } {
   const deadline = deadlineOf(record.schedules, slots, wallMs)
   if (deadline) {
-    const { cron, timeZone, next, laterDue } = deadline.registration
+    const { cron, timeZone, next, laterDue, confirmed } = deadline.registration
     const lateAt = lateAfter(deadline, record.runs)
-    return { schedule: { cron, timeZone }, lateAt, ...afterPauses(control, deadline, laterDue - next) }
+    const queued = confirmed?.queued
+    return { schedule: { cron, timeZone }, lateAt, queued, ...afterPauses(control, deadline, laterDue - next) }
   }
   const { everyMs, timeZone, overdueAfterMs, since = 0 } = record.plan ?? {}
   const schedule = everyMs === undefined ? undefined : { everyMs, ...(timeZone !== undefined && { timeZone }) }

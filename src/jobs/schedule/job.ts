@@ -9,6 +9,7 @@ import { LazyAbortController, onAbort } from '../../util/cancellation.js'
 import { shortFormOf, shortMessage } from '../../util/short-form.js'
 import * as check from '../../util/validate.js'
 import { type StoredTrigger, triggerSlot } from '../control/format.js'
+import { LATE_AFTER_MS } from '../history/deadline.js'
 import { shorten } from '../history/format.js'
 import type { HistoryRecord } from '../history/record.js'
 import { sleepsWhenIdle } from '../idle-poll.js'
@@ -231,7 +232,17 @@ export class ScheduledJob implements AsyncDisposable {
     })
     const error = waitMs > 0 && isOpen && this.#queue.obstacle
     if (error) registrar.misses.obstacles.set(time.at, { error })
-    return Math.min(waitMs, calendar.next(wallMs) - wallMs)
+    const untilLateMs = waitMs > 0 && isOpen ? this.#reportIfLate(time, wallMs) : Number.POSITIVE_INFINITY
+    return Math.min(waitMs, untilLateMs, calendar.next(wallMs) - wallMs)
+  }
+
+  /** Has the history say so if a time is late for lack of a place. Returns how soon to call this again. */
+  #reportIfLate(time: PlannedTime, wallMs: number): number {
+    const untilLateMs = time.opensAt + LATE_AFTER_MS - wallMs
+    if (untilLateMs > 0) return untilLateMs
+    const limit = time.state === 'due' && this.#queue.reachedLimit
+    if (limit && this.#context.registrar.noteQueued(time.at, limit)) this.#upkeep.request()
+    return Number.POSITIVE_INFINITY
   }
 
   #isOpen(time: PlannedTime, wallMs: number): boolean {

@@ -32,6 +32,8 @@ export class Registrar {
   /** Where to resume if the registration is cleared or lost. */
   #cursor: number
   #wasCurrent = false
+  /** The latest time that is late here for lack of a place among the running jobs. */
+  #queued: Confirmation['queued']
 
   constructor(schedule: Schedule, view: HistoryView, poller: HistoryPoller, skips: Skips) {
     const { jobs, key, idlePollMs } = schedule
@@ -127,6 +129,13 @@ export class Registrar {
     return time > windowEnd(this.#schedule, latest) ? latest : latest - 1
   }
 
+  /** Call this when a time is late because of `maxRunningJobs`. Returns whether that is new. */
+  noteQueued(time: number, limit: number): boolean {
+    if (this.#queued?.[0] === time) return false
+    this.#queued = [time, limit]
+    return true
+  }
+
   /** Returns whether a write that accounts for the times up to `upTo` could record a miss. */
   mayMiss(record: HistoryRecord, upTo: number): boolean {
     const { calendar } = this.#schedule
@@ -146,6 +155,7 @@ export class Registrar {
     const isLeftBehind = ({ registration }: Predecessor) => wallMs > registration.due + MISS_DELAY_MS
     if (predecessorsOf(record, calendar, own.since, wallMs).some(isLeftBehind)) return true
     const next = calendar.next(this.#cursor)
+    if (this.#queued?.[0] === next && own.confirmed?.queued?.[0] !== next) return true
     const hasNewWindow = own.due !== windowEnd(this.#schedule, next) && own.order < this.#createdAt
     return next <= upTo || next !== own.next || hasNewWindow
   }
@@ -175,7 +185,8 @@ export class Registrar {
     if (started !== undefined) through = Math.max(through ?? started, started)
     const next = calendar.next(through ?? since)
     const deadlines = { next, due: windowEnd(schedule, next), laterDue: windowEnd(schedule, calendar.next(next)) }
-    const confirmed = this.#confirm(own?.confirmed, wallMs, deadlines.due)
+    const queued = [this.#queued, own?.confirmed?.queued].find((each) => each?.[0] === next)
+    const confirmed = { ...this.#confirm(own?.confirmed, wallMs, deadlines.due), ...(queued && { queued }) }
     const { cron, timeZone } = calendar
     record.register({ cron, timeZone, since, through, ...deadlines, confirmed }, wallMs)
   }

@@ -64,6 +64,11 @@ export class StartQueue {
     return this.#hasRoom ? undefined : `limit on starting jobs: ${MAX_STARTING}`
   }
 
+  /** `maxRunningJobs`, if it has been reached. */
+  get reachedLimit(): number | undefined {
+    return this.#isAtRunningLimit ? this.#maxRunning : undefined
+  }
+
   get #isAtRunningLimit(): boolean {
     return this.#starting.size + this.#running.size >= this.#maxRunning
   }

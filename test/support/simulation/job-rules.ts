@@ -375,7 +375,10 @@ function* reruns(world, tally) {
 }
 
 /** No replica runs more jobs than its limit allows. Work that has lost its lease no longer counts. */
-function* overruns({ runs, triggered, neighbours }) {
+function* overruns({ runs, triggered, neighbours, checks, wrongClocks }) {
+  for (const { at, job } of checks)
+    if (job?.waitsForPlace && wrongClocks.length === 0 && !overlaps(neighbours, +job.nextRunAt, at))
+      yield `untrue: at ${time(at)}, the job is said to wait for a place`
   for (const { life, from, to, lostAt = to } of neighbours)
     if ([...runs, ...triggered].some((run) => run.life === life && overlaps([run], from, Math.min(to, lostAt))))
       yield `over the limit: ${life.name}, after ${time(from)}`

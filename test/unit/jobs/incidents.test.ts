@@ -59,6 +59,37 @@ test('a job that waits for maxRunningJobs is late only after half of its window'
   assert.deepEqual([await lateAt(30 * MINUTE), await lateAt(32 * MINUTE)], [0, 1])
 })
 
+test('hung jobs fill maxRunningJobs, and the status of another says so until it starts or is missed', async () => {
+  for (const [hangsMs, after] of [
+    [26 * MINUTE, 'ok'],
+    [2 * HOUR, 'overdue'],
+  ]) {
+    const fleet = createFleet(START)
+    const replica = fleet.replica({ maxRunningJobs: 2 })
+    for (const key of ['a', 'b']) replica.schedule(DAILY, () => replica.sleep(hangsMs + MINUTE), key)
+    replica.schedule({ cron: '1 2 * * *' })
+    const statusAt = async (ms: number) => {
+      await fleet.until(+TWO + MINUTE + ms)
+      const { state, problem, waitsForPlace } = await fleet.history()
+      return [state, problem, waitsForPlace]
+    }
+    assert.deepEqual(await statusAt(55 * SECOND), ['new', undefined, undefined])
+    for (const ms of [65 * SECOND, 25 * MINUTE])
+      assert.deepEqual(await statusAt(ms), ['new', undefined, { maxRunningJobs: 2 }])
+    assert.deepEqual(await statusAt(61 * MINUTE), [after, after === 'ok' ? undefined : after, undefined])
+  }
+})
+
+test('a job that has run on another replica does not wait for a place', async () => {
+  const fleet = createFleet(START)
+  const full = fleet.replica({ maxRunningJobs: 1 })
+  full.schedule(DAILY, () => full.sleep(HOUR), 'hung')
+  for (const replica of [full, fleet.replica()]) replica.schedule({ cron: '1 2 * * *' })
+  await fleet.until(+TWO + 5 * MINUTE)
+  const { state, waitsForPlace } = await fleet.history()
+  assert.deepEqual([state, waitsForPlace], ['ok', undefined])
+})
+
 test('one of three replicas dies', async () => {
   const fleet = createFleet(START)
   const replicas = [fleet.replica(), fleet.replica(), fleet.replica()]
