@@ -4,6 +4,7 @@ import { describePause, explainReplicas } from '../../display/job-reasons.js'
 import { fullTime } from '../../display/wall-time.js'
 import type { LeaseError } from '../../errors.js'
 import { awaitRun, MAX_REASON_BYTES, type TriggerResult } from '../../jobs/control/operations.js'
+import type { JobTrigger } from '../../jobs/control/status.js'
 import { readStatus } from '../../jobs/queries.js'
 import { JOBS } from '../../jobs/shared.js'
 import type { Leases } from '../../leases.js'
@@ -69,14 +70,16 @@ export async function trigger(parsed: Parsed): Promise<number> {
 
 export async function stop(parsed: Parsed): Promise<number> {
   const key = parseKey(parsed)
-  const { json, label, waitMs } = readFlags(parsed, STOP_FLAGS)
+  const { json, label, waitMs, cancelTriggers } = readFlags(parsed, STOP_FLAGS)
   const target = resolveTarget(parsed)
-  const result = await withJob(target, key, label, (leases) => leases.stopJob(key, { waitMs }))
+  const result = await withJob(target, key, label, (leases) => leases.stopJob(key, { waitMs, cancelTriggers }))
   const name = JSON.stringify(key)
   const run = `the run of ${name} on ${result.run?.label ?? 'an unknown host'}`
   const [history, pause, revoke] = ['history', 'pause', 'revoke'].map((each) => suggestCommand(target, each, key))
   const hasNamedSlot = typeof result.run?.slot === 'string' && !result.run.trigger
   const sequel = hasNamedSlot ? 'if it had --retry, the next caller runs its slot again' : 'it is not retried'
+  const { triggers = [] } = result
+  const withdrawn = cancelTriggers ? triggers.filter((each) => each.withdrawn) : []
   const reports: Record<typeof result.outcome, [exitCode: number, message: string]> = {
     asked:
       waitMs === undefined
@@ -85,7 +88,10 @@ export async function stop(parsed: Parsed): Promise<number> {
     stopped: [EXIT.ok, `stopped ${run}; ${sequel}`],
     ended: [EXIT.ok, `${run} ended before it could be stopped; see ${history}`],
     'retry-cancelled': [EXIT.ok, `${name} is not running; cancelled its pending retry`],
-    'not-running': [EXIT.no, `${name} is not running (store: ${target.location}); to prevent later runs: ${pause}`],
+    'not-running': [
+      withdrawn.length > 0 ? EXIT.ok : EXIT.no,
+      `${name} is not running (store: ${target.location})${triggers.length > 0 ? '' : `; to prevent later runs: ${pause}`}`,
+    ],
     unsupported: [
       EXIT.no,
       `cannot stop ${run}, which has holdfast 0.4.0 or older, or has not recorded its start; ` +
@@ -95,10 +101,26 @@ export async function stop(parsed: Parsed): Promise<number> {
   const [exitCode, message] = reports[result.outcome]
   if (json) await printJson({ key, ...result })
   if (!json || exitCode !== EXIT.ok) say(message)
-  return exitCode
+  for (const each of triggers)
+    if (!json || !each.withdrawn || each.mayStillRun)
+      say(`the trigger by ${each.by} for ${fullTime(+each.plannedAt)} ${describeTrigger(each)}`)
+  if (triggers.some((each) => !each.withdrawn))
+    say(`to withdraw waiting triggers: ${suggestCommand(target, 'stop', key, '--cancel-triggers')}`)
+  return exitCode === EXIT.ok && withdrawn.some(({ mayStillRun }) => mayStillRun) ? EXIT.held : exitCode
 }
 
-function describeResult({ outcome, run, expiresAt }: TriggerResult): [exitCode: number, ending: string] {
+function describeTrigger({ withdrawn, mayStillRun, expiresAt }: JobTrigger): string {
+  const until = `until ${fullTime(+expiresAt)}`
+  if (!withdrawn) return `is still waiting, and can start ${until}`
+  if (!mayStillRun) return 'was withdrawn, and will not run'
+  return mayStillRun === 'starting'
+    ? 'was withdrawn, but may still run, because a host had begun to start it'
+    : `was withdrawn, but may still start ${until} on a host with holdfast 0.6.0 or older`
+}
+
+function describeResult(result: TriggerResult): [exitCode: number, ending: string] {
+  const { outcome, run, expiresAt } = result
+  if (result.withdrawn) return [result.mayStillRun ? EXIT.held : EXIT.no, describeTrigger(result)]
   const host = run?.label === undefined ? '' : ` on ${run.label}`
   const where = `${run?.error === undefined ? '' : ` (${run.error})`}${host}`
   const cause = 'no scheduler is running, or the key is held'

@@ -67,12 +67,13 @@ export const EXIT_CODES: readonly ExitCode[] = [
     code: `${EXIT.no}`,
     commands: ['trigger'],
     meaning:
-      'the job has no schedule, its hosts sleep too long or, with `--wait`, the run failed or the trigger expired',
+      'the job has no schedule, its hosts sleep too long or, with `--wait`, the run failed or the trigger expired or was withdrawn',
   },
   {
     code: `${EXIT.no}`,
     commands: ['stop'],
-    meaning: 'the job is not running, or its runner is older than 0.5.0 or has not recorded its start',
+    meaning:
+      'the job is not running and no trigger was withdrawn, or its runner is older than 0.5.0 or has not recorded its start',
   },
   { code: `${EXIT.no}`, commands: ['leader', 'show'], meaning: 'the key is not held' },
   {
@@ -108,7 +109,11 @@ export const EXIT_CODES: readonly ExitCode[] = [
     commands: ['trigger'],
     meaning: 'the run was still pending or running when `--wait` ended, or eight triggers are waiting already',
   },
-  { code: `${EXIT.held}`, commands: ['stop'], meaning: 'the run had not ended when `--wait` did' },
+  {
+    code: `${EXIT.held}`,
+    commands: ['stop'],
+    meaning: 'the run had not ended when `--wait` did, or a trigger that `--cancel-triggers` withdrew may still run',
+  },
   {
     code: `${EXIT.lost}`,
     commands: ['run', 'cron', 'elect', 'renew', 'release', 'tune'],

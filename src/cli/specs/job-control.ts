@@ -80,7 +80,7 @@ export const TRIGGER: CommandSpec = {
     'A running holdfast cron or schedule() starts the job within 15s, once the key is free, and even if the job is ' +
       'paused. The run is not retried and uses up no planned time. Its success clears a failure.',
     'The trigger expires if no host takes it within the catch-up window, plus an allowance for each trigger ' +
-      'ahead of it. Ending the wait does not withdraw it.',
+      'ahead of it. Ending the wait does not withdraw it, but holdfast stop --cancel-triggers does.',
     'With cron --idle-poll, the job starts when its hosts wake. A trigger that would expire first is refused.',
   ],
   examples: [
@@ -91,6 +91,7 @@ export const TRIGGER: CommandSpec = {
 
 export const STOP_FLAGS = {
   waitMs: { ...TRIGGER_FLAGS.waitMs, help: 'wait this long, or forever, for the run to end' },
+  cancelTriggers: { name: 'cancel-triggers', help: 'also withdraw the triggers that are waiting' },
   ...OPERATOR_FLAGS,
 } satisfies Flags
 
@@ -105,9 +106,11 @@ export const STOP: CommandSpec = {
       'The library aborts lease.signal instead. The key stays held until the work has ended.',
     'The run counts as failed. Later planned times still run, unless you pause the job. ' +
       'After holdfast run --slot NAME --retry, the slot stays free, so the next caller runs it again.',
+    'Triggers that are waiting are listed, and still run unless you withdraw them.',
   ],
   examples: [
     ['holdfast stop backup', 'ask for the run to end'],
     ['holdfast stop --wait 1m backup', 'also wait until it has'],
+    ['holdfast stop --cancel-triggers backup', 'undo a trigger, whether or not its run has started'],
   ],
 }

@@ -8,7 +8,7 @@ import type { Jobs } from '../jobs.js'
 import { readStatus } from '../queries.js'
 import { checkWait, findJob, type OperatorOptions, operatorOf, pollUntil, storedDespite } from './operations.js'
 import type { JobTrigger } from './status.js'
-import { withdrawTriggers } from './withdraw.js'
+import { START_WAIT_MS, withdrawTriggers } from './withdraw.js'
 
 /** The options of `stopJob()`. */
 export interface StopOptions extends OperatorOptions {
@@ -47,7 +47,12 @@ export async function stopJob(jobs: Jobs, key: string, options: StopOptions): Pr
   check.boolean('cancelTriggers', cancelTriggers)
   // The triggers go first, so that none starts when the run ends, and one that has just started is stopped.
   const withdrawn = cancelTriggers ? await withdrawTriggers(jobs, key) : []
-  const status = await readStatus(jobs, key)
+  const status = await pollUntil(jobs, jobs.clock.now() + (cancelTriggers ? START_WAIT_MS : 0), {
+    first: await readStatus(jobs, key),
+    read: (signal) => readStatus(jobs, key, 'none', signal),
+    isOpen: (each) => !!each?.runs.some(({ outcome, startedAt }) => outcome === 'running' && !startedAt),
+    stored: 'any waiting triggers are withdrawn',
+  })
   const others = status?.triggers?.filter(({ id }) => !withdrawn.some((each) => each.id === id)) ?? []
   const triggers = [...withdrawn, ...others].filter(
     ({ id }) => !status?.runs.some(({ trigger, startedAt }) => trigger?.id === id && startedAt),

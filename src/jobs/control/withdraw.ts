@@ -3,12 +3,12 @@ import { readWithdrawals } from '../history/current-status.js'
 import type { Jobs } from '../jobs.js'
 import { mayHaveOldReplica, readReplicaList } from '../replicas/status.js'
 import { DAY_MS } from '../slot-record.js'
-import { asWithdrawn, type Control, EXPIRY_DELAY_MS, triggerSlot } from './format.js'
+import { asWithdrawn, type Control, EXPIRY_DELAY_MS } from './format.js'
 import { announceQuietly, findJob, pollUntil } from './operations.js'
-import { type JobTrigger, toJobTrigger, waitingTriggers } from './status.js'
+import { type JobTrigger, waitingTriggers } from './status.js'
 
 /** How long to wait for a start that is under way, whose run can be stopped only once it is in the history. */
-const START_WAIT_MS = 3_000
+export const START_WAIT_MS = 3_000
 
 /** Resolves with the triggers that it has marked, except those that have started all the same. */
 export async function withdrawTriggers(jobs: Jobs, key: string): Promise<JobTrigger[]> {
@@ -29,13 +29,7 @@ export async function withdrawTriggers(jobs: Jobs, key: string): Promise<JobTrig
   })
   const [control] = await Promise.all([jobs.controls.peek(key), announceQuietly(jobs, key)])
   const marked = { ...control, triggers: control.triggers.filter(({ id }) => ids.has(id)) }
-  const read = async (): Promise<JobTrigger[]> => {
-    const [slots, history] = await Promise.all([jobs.peekSlots(key), jobs.peek(key)])
-    const unlisted = marked.triggers
-      .filter((each) => slots.has(triggerSlot(each)) && history.runsOf(triggerSlot(each)).length === 0)
-      .map((each) => ({ ...toJobTrigger(each), mayStillRun: 'starting' as const }))
-    return [...unlisted, ...(await readWithdrawals(jobs, key, marked, slots))]
-  }
+  const read = async () => readWithdrawals(jobs, key, marked, await jobs.peekSlots(key))
   return pollUntil(jobs, jobs.clock.now() + START_WAIT_MS, {
     first: await read(),
     read,

@@ -1,5 +1,6 @@
 /** Reads the replicas of a namespace, and finds those of a job. */
 import { confirmationOf } from '../history/deadline.js'
+import type { Confirmation } from '../history/format.js'
 import type { HistoryRecord } from '../history/record.js'
 import type { SideRecords } from '../side-records.js'
 import { DAY_MS } from '../slot-record.js'
@@ -40,6 +41,8 @@ export type ReplicaList = readonly {
 const MIN_BLOCK_READ = 8
 /** Allows for the clocks of two hosts. */
 const SKEW_MS = 1_000
+/** A new replica has reported within this time. */
+const FIRST_REPORT_MS = 5_000
 
 export const isPresent = ({ state }: Replica): boolean => state === 'alive' || state === 'asleep'
 
@@ -93,9 +96,12 @@ export function mayHaveOldReplica(all: ReplicaList, { key, schedules, runs }: Hi
   // Version 0.4.0 does not report, and the later ones not at once, so they show only in what they have written.
   const isListed = (at: number) =>
     old.some(({ replica, until }) => +replica.startedAt <= at + SKEW_MS && at <= until + SKEW_MS)
+  // Of the old versions, only 0.6.0 stores its jitter. If it had not stopped, it would be in the list by now.
+  const isUnlisted = ({ withdraws, at, by, jitterMs }: Confirmation) =>
+    !withdraws && (jitterMs === undefined ? by : at + FIRST_REPORT_MS) >= since && !isListed(at)
   const upSince = Math.min(...own.flatMap(({ replica }) => (isPresent(replica) ? +replica.startedAt : [])))
   return (
-    schedules.map(confirmationOf).some(({ withdraws, at, by }) => !withdraws && by >= since && !isListed(at)) ||
+    schedules.map(confirmationOf).some(isUnlisted) ||
     runs
       .filter(({ controlled }) => controlled)
       .some(({ stoppable, startedAt = 0 }, index) => !stoppable && (index === 0 || startedAt > upSince))

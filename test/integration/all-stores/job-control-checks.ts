@@ -45,7 +45,11 @@ export async function checkJobControl({ open, openReader, canList, replicaOption
   const timesAfter = (from: number) => starts.filter(({ time, triggered }) => !triggered && time > from)
   await until('the job runs', async () => starts.length > 0, WAIT_MS)
 
-  const stopping = Promise.all([checkStop(first, operator), checkSkips([first, second], operator)])
+  const stopping = Promise.all([
+    checkStop(first, operator),
+    checkSkips([first, second], operator),
+    checkWithdrawal([first, second], operator),
+  ])
   stopping.catch(() => {})
   state.failsNext = true
   const failures = () => alerts.filter(({ outcome }) => outcome === 'failed')
@@ -100,6 +104,27 @@ async function checkStop(runner, operator): Promise<void> {
   await assert.rejects(run(), /stopped by operator/)
   assert.equal((await stopped).outcome, 'stopped')
   assert.deepEqual(await runner.once('long', options, () => 'again'), { ran: true, value: 'again' })
+}
+
+/** A trigger that is withdrawn while the key is held never runs, although a later one does. */
+async function checkWithdrawal(replicas, operator): Promise<void> {
+  const [starts, alerts] = [[], []]
+  const options = { cron: '0 0 29 2 *', onAlert: (alert) => void alerts.push(alert) }
+  const jobs = replicas.map((leases) => schedule(leases, 'mail', options, (_lease, run) => starts.push(+run.plannedAt)))
+  await until('the job is registered', () => operator.history('mail'), WAIT_MS)
+  const waiting = await operator.run('mail', { waitMs: WAIT_MS }, async () => {
+    // The replicas share a clock, so both hear of this trigger at once.
+    const result = replicas[0].triggerJob('mail', { plannedAt: new Date(1), waitMs: WAIT_MS })
+    await until('a stop names the trigger', async () => (await operator.stopJob('mail')).triggers, WAIT_MS)
+    const { triggers } = await operator.stopJob('mail', { cancelTriggers: true })
+    assert.deepEqual([triggers.length, triggers[0].withdrawn, triggers[0].mayStillRun], [1, true, undefined])
+    return { result }
+  })
+  const later = await replicas[0].triggerJob('mail', { plannedAt: new Date(2), waitMs: WAIT_MS })
+  const { outcome, withdrawn } = await waiting.result
+  await Promise.all(jobs.map((job) => job.stop()))
+  assert.deepEqual([outcome, withdrawn, later.outcome, starts, alerts], ['expired', true, 'succeeded', [2], []])
+  await operator.clearHistory('mail')
 }
 
 /** The first run outlasts two planned times. The job is then cleared, which leaves nothing to list. */

@@ -65,6 +65,25 @@ describe('pause, resume and trigger', { concurrency: 2 }, () => {
     assert.equal((await leases.once('backup', { slot: 'b' }, () => {})).ran, true)
   })
 
+  isolatedTest('stop names waiting triggers, and --cancel-triggers withdraws them and ends a wait', async (cli) => {
+    await registerEarlier(cli, 'k')
+    const waiting = cli.run(['trigger', '--label', 'ana', '--wait', 'forever', 'k'])
+    await waitForStatus(cli, 'k', ({ triggers }) => triggers)
+    const [text, json] = await Promise.all([cli.run(['stop', 'k']), cli.run(['stop', '--json', 'k'])])
+    assert.match(text.stderr, /the trigger by ana for .* is still waiting.*\n.*holdfast stop .*--cancel-triggers/)
+    const { outcome, triggers } = JSON.parse(json.stdout)
+    assert.deepEqual(
+      [outcome, triggers.length, triggers[0].by, triggers[0].withdrawn],
+      ['not-running', 1, 'ana', undefined],
+    )
+
+    const cancelled = await cli.run(['stop', '--cancel-triggers', 'k'])
+    const [waited, again] = await Promise.all([waiting, cli.run(['stop', '--cancel-triggers', '--json', 'k'])])
+    for (const { stderr } of [cancelled, waited]) assert.match(stderr, /was withdrawn, and will not run/)
+    assert.deepEqual(JSON.parse(again.stdout), { key: 'k', outcome: 'not-running' })
+    assert.deepEqual(codes([text, json, cancelled, waited, again]), [1, 1, 0, 1, 1])
+  })
+
   isolatedTest('cron --idle-poll never runs its job, shows when it wakes, and refuses a trigger', async (cli) => {
     const { cron } = await registerEarlier(cli, 'k')
     const replica = cli.start(['cron', '--idle-poll', 'never', '--jitter', '1m', 'k', cron, '--', 'true'])

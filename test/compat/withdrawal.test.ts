@@ -1,0 +1,129 @@
+/** The race between the withdrawal of a trigger and its start, with replicas of each version. */
+import assert from 'node:assert/strict'
+import { EventEmitter, once } from 'node:events'
+import { test } from 'node:test'
+import { OPERATOR_API } from '../../src/jobs/operator-api.js'
+import { MINUTE, SECOND } from '../support/simulation/fleet.js'
+import { mixedFleet } from './mixed-fleet.js'
+import { current, releases, type Version } from './versions.js'
+
+const HOURLY = { cron: '@hourly', catchUpMs: MINUTE, onError() {} }
+const TIME = new Date('2030-01-01T01:00Z')
+
+/** The replicas have failed at `TIME`. The operator has the current version. */
+async function setUp(...versions: Version[]) {
+  const { fleet, upgrade } = await mixedFleet(current)
+  await fleet.until('2030-01-01T00:59:50Z')
+  const [replicas, alerts] = [[], []]
+  const options = { ...HOURLY, onAlert: (alert) => void (alert.triggered && alerts.push(alert)) }
+  async function add(version: Version) {
+    await upgrade(version)
+    const replica = fleet.replica({ hasSteadyWall: false })
+    const job = replica.schedule(options, (_lease, { triggered }) => triggered || Promise.reject(new RangeError()))
+    replicas.push(Object.assign(replica, { job }))
+    await upgrade(current)
+  }
+  for (const version of versions) await add(version)
+  const { leases } = fleet.replica({ label: 'operator' })
+  await fleet.until('2030-01-01T01:00:10Z')
+  fleet.starts.length = 0
+  const wait = (promise) => fleet.env.runUntil(promise)
+  const trigger = () => wait(leases.triggerJob('job', { plannedAt: TIME }))
+  const cancel = async () => (await wait(leases.stopJob('job', { cancelTriggers: true }))).triggers?.[0]
+  const rerun = () => wait(leases[OPERATOR_API].rerun('job', TIME, 'operator'))
+  return { fleet, upgrade, add, replicas, alerts, leases, wait, trigger, cancel, rerun }
+}
+
+/** Holds up the replicas at one of their requests after a trigger, withdraws it and asks for a rerun meanwhile. */
+async function race(versions: Version[], step: number): Promise<string> {
+  const { fleet, replicas, alerts, leases, wait, trigger, cancel, rerun } = await setUp(...versions)
+  const { id } = await trigger()
+  const events = new EventEmitter()
+  const [reached, resumed] = [once(events, 'reached'), once(events, 'resumed')]
+  let count = 0
+  fleet.intercept = ({ replica }) => {
+    if (!replicas.includes(replica) || count++ < step) return undefined
+    events.emit('reached')
+    return resumed
+  }
+  await wait(reached)
+  const withdrawn = await cancel()
+  const fate = withdrawn ? (withdrawn.mayStillRun ?? 'withdrawn') : 'started'
+  const where = `step ${step}: ${fate}`
+  const listed = (await wait(leases.history('job'))).triggers
+  const obstacle = await rerun()
+  if (fate === 'withdrawn') assert.deepEqual([listed, obstacle], [undefined, undefined], where)
+  else assert.ok(obstacle, where)
+  events.emit('resumed')
+  // An impatient operator keeps trying, until after the trigger's expiry.
+  for (const seconds of [0.1, 0.2, 1, 5, 30, 45]) {
+    await fleet.env.advance(seconds * SECOND)
+    await rerun()
+  }
+  await fleet.env.advance(15 * SECOND)
+  assert.deepEqual(fleet.started(), ['2030-01-01T01:00'], where)
+  const hasRun = (await fleet.history()).runs.some((run) => run.trigger?.id === id)
+  if (fate === 'withdrawn') assert.deepEqual([hasRun, alerts], [false, []], where)
+  return fate
+}
+
+const OLD = releases('jobControl')
+
+for (const versions of [[current], [current, current], ...OLD.flatMap((old) => [[old], [old, current]])]) {
+  const names = versions.map(({ name }) => name).join(' and ')
+  test(`a time runs once after a withdrawal at any step of a start, and a rerun, on ${names}`, async () => {
+    const fates = []
+    // The last steps lie between the write of the slot and the work.
+    while (fates.filter((fate) => fate === 'started').length < 3) fates.push(await race(versions, fates.length))
+    // Only the current version announces a start, and it may be the other replica that wins.
+    const seen = [...new Set(fates)].filter((fate) => versions[0] === current || fate !== 'starting')
+    assert.deepEqual(seen, versions[0] === current ? ['withdrawn', 'starting', 'started'] : ['old-replica', 'started'])
+  })
+}
+
+for (const old of OLD) {
+  test(`a withdrawal outlasts the writes of ${old.name}, which neither runs it nor lists it as missed`, async () => {
+    const { fleet, upgrade, add, replicas, alerts, wait, trigger, cancel } = await setUp(current)
+    await wait(replicas[0].job.stop())
+    await trigger()
+    assert.deepEqual(Object.keys(await cancel()), ['id', 'by', 'plannedAt', 'expiresAt', 'withdrawn'])
+    await add(old)
+    const { leases } = replicas[1]
+    await wait(leases.pauseJob('job'))
+    await wait(leases.resumeJob('job'))
+    await wait(leases.triggerJob('job', { plannedAt: new Date('2029-12-31T20:00Z'), waitMs: MINUTE }))
+    await add(current)
+    await fleet.env.advance(5 * MINUTE)
+    assert.deepEqual([fleet.started(), alerts], [['2029-12-31T20:00'], []])
+    for (const reader of [current, old]) {
+      await upgrade(reader)
+      assert.deepEqual(await fleet.outcomes(), ['succeeded', 'failed'])
+    }
+  })
+
+  test(`${old.name} drops a trigger once it has read the withdrawal, and its rewrite keeps the doubt`, async () => {
+    const { fleet, replicas, leases, wait, trigger, cancel, rerun } = await setUp(old)
+    const lease = await wait(leases.acquire('job'))
+    await trigger()
+    await fleet.env.advance(6 * SECOND)
+    assert.equal((await cancel()).mayStillRun, 'old-replica')
+    await wait(replicas[0].leases.pauseJob('job'))
+    await fleet.env.advance(6 * SECOND)
+    await wait(lease.release())
+    assert.equal(await rerun(), 'queued')
+    await fleet.env.advance(2 * MINUTE)
+    assert.deepEqual([fleet.starts, await rerun()], [[], undefined])
+  })
+
+  test(`a withdrawal is final again once ${old.name} has been replaced`, async () => {
+    const { fleet, add, replicas, leases, wait, trigger, cancel } = await setUp(old)
+    await wait(replicas[0].job.stop())
+    await add(current)
+    // What an earlier version has written could be from 0.4.0, which does not report that it has stopped.
+    await fleet.env.advance(releases('storedJitter').includes(old) ? 5 * SECOND : 61 * MINUTE)
+    await wait(leases.acquire('job'))
+    await trigger()
+    const { withdrawn, mayStillRun } = await cancel()
+    assert.deepEqual([withdrawn, mayStillRun], [true, undefined])
+  })
+}
