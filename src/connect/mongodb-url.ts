@@ -36,7 +36,9 @@ const SECRET = /password$|^authMechanismProperties$|^proxyUsername$/i
 const FILE = /^tls\w+File$/i
 
 export function parseMongodbUrl(url: string, srv: boolean): MongodbDescription {
-  const { endpoints, credentials, path: database, parameters: given } = splitUrl(url, 27_017)
+  // The URLs of Azure Cosmos DB end in appName=@account@, and elsewhere an @ marks the end of a password.
+  const encoded = url.replace(/([?&]appName=)@([\w.-]+)@(?=&|$)/i, '$1%40$2%40')
+  const { endpoints, credentials, path: database, parameters: given } = splitUrl(encoded, 27_017)
   if (endpoints.length === 0) throw invalidUrl(url, 'missing host')
   if (srv && (endpoints.length > 1 || /^[^/]*\/\/[^/?]*:\d+(?:[/?]|$)/.test(url)))
     throw invalidUrl(url, 'mongodb+srv:// takes one host name and no port')

@@ -28,7 +28,7 @@ const HOST = /^(?:\[([0-9a-f:.]+)\]|([a-z0-9_](?:[a-z0-9_.-]*[a-z0-9_])?))(?::(\
 export function splitUrl(url: string, defaultPort: number): UrlParts {
   const match = AUTHORITY.exec(url)
   if (!match) {
-    const hint = 'in a user name or password, write @ as %40, / as %2F, : as %3A, ? as %3F, # as %23'
+    const hint = 'in a user name, password or parameter, write @ as %40, / as %2F, : as %3A, ? as %3F, # as %23'
     throw invalidUrl(url, `expected scheme://host:port/…; ${hint}`)
   }
   const [, userinfo, hosts = '', path = '', query = ''] = match

@@ -16,6 +16,16 @@ test('a URL survives formatting', () => {
     assert.equal(mongodbAdapter.format(parseStoreUrl(url)), url)
 })
 
+test("the appName in Azure's URLs needs no encoding", () => {
+  const url = (database: string) => `mongodb://shop:s3cret==@shop.invalid:10255/${database}?ssl=true&appName=@shop@`
+  const { credentials, driverParameters } = parseStoreUrl(url('app'))
+  assert.deepEqual([credentials.password, driverParameters.appName], ['s3cret==', '@shop@'])
+  assert.throws(
+    () => parseStoreUrl(url('')),
+    ({ message }) => /missing database/.test(message) && !/s3cret/.test(message),
+  )
+})
+
 test('a TLS file is found from any working directory', () => {
   assert.equal(parseStoreUrl('mongodb://a/app?tlsCAFile=ca.pem').driverParameters.tlsCAFile, `${process.cwd()}/ca.pem`)
 })
