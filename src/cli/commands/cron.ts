@@ -64,7 +64,10 @@ export const cron = (parsed: Parsed): Promise<number> =>
       if (!source) assertExecutable(parsed.command[0] ?? '')
       checkStoreDefault(parsed, session)
       for (const warning of listWarnings(list, wall())) session.warn(warning)
-      ScheduleGroup.of(session.leases[JOBS]).queue.hasLastChance = false
+      if (!session.request.quiet) noteStartupJobs(list)
+      const group = ScheduleGroup.of(session.leases[JOBS])
+      group.queue.hasLastChance = false
+      group.isCrontab = source !== undefined
       const hooks = new Hooks(session, scripts)
       const scheduler = new Scheduler({
         session,
@@ -93,10 +96,16 @@ async function dryRun(list: JobList, defaults: JobSettings, isStrict: boolean): 
   const wallMs = systemEnvironment().clock.wall()
   const warnings = listWarnings(list, wallMs, true)
   for (const warning of warnings) printWarning(warning)
+  noteStartupJobs(list)
   await print(formatDryRun([...(list.startupJobs ?? []), ...list.jobs], wallMs, defaults))
   if (!isStrict || warnings.length === 0) return EXIT.ok
   say('the dry run failed, because --strict allows no warning')
   return EXIT.no
+}
+
+/** This is no warning, because no edit could remove it, and so the file could never pass `--strict`. */
+function noteStartupJobs({ startupJobs = [] }: JobList): void {
+  if (startupJobs.length > 0) say('note: @reboot runs on each host whenever holdfast starts, not only after a boot')
 }
 
 function checkFileArguments({ positionals, command }: Parsed, timeZone: string | undefined): void {
@@ -111,7 +120,8 @@ function parseJob(parsed: Parsed, zone: string | undefined): JobList {
   if (positionals.length !== 2) throw usageError('--dry-run needs a key and a quoted cron expression, or --file FILE')
   if (CRON.lastPattern?.test(first) && !CRON.lastPattern.test(expression))
     throw usageError(`the key comes before the cron expression; usage: ${CRON.usage}`)
-  const { cron, timeZone } = asUsage(() => new Calendar(expression, zone, systemEnvironment().clock.wall()))
-  const hasZone = zone !== undefined || splitZone(expression).zone !== undefined
-  return { jobs: [{ key: parseKey(parsed), cron, timeZone: hasZone ? timeZone : undefined, command }], warnings: [] }
+  const { cron } = asUsage(() => new Calendar(expression, zone, systemEnvironment().clock.wall()))
+  // The calendar of an interval is in UTC, but the warning that it ignores a zone needs the given one.
+  const timeZone = zone ?? splitZone(expression).zone
+  return { jobs: [{ key: parseKey(parsed), cron, timeZone, command }], warnings: [] }
 }

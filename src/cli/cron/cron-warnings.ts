@@ -1,4 +1,5 @@
 /** Warns about the defaults that surprise someone who moves a job from a crontab. */
+import { warnOfAbbreviation } from '../../jobs/run/slot-plan.js'
 import { Calendar } from '../../jobs/schedule/calendar.js'
 import type { LeaseWarning } from '../../store.js'
 import { has, type Parsed } from '../parser/args.js'
@@ -17,14 +18,14 @@ export function checkStoreDefault(parsed: Parsed, { request, warn }: CommandSess
 
 /** A dry run also gets the warnings that a schedule would give itself. */
 export function listWarnings({ jobs, warnings }: JobList, wallMs: number, isDryRun = false): LeaseWarning[] {
-  const ambiguities = (isDryRun ? jobs : []).flatMap(
-    ({ cron, timeZone }) => Calendar.of(cron, timeZone, wallMs).describeAmbiguity(wallMs) ?? [],
-  )
-  return [
-    ...warnings.map((message) => warning('HOLDFAST_CRONTAB', message)),
-    ...zoneWarning(jobs, wallMs),
-    ...ambiguities.map((message) => warning('HOLDFAST_CRON_AMBIGUOUS', message)),
-  ]
+  const all = [...warnings.map((message) => warning('HOLDFAST_CRONTAB', message)), ...zoneWarning(jobs, wallMs)]
+  for (const { cron, timeZone, variables } of isDryRun ? jobs : []) {
+    const calendar = Calendar.of(cron, timeZone, wallMs)
+    const ambiguity = calendar.describeAmbiguity(wallMs, variables !== undefined)
+    if (ambiguity) all.push(warning('HOLDFAST_CRON_AMBIGUOUS', ambiguity))
+    warnOfAbbreviation(calendar.timeZone, (code, message) => all.push(warning(code, message)))
+  }
+  return all
 }
 
 function zoneWarning(jobs: readonly Job[], wallMs: number): LeaseWarning[] {

@@ -14,7 +14,7 @@ const SETTINGS = /^#[ \t]*holdfast:(.*)$/is
 const MISSPELT_SETTINGS = /^#\s*holdfast(?:\s*:\s*|\s+)([\w-]+=.*)$/is
 const NICKNAME = '@(?:reboot|yearly|annually|monthly|weekly|daily|midnight|hourly)'
 const DISABLED_JOB = new RegExp(String.raw`^#+[ \t]*(?:${NICKNAME}|(?:[\d*][\d*,/-]*[ \t]+){3}\S+[ \t]+\S+)[ \t]+\S`)
-const DISABLED_INTERVAL = /^#+[ \t]*@every[ \t]+\d\w*[ \t]+\S/i
+const DISABLED_INTERVAL = /^#+[ \t]*@every[ \t]+(?:pt?)?\d[\w.]*[ \t]+\S/i
 
 export type InvalidSettingAt = InvalidSetting & { readonly line: number }
 
@@ -23,6 +23,10 @@ export interface JobComments {
   readonly settings: JobSettings | undefined
   readonly invalid: readonly InvalidSettingAt[]
 }
+
+/** Whether the comments of a job choose its directory, or try to. */
+export const hasChdir = (settings: JobSettings | undefined, invalid: readonly InvalidSetting[] = []): boolean =>
+  settings?.directory !== undefined || invalid.some(({ isDirectory }) => isDirectory)
 
 /** A file gets one warning for each topic, which is by default the line with its message. */
 type Warn = (line: number, message: string, topic?: string) => void
@@ -38,6 +42,8 @@ export class PendingComments {
    * comments from the next job would change that job's key.
    */
   #intervalLine: number | undefined
+  /** The line of the last commented-out job that has taken a `chdir` since the last real job. */
+  #chdirTakenAt: number | undefined
 
   constructor(warn: Warn) {
     this.#warn = warn
@@ -50,7 +56,10 @@ export class PendingComments {
   /** Call this with every line. */
   read(text: string, line: number): void {
     // The name and settings of a job that is commented out must not pass to the next one.
-    if (DISABLED_JOB.test(text) && this.#hasComments) this.#disabled = { ...this.#clear(), line }
+    if (DISABLED_JOB.test(text) && this.#hasComments) {
+      this.#disabled = { ...this.#clear(), line }
+      if (hasChdir(this.#disabled.settings, this.#disabled.invalid)) this.#chdirTakenAt = line
+    }
     if (DISABLED_INTERVAL.test(text) && this.#hasComments) this.#intervalLine = line
     const settings = this.#parse(text, line)
     if (!settings) return
@@ -63,6 +72,8 @@ export class PendingComments {
     const intervalLine = this.#intervalLine ?? 0
     // A second name shows that the earlier comments belong to the commented-out job.
     if (this.#name && this.#name.line < intervalLine && this.#name.key !== key) {
+      if (this.#settings.some(({ values, invalid, line }) => line < intervalLine && hasChdir(values, invalid)))
+        this.#chdirTakenAt = intervalLine
       this.#settings = this.#settings.filter((settings) => settings.line > intervalLine)
       this.#intervalLine = undefined
     } else this.#dropName()
@@ -70,7 +81,7 @@ export class PendingComments {
   }
 
   /** Returns the comments of the job in this line. `hasMaxHold` tells whether a flag limits every job. */
-  take(line: number, hasMaxHold: boolean): JobComments {
+  take(line: number, hasMaxHold: boolean): JobComments & { readonly chdirTakenAt: number | undefined } {
     if (!hasMaxHold) this.#rejectUnlimitedSkip()
     if (this.#intervalLine !== undefined)
       this.#warn(
@@ -78,9 +89,10 @@ export class PendingComments {
         `this job gets the name or settings above the commented-out job in line ${this.#intervalLine}. ` +
           'Remove them, or move them below that line',
       )
-    const own = this.#clear()
+    const own = { ...this.#clear(), chdirTakenAt: this.#chdirTakenAt }
     this.#warnOfDisabled(own, line)
     this.#disabled = undefined
+    this.#chdirTakenAt = undefined
     return own
   }
 

@@ -8,7 +8,7 @@ import { systemEnvironment } from '../../runtime/environment.js'
 import { EXIT, UsageErrors, usageError } from '../exit.js'
 import { AT_STARTUP, type CrontabEntry, parseCrontab, type Variables } from './crontab.js'
 import type { Supervision } from './crontab-command.js'
-import type { InvalidSettingAt } from './crontab-comments.js'
+import { hasChdir, type InvalidSettingAt } from './crontab-comments.js'
 import type { Job, JobList } from './job.js'
 import { isDirectory } from './run-job.js'
 
@@ -35,6 +35,7 @@ export interface CrontabSource extends Supervision {
 type InvalidJobSetting = InvalidSettingAt & { readonly key: string }
 
 export interface LoadedCrontab extends JobList {
+  readonly entries: readonly CrontabEntry[]
   readonly invalidSettings: readonly InvalidJobSetting[]
   readonly hasFinalNewline: boolean
 }
@@ -46,7 +47,7 @@ export interface Reload {
   readonly isRequested: boolean
 }
 
-/** @throws CliError (exit 64) if the file cannot be read or has a wrong line, or a reload adds an invalid setting. */
+/** @throws CliError (exit 64) if the file cannot be read or has a wrong line, or a reload would harm a job. */
 export async function loadCrontab(source: CrontabSource, reload?: Reload): Promise<LoadedCrontab> {
   const { path, timeZone } = source
   const isReload = reload !== undefined
@@ -64,26 +65,38 @@ export async function loadCrontab(source: CrontabSource, reload?: Reload): Promi
     ...source,
     user: account.username,
     isUserName: (word, variables) => users.has(word) && !isProgram(word, variables),
+    isProgram,
     wallMs: systemEnvironment().clock.wall(),
   })
   const invalidSettings = entries.flatMap(({ key, invalidSettings = [] }) =>
     invalidSettings.map((setting) => ({ ...setting, key })),
   )
   const added = reload ? addedSettings(invalidSettings, entries, reload.previous) : []
-  if (added.length > 0)
-    throw new UsageErrors(
-      added.map(({ line, problem }) => `${path}, line ${line}: ${problem}. A reload cannot add an invalid setting`),
-    )
+  const refusals = [
+    ...added.map(({ line, problem }) => `line ${line}: ${problem}. A reload cannot add an invalid setting`),
+    ...(reload ? lostDirectories(entries, reload.previous.entries) : []),
+  ]
+  if (refusals.length > 0) throw new UsageErrors(refusals.map((refusal) => `${path}, ${refusal}`))
   const defaults = { SHELL: '/bin/sh', HOME: process.env.HOME ?? account.homedir, LOGNAME: account.username }
   const notes = entries.length > 0 ? [] : [`${path} has no jobs.`]
   if (source.isWatching && !hasFinalNewline)
     notes.push(`${path} has no final newline, so --watch cannot tell whether a new version is complete. Add one.`)
-  const toJob = ({ script, line, settings = {}, invalidSettings = [], ...entry }: CrontabEntry): Job => {
+  const toJob = ({
+    script,
+    line,
+    settings = {},
+    invalidSettings = [],
+    chdirTakenAt: _,
+    ...entry
+  }: CrontabEntry): Job => {
     const { directory, maxHoldMs, leftovers, ...schedule } = settings
     const given = invalidSettings.some((setting) => setting.isDirectory) ? null : (directory ?? source.directory)
     const cwd = given && resolve(source.directory ?? '', directory ?? '')
-    if (cwd && !isDirectory(cwd)) notes.push(`${path}, line ${line}: the job fails until its chdir directory exists.`)
-    const variables = { ...defaults, ...entry.variables }
+    const hint = /[,;](?:$|[\w-]+=)/.test(directory ?? '') ? ' Separate the settings with blanks, not commas.' : ''
+    if (cwd && !isDirectory(cwd))
+      notes.push(`${path}, line ${line}: the job fails until its chdir directory exists.${hint}`)
+    // Spreading hundreds of variables is many times slower.
+    const variables = Object.fromEntries([defaults, entry.variables].flatMap(Object.entries<string>))
     const shell = [variables.SHELL || defaults.SHELL, '-c', script]
     const command = cwd === null ? WITHOUT_DIRECTORY : [...(cwd ? [...IN_DIRECTORY, cwd] : []), ...shell]
     const overrides = { directory: cwd, maxHoldMs, leftovers, schedule }
@@ -94,9 +107,31 @@ export async function loadCrontab(source: CrontabSource, reload?: Reload): Promi
     jobs: jobs.filter(({ cron }) => cron !== AT_STARTUP),
     startupJobs: jobs.filter(({ cron }) => cron === AT_STARTUP),
     warnings: [...warnings, ...notes],
+    entries,
     invalidSettings,
     hasFinalNewline,
   }
+}
+
+/**
+ * Finds the jobs that may be the new version of a commented-out line, but lack its `chdir`. A job that already ran
+ * without one is not among them, so merely commenting out a job always reloads.
+ */
+function lostDirectories(entries: readonly CrontabEntry[], earlier: readonly CrontabEntry[]): string[] {
+  const lacksChdir = ({ settings, invalidSettings }: CrontabEntry) => !hasChdir(settings, invalidSettings)
+  const keys = new Set(entries.map(({ key }) => key))
+  const plain = earlier.filter(lacksChdir)
+  // A key changes when the job gets a name, or when another line with its command is commented out.
+  const isKnown = ({ key, cron, script }: CrontabEntry) =>
+    plain.some((each) => each.key === key || (!keys.has(each.key) && each.cron === cron && each.script === script))
+  return entries
+    .filter((entry) => entry.chdirTakenAt !== undefined && lacksChdir(entry) && !isKnown(entry))
+    .map(
+      ({ line, chdirTakenAt }) =>
+        `line ${line}: the commented-out job in line ${chdirTakenAt} takes the chdir above it, so this job would run ` +
+        `in another directory. If both are one job, move line ${chdirTakenAt} above its comments. ` +
+        'Otherwise give this job its own chdir, or begin the comment with that chdir with ##',
+    )
 }
 
 /** Renaming a job, or editing the command of an unnamed one, changes its key. A new key can thus replace an old one. */

@@ -29,6 +29,8 @@ export interface InvalidSetting {
   readonly problem: string
   /** Whether it seems to choose the job's directory, so that the job must not run in another. */
   readonly isDirectory: boolean
+  /** Whether it does so only with a word such as `cwd`, which any valid `chdir` of the job overrides. */
+  readonly isAlias?: boolean
 }
 
 export interface ParsedSettings {
@@ -39,6 +41,9 @@ export interface ParsedSettings {
 const SYNTAX = 'Write each setting as NAME=value, with quotes around a value that has blanks'
 export const NOT_SETTINGS = `this comment is ignored. ${SYNTAX}`
 export const WHY_MAX_HOLD = 'because a run that hangs would skip every later time without an alert'
+const COMMA = 'because of a comma or semicolon. Separate the settings with blanks alone'
+/** What other tools call `chdir`, at the start of a word or after a separator, with the character that follows. */
+const CHDIR_ALIAS = /(?:^["'(]?|[,;])-*(?:cwd|cd|dir|directory|workdir)([=:]|$)/i
 const ASSIGNMENT = /^([\w-]+)=(["']?)(.*)\2$/s
 
 /** Never throws, because any comment is valid in a crontab. Returns `undefined` for prose without a setting. */
@@ -48,14 +53,23 @@ export function parseSettings(text: string): ParsedSettings | undefined {
   // A sentence such as "never set retries=3" must not take effect. A misspelt skip-while-running is no sentence.
   if (first !== undefined && !/=|^skip[-_]?w/i.test(first) && !NAMES.includes(nameIn(first)))
     return ignoreSettings(text, NOT_SETTINGS)
-  return mergeSettings(groups.map(parseSetting))
+  return mergeSettings(groups.map(parseSetting).map(blameComma))
+}
+
+/** Corrects the reason of a setting that would be valid with blanks for its commas. */
+function blameComma(parsed: ParsedSettings): ParsedSettings {
+  const [setting] = parsed.invalid
+  if (!setting || !/[,;]/.test(setting.text)) return parsed
+  const parts = splitSettings(setting.text.replace(/[,;]/g, ' ')).map(parseSetting)
+  if (parts.length === 0 || parts.some(({ invalid }) => invalid.length > 0)) return parsed
+  return { values: {}, invalid: [{ ...setting, problem: `"${nameIn(setting.text)}" is ignored, ${COMMA}` }] }
 }
 
 /** For a comment that does not begin as it must. Returns `undefined` unless it seems to have settings. */
 export function ignoreSettings(text: string, problem: string): ParsedSettings | undefined {
   const words = splitSettings(text).flat()
   const hasSetting = words.some((word) => !word.startsWith('-') && assignedSetting(word) !== null)
-  return hasSetting || namesDirectory(words) ? ignoreWords(words, problem) : undefined
+  return hasSetting || namesDirectory(words) || namesAlias(words) ? ignoreWords(words, problem) : undefined
 }
 
 /** Later values override earlier ones, so a valid `chdir` also settles the doubt about those before it. */
@@ -66,7 +80,9 @@ export function mergeSettings<T extends InvalidSetting>(
   return {
     values: Object.assign({}, ...parts.map(({ values }) => values)),
     invalid: parts.flatMap(({ invalid }, index) =>
-      index < settledAt ? invalid.map((setting) => ({ ...setting, isDirectory: false })) : invalid,
+      invalid.map((setting) =>
+        index < settledAt || (settledAt >= 0 && setting.isAlias) ? { ...setting, isDirectory: false } : setting,
+      ),
     ),
   }
 }
@@ -100,7 +116,9 @@ function parseSetting(words: readonly string[]): ParsedSettings {
 }
 
 function ignoreWords(words: readonly string[], problem: string): ParsedSettings {
-  return { values: {}, invalid: [{ text: words.join(' '), problem, isDirectory: namesDirectory(words) }] }
+  const isChdir = namesDirectory(words)
+  const isAlias = !isChdir && namesAlias(words)
+  return { values: {}, invalid: [{ text: words.join(' '), problem, isDirectory: isChdir || isAlias, isAlias }] }
 }
 
 const nameIn = (word: string): string => /^-*([\w-]*)/.exec(word)?.[1]?.toLowerCase() ?? ''
@@ -123,6 +141,18 @@ function namesDirectory(words: readonly string[]): boolean {
     if (!/(?:^|[,;])-*chdir$/i.test(word)) return false
     const [next = '', ...rest] = words.slice(index + 1)
     return /^[=:"'.~$]|\//.test(next) || (!isInSentence && !['is', 'not'].includes(next) && rest.length <= 1)
+  })
+}
+
+/** Like {@link namesDirectory}, for `cwd=/srv` and `cd /srv`. These words are common, so a sentence never counts. */
+function namesAlias(words: readonly string[]): boolean {
+  const isSetting = (word: string) => word.includes('=') || word.startsWith('-')
+  return words.some((word, index) => {
+    const end = CHDIR_ALIAS.exec(word)?.[1]
+    if (end === undefined || (index > 0 && !isSetting(words[0] ?? ''))) return false
+    if (end === '=') return true
+    const hasValue = /^[="'.~$]|\//.test(words[index + 1] ?? '') || /:./.test(word)
+    return hasValue && (index === 0 || isSetting(words[index - 1] ?? '') || isSetting(word))
   })
 }
 

@@ -31,6 +31,8 @@ export interface CrontabEntry {
   readonly variables: Variables
   readonly settings?: JobSettings
   readonly invalidSettings?: readonly InvalidSettingAt[]
+  /** The line of a commented-out job that takes a `chdir` between the previous job and this one. */
+  readonly chdirTakenAt?: number
 }
 
 export interface Crontab {
@@ -47,18 +49,23 @@ export interface CrontabOptions extends Supervision {
   readonly user: string
   /** Whether the first word of a command is more likely a user than a program. */
   isUserName(word: string, variables: Variables): boolean
+  /** Whether the shell would find a program of this name on this host. */
+  isProgram?(word: string, variables: Variables): boolean
   readonly wallMs: number
 }
 
 const NAME = /^#[ \t]*name:(.*)$/s
 const VARIABLE = /^(["']?)([A-Za-z_][^\s="']*)\1[ \t]*=[ \t]*(.*)$/s
-const NAMED = '(?:sun|mon|tue|wed|thu|fri|sat|jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}'
+const NAMED = '(?:sun|mon|tue|wed|thu|fri|sat|jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,7}'
 const TIME_FIELD = new RegExp(`^(?:[\\d*?,/#+LW~-]|${NAMED}(?![a-z]))+$`, 'i')
-/** A single name, such as `mon`, could also be a program. */
+/** These forms are always a sixth field, even if a program has the name. */
 const SIXTH_FIELD = /^(?:[\d*?][\d*,/#L-]*|(?:sun|mon|tue|wed|thu|fri|sat)(?:[,-](?:sun|mon|tue|wed|thu|fri|sat))+)$/i
-const INTERVAL = /^(@every)[ \t]+(\d[\w.]*)(?:[ \t]+(.*))?$/is
+const INTERVAL = /^(@every)[ \t]+((?:pt?)?\d[\w.]*)(?:[ \t]+(.*))?$/is
 const SECOND_DURATION = /^(?=\d)(?:[\d.]+(?:ms|[smhd]|(?:sec|second|min|minute|hr|hour|day)s?))*\d*(?:\s|$)/i
-const WEEKDAY = /^(?:sun|mon|tue|wed|thu|fri|sat)$/i
+const DAY = '(?:(?:sun|mon|tues|wednes|thurs|fri|satur)day|sun|mon|tue|wed|thu|fri|sat)(?!\\d)'
+/** Every valid day of the week, and the invalid ones that resemble it, such as `FRI#6`. */
+const WEEKDAY_FIELD = new RegExp(`^\\+?(?:[\\d*?]|${DAY})(?:[\\d*?,/#L-]|${DAY})*$`, 'i')
+const SHORT_DAY = /^(?:sun|mon|tue|wed|thu|fri|sat)$/i
 
 const MAIL = 'holdfast sends no mail. Output goes to its own stdout and stderr; to be told of failures, pass'
 const VARIABLE_WARNINGS = new Map([
@@ -72,7 +79,10 @@ const VARIABLE_WARNINGS = new Map([
 export function parseCrontab(text: string, options: CrontabOptions): Crontab {
   const parser = new Parser(options)
   const errors: string[] = []
-  for (const [index, line] of text.split('\n').entries()) {
+  const lines = text.split('\n')
+  const excess = lines.flatMap((line, index) => (isJob(line.trim()) ? index + 1 : []))[MAX_JOBS]
+  if (excess) throw new UsageErrors([`${options.path}, line ${excess}: a file can have at most ${MAX_JOBS} jobs`])
+  for (const [index, line] of lines.entries()) {
     try {
       // This also removes a byte-order mark, and the CR of CRLF.
       parser.read(line.trim(), index + 1)
@@ -88,12 +98,15 @@ export function parseCrontab(text: string, options: CrontabOptions): Crontab {
   return parser.finish()
 }
 
+const isJob = (text: string): boolean => text !== '' && !text.startsWith('#') && !VARIABLE.test(text)
+
 class Parser {
   readonly #options: CrontabOptions
   readonly #entries = new Map<string, CrontabEntry>()
   /** By topic, so that a file gets each warning once. */
   readonly #warnings = new Map<string, string>()
-  #variables: Variables = {}
+  readonly #assigned = new Map<string, string>()
+  #snapshot: Variables | undefined
   readonly #comments = new PendingComments((line, message, topic = `${line} ${message}`) =>
     this.#warn(topic, line, message),
   )
@@ -101,6 +114,12 @@ class Parser {
 
   constructor(options: CrontabOptions) {
     this.#options = options
+  }
+
+  /** The jobs between two assignments share one object. */
+  get #variables(): Variables {
+    this.#snapshot ??= Object.fromEntries(this.#assigned)
+    return this.#snapshot
   }
 
   read(text: string, line: number): void {
@@ -135,14 +154,14 @@ class Parser {
     if (/[ \t]$/.test(value)) this.#warn('blank', line, "the value keeps its final blanks, which Debian's cron removes")
     if (name === 'PATH' && value.includes('$'))
       this.#warnOfLine(line, 'variables in PATH are not expanded, as in cron. Write out every directory')
-    if (name !== 'LOGNAME') this.#variables = { ...this.#variables, [name]: value }
+    if (name !== 'LOGNAME') this.#assigned.set(name, value)
+    this.#snapshot = undefined
   }
 
   #readJob(text: string, line: number): void {
-    if (this.#entries.size === MAX_JOBS) throw new Error(`a file can have at most ${MAX_JOBS} jobs`)
     const variables = this.#variables
     const timeZone = variables.CRON_TZ || undefined
-    const { name, settings, invalid } = this.#comments.take(line, this.#options.maxHoldMs !== undefined)
+    const { name, settings, invalid, chdirTakenAt } = this.#comments.take(line, this.#options.maxHoldMs !== undefined)
     const { cron, year, rest } = this.#readTimes(text, line)
     const command = this.#skipUser(rest, line, year !== '')
     const { script, input } = splitInput(command)
@@ -165,7 +184,8 @@ class Parser {
     if (variables.TZ && !variables.CRON_TZ && !isInterval(cron))
       this.#warn('TZ', line, 'TZ applies only to the command, as in cron. For the times, set CRON_TZ')
     const comments = { ...(settings && { settings }), ...(invalid.length > 0 && { invalidSettings: invalid }) }
-    this.#entries.set(key, { line, key, cron, timeZone, script, input, variables, ...comments })
+    const taken = chdirTakenAt !== undefined && { chdirTakenAt }
+    this.#entries.set(key, { line, key, cron, timeZone, script, input, variables, ...comments, ...taken })
   }
 
   #warnOfDerivedKey(key: string, twin: CrontabEntry | undefined, line: number): void {
@@ -188,7 +208,6 @@ class Parser {
           'Pass --max-hold, or give the job the setting max-hold or skip-while-running=false',
       )
     for (const message of commandWarnings(command, supervision, this.#variables.SHELL)) this.#warnOfLine(line, message)
-    if (isStartup) this.#warn('boot', line, '@reboot runs on each host whenever holdfast starts, not only after a boot')
     if (isStartup && Object.keys(settings ?? {}).some((setting) => setting !== 'directory'))
       this.#warnOfLine(line, 'of the settings, only chdir applies to @reboot')
   }
@@ -196,14 +215,12 @@ class Parser {
   /** Returns no expression for a date that does not exist. */
   #readTimes(text: string, line: number): { cron: string | undefined; year: string; rest: string } {
     const words = text.split(/[ \t]+/, 7)
-    const [first = '', , , , , sixth = ''] = words
+    const [first = ''] = words
     if (isInterval(first)) return this.#readInterval(text, line)
     const isNickname = /^@\S*\s*$/.test(first)
-    const fields = words.slice(0, isNickname ? 1 : SIXTH_FIELD.test(sixth) ? 6 : 5)
+    const fields = words.slice(0, isNickname ? 1 : this.#countFields(words))
     if (!isNickname && (fields.length < 5 || !fields.every((field) => TIME_FIELD.test(field))))
       throw new Error('expected five time fields and a command, as in "30 2 * * * backup", or NAME=value')
-    if (fields.length === 5 && words.length === 7 && WEEKDAY.test(sixth) && !this.#options.isSystem)
-      throw new Error(`"${sixth}" could be a sixth time field or a program. Write the day's number, or the path`)
     const rest = fields.reduce((rest, field) => rest.slice(field.length).trimStart(), text)
     const year = (fields.length === 6 && /^\*[ \t]+(?=[^%\s])/.exec(rest)?.[0]) || ''
     if (fields.length === 6 && year === '')
@@ -211,6 +228,20 @@ class Parser {
     if (fields.length === 6 && /^\d{4}[\d,/-]*\s/.test(rest))
       this.#warnOfLine(line, 'a seventh field can only be *, so this year is taken for the program')
     return { cron: first === AT_STARTUP ? first : this.#toCron(fields, line), year, rest: rest.slice(year.length) }
+  }
+
+  /** The sixth word is the day of the week if the line begins with the seconds, and otherwise a program or a user. */
+  #countFields(words: readonly string[]): 5 | 6 {
+    const { isSystem, user, isProgram } = this.#options
+    const [, , , fourth, , sixth = '', next] = words
+    if (SIXTH_FIELD.test(sixth)) return 6
+    const isPath = /^[a-z]+\//.test(sixth)
+    if (!WEEKDAY_FIELD.test(sixth) || isPath) return 5
+    if (isSystem ? sixth === user : !SHORT_DAY.test(sixth) && isProgram?.(sixth, this.#variables)) return 5
+    // Quartz writes ? for the day of the month. With five fields, it would be the month.
+    if (fourth === '?' || (isSystem && next === user) || !/^[a-z]+$/i.test(sixth)) return 6
+    if (isSystem || next === undefined) return 5
+    throw new Error(`"${sixth}" could be a sixth time field or a program. Write the day's number, or the path`)
   }
 
   #readInterval(text: string, line: number): { cron: string | undefined; year: string; rest: string } {
@@ -227,7 +258,7 @@ class Parser {
     try {
       const { cron } = new Calendar(text, undefined, this.#options.wallMs)
       // cron takes a list that begins with a star for a star, as it does a step.
-      const meaning = otherMeaning(cron.replace(/(?<= )\*,\S+/g, '*/1'))
+      const meaning = otherMeaning(cron.replace(/(?<= )\*,\S+/g, '*/1'), true)
       if (meaning) throw new Error(`"${cron}" is ambiguous. ${meaning}`)
       return cron
     } catch (error) {

@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { LeaseEvent } from '../../core/events.js'
 import { coreOf, releaseUnused } from '../../core/lease.js'
+import { displayText } from '../../display/text.js'
 import { fullTime } from '../../display/wall-time.js'
 import { AcquireTimeoutError } from '../../errors.js'
 import type { JobEvent } from '../../jobs/history/events.js'
@@ -198,7 +199,7 @@ export class ScheduledCommand {
     const { signals, request } = session
     const { plannedAt, attempt, triggered } = started
     this.isRunning = true
-    const prefix = prefixesOutput ? `[${job.key}] ` : undefined
+    const prefix = prefixesOutput ? `[${displayText(job.key)}] ` : undefined
     const capture = await (prefix || options.recordErrors ? OutputCapture.open(prefix) : hooks.captureOutput())
     await waitToSpawn()
     onSpawn()

@@ -3,6 +3,7 @@ import { isDate } from 'node:util/types'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { forAudience, optionMs, optionName } from '../../util/message-style.js'
 import * as check from '../../util/validate.js'
+import type { Warn } from '../../util/warnings.js'
 import { DAY_MS, DEFAULT_RETAIN_MS, MAX_RETAIN_MS, type Slot } from '../slot-record.js'
 
 /** Exactly one of `slot` and `everyMs` is required. */
@@ -111,6 +112,19 @@ export function dateFormatOf(timeZone: unknown): Intl.DateTimeFormat {
     const actual = check.describeValue(timeZone)
     throw new RangeError(`${optionName('timeZone')} must be an IANA name such as Europe/Berlin, but got ${actual}`)
   }
+}
+
+/** Names of three letters are abbreviations, apart from those of UTC and of three countries. */
+const ABBREVIATION = /^(?!UTC|UCT|GMT|PRC|ROC|ROK)[a-z]{3}$/i
+
+/** `Intl` takes a valid zone such as BST for Bangladesh. Refusing it would stop the jobs that work with JST. */
+export function warnOfAbbreviation(timeZone: string | undefined, warn: Warn): void {
+  if (timeZone === undefined || !ABBREVIATION.test(timeZone)) return
+  const message =
+    `The time zone "${timeZone}" is an abbreviation, which Node.js reads as ` +
+    `${dateFormatOf(timeZone).resolvedOptions().timeZone}. That may be another place than you mean, or have other ` +
+    'rules for daylight saving time. Name the zone by its city, as in Europe/London or America/New_York.'
+  warn('HOLDFAST_TIME_ZONE_AMBIGUOUS', message, timeZone)
 }
 
 /** Returns the UTC midnight of the date that the zone has at this time. */

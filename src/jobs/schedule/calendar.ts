@@ -4,7 +4,7 @@ import { BoundedMap } from '../../util/bounded-map.js'
 import { optionName } from '../../util/message-style.js'
 import * as check from '../../util/validate.js'
 import { dateFormatOf } from '../run/slot-plan.js'
-import { CRONER_OPTIONS, intervalMs, isInterval, otherMeaning, splitZone, toCronerPattern } from './expression.js'
+import { CRONER_OPTIONS, isInterval, otherMeaning, readInterval, splitZone, toCronerPattern } from './expression.js'
 
 /** Leaves room for several schedules in a history. */
 const MAX_EXPRESSION_BYTES = 200
@@ -45,12 +45,13 @@ export class Calendar {
     check.text('cron', cron, MAX_EXPRESSION_BYTES)
     const { cron: expression, zone } = splitZone(cron)
     if (timeZone !== undefined) dateFormatOf(timeZone)
-    this.cron = expression
     this.#givenZone = zone ?? (timeZone as string | undefined)
     // Replicas that name different zones for one interval still have the same schedule.
     this.timeZone = isInterval(expression) ? 'UTC' : (this.#givenZone ?? 'UTC')
     if (zone !== undefined) checkNamedZone(zone, timeZone)
-    this.#rule = isInterval(expression) ? intervalMs(expression) : newCroner(expression, this.timeZone)
+    const interval = isInterval(expression) ? readInterval(expression) : undefined
+    this.cron = interval?.cron ?? expression
+    this.#rule = interval?.everyMs ?? newCroner(expression, this.timeZone)
     if (this.next(wallMs) === Number.MAX_SAFE_INTEGER)
       throw new NoSuchDateError(`the cron expression "${this.cron}" never matches: its month has no such day of month`)
   }
@@ -76,9 +77,9 @@ export class Calendar {
   }
 
   /** Returns a warning with the next three times, if another scheduler would compute other ones. */
-  describeAmbiguity(wallMs: number): string | undefined {
+  describeAmbiguity(wallMs: number, isFromCrontab = false): string | undefined {
     if (typeof this.#rule === 'number') return this.#describeIgnoredZone(this.#rule, wallMs)
-    const meaning = otherMeaning(this.cron)
+    const meaning = otherMeaning(this.cron, isFromCrontab)
     if (meaning === undefined) return undefined
     const latest = this.latest(wallMs)
     if (this.#ambiguity?.latest === latest) return this.#ambiguity.text
@@ -93,7 +94,8 @@ export class Calendar {
 
   /** Whoever names a zone for several hours or days expects them to begin at its midnight. */
   #describeIgnoredZone(everyMs: number, wallMs: number): string | undefined {
-    if ((this.#givenZone ?? 'UTC') === 'UTC' || everyMs <= HOUR_MS || everyMs % HOUR_MS !== 0) return undefined
+    const isUtc = /^(?:Etc\/)?(?:UTC|GMT)$/i.test(this.#givenZone ?? 'UTC')
+    if (isUtc || everyMs <= HOUR_MS || everyMs % HOUR_MS !== 0) return undefined
     return (
       `The interval "${this.cron}" counts from 1970 in UTC, and ignores the zone ${this.#givenZone}. ` +
       `Its next time is ${new Date(this.next(wallMs)).toJSON()}. ` +

@@ -1,5 +1,6 @@
 /** Reads a cron expression, and rewrites it in the form for which Croner computes the intended times. */
 import { Cron, CronPattern } from 'croner'
+import { formatExactDuration, readDuration } from '../../util/duration-syntax.js'
 import { errorMessage } from '../../util/error-message.js'
 import { DAY_MS, MAX_RETAIN_MS } from '../slot-record.js'
 
@@ -61,8 +62,8 @@ export function toCronerPattern(cron: string): string {
 /** Says what to write instead of a form that only another scheduler accepts. */
 function adviceOnForeignForm(cron: string): string | undefined {
   if (cron === '@reboot') return 'it names no time. To keep one process running among several hosts, use elect'
-  const [, count, unit] = /^rate ?\((\d+) ([mhd])[a-z]+\)$/.exec(cron) ?? []
-  if (/^rate ?\(/.test(cron)) return `write an interval as "@every ${count ?? 5}${unit ?? 'm'}"`
+  const [, count, unit] = /^rate ?\(([1-9]\d*) (minute|hour|day)s?\)$/.exec(cron) ?? []
+  if (/^rate ?\(/.test(cron)) return `write an interval as "@every ${count ?? 5}${unit?.[0] ?? 'm'}"`
   if (cron.startsWith('cron(')) return `write it without "cron(" and ")". ${EVENT_BRIDGE}`
   if (/^(?:\S+ ){6}(?:\*|\d{4})[\d,/-]*$/.test(cron))
     return (
@@ -75,16 +76,22 @@ function adviceOnForeignForm(cron: string): string | undefined {
 export const isInterval = (cron: string): boolean => /^@every/i.test(cron)
 
 /**
- * Returns the length of an interval such as `@every 1h30m`.
+ * Returns the length of an interval such as `@every 1h30m`, and the text to store. Earlier releases read that text,
+ * and know only whole numbers of s, m, h and d. Text in that form is kept, because another would be a new schedule.
  * @throws {RangeError} if it is invalid.
  */
-export function intervalMs(cron: string): number {
-  const parts = /^ (?:\d+[smhd])+$/.test(cron.slice('@every'.length)) ? [...cron.matchAll(/(\d+)([smhd])/g)] : []
-  const ms = parts.reduce((sum, [, count, unit = '']) => sum + Number(count) * (UNIT_MS[unit] ?? 0), 0)
-  if (ms > 0 && ms <= MAX_INTERVAL_DAYS * DAY_MS) return ms
+export function readInterval(given: string): { cron: string; everyMs: number } {
+  const length = /^@every (.*)/i.exec(given)?.[1] ?? ''
+  const parts = /^(?:\d+[smhd])+$/.test(length) ? [...length.matchAll(/(\d+)([smhd])/g)] : undefined
+  const everyMs =
+    parts?.reduce((sum, [, count, unit = '']) => sum + Number(count) * (UNIT_MS[unit] ?? 0), 0) ??
+    readDuration(length) ??
+    0
+  if (everyMs > 0 && everyMs % 1_000 === 0 && everyMs <= MAX_INTERVAL_DAYS * DAY_MS)
+    return { cron: parts ? given : `@every ${formatExactDuration(everyMs)}`, everyMs }
   throw new RangeError(
-    `the interval ${JSON.stringify(cron)} is invalid: write whole numbers with the units s, m, h and d, ` +
-      `as in "@every 45m" or "@every 1h30m", for 1 second to ${MAX_INTERVAL_DAYS} days`,
+    `the interval ${JSON.stringify(given)} is invalid: write a duration with the units s, m, h, d or w, ` +
+      `as in "@every 45m" or "@every 1h30m". It must be whole seconds, from 1 second to ${MAX_INTERVAL_DAYS} days`,
   )
 }
 
@@ -109,8 +116,10 @@ const EVENT_BRIDGE =
 /** EventBridge requires `?` in one of its two day fields, which are the hour and the month here. */
 const isFromEventBridge = ([, , hour, , month]: readonly string[]): boolean => hour === '?' || month === '?'
 
+const REQUIRE_BOTH = 'To require both, put + before the day of the week, as in +MON'
+
 /** Explains how another scheduler reads a valid expression, if that gives other times. */
-export function otherMeaning(cron: string): string | undefined {
+export function otherMeaning(cron: string, isFromCrontab = false): string | undefined {
   const fields = fieldsOf(cron)
   const [, , , day = '*', , weekday = '*'] = fields
   const hasSeconds = cron.split(' ').length === 6
@@ -118,12 +127,15 @@ export function otherMeaning(cron: string): string | undefined {
   if (hasSeconds && day === '?' && /(?:^|[,-])\d/.test(weekday))
     return 'Weekdays count from Monday as 1 here, but from Sunday as 1 in Quartz. Write names, such as FRI'
   const days = [day, weekday]
-  if (days.some((field) => field.startsWith('*/')) && !days.some(isUnrestrictedOrRequired))
+  if (days.some(isUnrestrictedOrRequired)) return undefined
+  if (days.some((field) => field.startsWith('*/')))
     return (
       "A day must match either day field here, but both in Debian's cron, because one begins with a star. " +
-      'To require both, put + before the day of the week. To keep either, write the step with a range, as in 1-31/2'
+      `${REQUIRE_BOTH}. To keep either, write the step with a range, as in 1-31/2 or 0-6/2`
     )
-  return undefined
+  // Cron takes either field too, and a step over the whole range is how the advice above asks for that.
+  if (isFromCrontab || /^1-31\/\d+$/.test(day) || /^0-[67]\/\d+$/.test(weekday)) return undefined
+  return `A day must match either day field here, as in cron, but both in node-cron and Spring. ${REQUIRE_BOTH}`
 }
 
 /** Whether one day field lists all of its values, and so overrides the other, as in `0 0 1 * 0-6`. */

@@ -32,6 +32,8 @@ export interface Member {
 export class ScheduleGroup {
   readonly queue: StartQueue
   readonly schedulesPerKey = new Map<string, number>()
+  /** Whether the expressions come from a crontab, and so were written for cron's rules. */
+  isCrontab = false
   readonly #jobs: SharedJobs
   readonly #closing: Cancellation
   readonly #members = new Map<ScheduleContext, Member>()

@@ -140,7 +140,7 @@ export class ScheduledJob implements AsyncDisposable {
     this.#runner = runner
     this.#onError = onError
     this.#finished = this.#join(group, ended, request.signal)
-    if (!stopped.aborted) warnOfMistakes(schedule, group.schedulesPerKey)
+    if (!stopped.aborted) warnOfMistakes(schedule, group.schedulesPerKey, group.isCrontab)
   }
 
   /** The next planned time, or `null` once the schedule has been stopped. */

@@ -3,14 +3,16 @@
 import { warnOfShortTtl } from '../../core/ttl-monitor.js'
 import { onAbort } from '../../util/cancellation.js'
 import type { Registration } from '../history/format.js'
+import { warnOfAbbreviation } from '../run/slot-plan.js'
 import type { Schedule } from './schedule.js'
 
 /** `counts` has the number of schedules that the `Leases` instance has for each key. */
-export function warnOfMistakes(schedule: Schedule, counts: Map<string, number>): void {
+export function warnOfMistakes(schedule: Schedule, counts: Map<string, number>, isCrontab: boolean): void {
   const { jobs, calendar } = schedule
   const { warn } = jobs.host.settings
-  const ambiguity = calendar.describeAmbiguity(jobs.clock.wall())
+  const ambiguity = calendar.describeAmbiguity(jobs.clock.wall(), isCrontab)
   if (ambiguity) warn('HOLDFAST_CRON_AMBIGUOUS', ambiguity, calendar.cron)
+  warnOfAbbreviation(calendar.timeZone, warn)
   const zone = calendar.ignoredHostZone(jobs.clock.wall())
   if (zone)
     warn(

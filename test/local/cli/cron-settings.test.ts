@@ -208,6 +208,42 @@ isolatedTest('--dry-run prints the settings in effect, and --strict fails on any
   assert.match((await cli.run(['cron', '--file=tab', '--strict'])).stderr, /--strict requires --dry-run/)
 })
 
+isolatedTest('a dry run and a start warn alike of days and zones, and @reboot passes --strict', async (cli) => {
+  const codesIn = (stderr: string) => stderr.match(/(?<=\[HOLDFAST_)(?:CRON|TIME_ZONE)_AMBIGUOUS/g) ?? []
+  const run = { env: { TZ: 'UTC' } }
+  writeFileSync(join(cli.directory, 'days'), '@reboot true\n# name: days\n0 9 1-7 * 1 true\n')
+  writeFileSync(join(cli.directory, 'zone'), 'CRON_TZ=BST\n# name: zone\n0 9 * * * true\n')
+  for (const [args, expected] of [
+    [['--file=days'], []],
+    [['--file=zone'], ['TIME_ZONE_AMBIGUOUS']],
+    [
+      ['--time-zone=BST', 'a', '0 9 1-7 * 1', '-c', 'true'],
+      ['CRON_AMBIGUOUS', 'TIME_ZONE_AMBIGUOUS'],
+    ],
+    [['--time-zone=Europe/Berlin', 'b', '@every 24h', '-c', 'true'], ['CRON_AMBIGUOUS']],
+  ]) {
+    const replica = cli.start(['cron', ...args], run)
+    const dry = await cli.run(['cron', '--dry-run', '--strict', ...args], run)
+    await replica.waitForOutput(/scheduled "/)
+    replica.process.kill('SIGTERM')
+    const { stderr } = await replica.ended
+    assert.deepEqual(
+      [dry.code, codesIn(dry.stderr), codesIn(stderr)],
+      [expected.length > 0 ? 1 : 0, expected, expected],
+    )
+    for (const text of [dry.stderr, stderr])
+      assert.equal(/note: @reboot runs on each/.test(text), args[0] === '--file=days')
+  }
+  const once = await cli.run(['run', '--once-per=1d', '--time-zone=BST', 'c', '--', 'true'])
+  assert.match(once.stderr, /Asia\/Dhaka.*TIME_ZONE_AMBIGUOUS/)
+})
+
+isolatedTest('the prefix of the output has no control characters', async (cli) => {
+  const replica = cli.start(['cron', '--prefix-output', 'a\nb\x1b[2J', '* * * * * *', '--', 'echo', 'hi'])
+  await replica.waitForOutput(/ hi\n/)
+  assert.equal(replica.stdout().split('\n')[0], String.raw`[a\nb\x1b[2J] hi`)
+})
+
 isolatedTest('an interval runs at its multiples since 1970, from arguments and from a file', async (cli) => {
   const script = 'echo at $HOLDFAST_PLANNED_AT'
   writeFileSync(join(cli.directory, 'tab'), `CRON_TZ=Asia/Kolkata\n@every 2s ${script}\n`)

@@ -4,6 +4,7 @@ import { MAX_JOBS, MAX_LINE_LENGTH, parseCrontab } from '../../../src/cli/cron/c
 import { deriveKey, splitInput } from '../../../src/cli/cron/crontab-command.js'
 import { formatDryRun } from '../../../src/cli/cron/dry-run.js'
 import { LinePrefixer } from '../../../src/cli/cron/line-prefixer.js'
+import { Calendar } from '../../../src/jobs/schedule/calendar.js'
 import { SeededRandom } from '../../../src/verification/simulation/random.js'
 
 const wallMs = Date.UTC(2026, 2, 27, 12)
@@ -174,6 +175,102 @@ test('a comment that only mentions chdir, or that a valid chdir overrides, does 
   }
 })
 
+test("another tool's word for chdir is an invalid chdir, unless the job has a valid one", () => {
+  const isAstray = (comment: string) =>
+    parse(`# holdfast: ${comment}\n@daily a`).entries[0].invalidSettings?.some(({ isDirectory }) => isDirectory) ??
+    false
+  for (const word of ['cwd', 'cd', 'dir', 'directory', 'workdir', 'CWD', '--cwd']) {
+    for (const form of ['W=/srv', 'retries=1 W="my app"', 'retries=1,W=/srv', 'W /srv', 'W: /srv', 'retries=1 W = a'])
+      assert.equal(isAstray(form.replace('W', word)), true, `${word} in ${form}`)
+    for (const form of [
+      'chdir=/a W=/srv',
+      'W=/srv chdir=/a',
+      'chdir=/a\n# holdfast: W=/srv',
+      'the script does W /srv itself',
+      'the unit passes W=/srv',
+      'W is not needed',
+    ])
+      assert.equal(isAstray(form.replace('W', word)), false, `${word} in ${form}`)
+  }
+  for (const other of ['log-dir=/srv', 'tmpdir=/srv', 'path=/srv', 'dirs=2', 'retries=1 (see the dir /srv)'])
+    assert.equal(isAstray(other), false, other)
+})
+
+test('a doubled # switches a settings comment off', () => {
+  const { entries, warnings } = parse('# name: a\n## holdfast: chdir=/srv retries=x\n@daily a')
+  assert.deepEqual([entries[0].settings, entries[0].invalidSettings, warnings], [undefined, undefined, []])
+})
+
+test('a comma between settings is named as the fault', () => {
+  for (const comment of ['max-hold=1h, retries=2', 'max-hold=1h,retries=2', 'max-hold=1h ; retries=2'])
+    assert.match(parse(`# holdfast: ${comment}\n@daily a`).warnings[0], /"max-hold" is ignored, because of a comma/)
+  assert.match(parse('# holdfast: max-hold=1,5h\n@daily a').warnings[0], /with a unit/)
+})
+
+test('a valid day of the week in the sixth field is read or refused, and never taken for the program', () => {
+  const days = ['*', '?', '5', 'FRI', 'fri', 'Friday', 'WEDNESDAY']
+  const forms = ['D', '+D', 'DL', 'D#3', 'D#L', 'MON-D', 'Monday-D', '1-D/2', 'D,3', '3,D', 'D/2', '+D#1,SATL']
+  let count = 0
+  for (const field of days.flatMap((day) => forms.map((form) => form.replace('D', day))))
+    for (const cron of [`0 15 10 ? * ${field}`, `0 15 10 * * ${field}`]) {
+      try {
+        new Calendar(cron, undefined, wallMs)
+      } catch {
+        continue
+      }
+      for (const user of ['', 'app ']) {
+        let jobs: ReturnType<typeof jobsOf>
+        try {
+          jobs = jobsOf(`${cron} ${user}report`, user !== '')
+        } catch ({ message }) {
+          assert.match(message, /Write names|Write the day's number/, cron)
+          continue
+        }
+        assert.deepEqual([jobs[0].cron, jobs[0].script], [cron, 'report'])
+        count++
+      }
+    }
+  assert.ok(count > 150, `${count}`)
+  assert.throws(() => parse('0 15 10 ? * FRI#6 report'), /day of week/)
+})
+
+test('a program whose name resembles a day stays a program', () => {
+  const isProgram = (word: string) => ['monday', 'mon-1'].includes(word)
+  for (const command of ['monday -v', 'mon-1 -v', 'sunday', 'mon', 'mon2 -v', 'monit -v', 'sat/1 -v', 'sun-report -v'])
+    assert.equal(parse(`0 3 * * * ${command}`, false, { isProgram }).entries[0].script, command)
+})
+
+test('the correction that a refusal suggests is accepted', () => {
+  for (const [wrong, advice, ...corrected] of [
+    ['0 15 10 ? * 6#3', /Write names/, '0 15 10 ? * FRI#3'],
+    ['0 15 10 ? * 6L', /Write names/, '0 15 10 ? * FRIL'],
+    ['0 0 9 ? * 2', /Write names/, '0 0 9 ? * MON'],
+    ['0 0 9 * * MON', /day's number/, '0 0 9 * * 1'],
+    ['0 0 9 1-7 * Monday', /day's number/, '0 0 9 1-7 * 1'],
+    ['0 0 9 * * FRIL', /day's number/, '0 0 9 * * 5L'],
+    ['0 0 3 */2 * 1', /put \+.*1-31\/2/, '0 0 3 */2 * +1', '0 0 3 */2 * +MON', '0 0 3 1-31/2 * 1'],
+    ['0 0 3 1 * */2', /put \+.*0-6\/2/, '0 0 3 1 * +*/2', '0 0 3 1 * 0-6/2'],
+    ['0 10 ? * 6L *', /remove the last field/, '0 10 * * FRIL'],
+  ] as const) {
+    assert.throws(() => parse(`${wrong} report`), advice)
+    for (const cron of corrected)
+      assert.deepEqual(
+        jobsOf(`${cron} report`).map((job) => [job.cron, job.script]),
+        [[cron, 'report']],
+      )
+  }
+})
+
+test('an interval can have any duration that is one word', () => {
+  const jobs = jobsOf(['5min', '1w', '1.5h', 'PT1H'].map((length) => `@every ${length} run ${length}`).join('\n'))
+  assert.equal(jobs.map(({ cron }) => cron).join(), '@every 5m,@every 7d,@every 1h30m,@every 1h')
+})
+
+test('too many jobs are refused before any is read, even if their dates do not exist', () => {
+  const lines = ['61 * * * * x', ...Array(3_000).fill('0 0 30 2 * x')]
+  assert.throws(() => parse(lines.join('\n')), { message: 'tab, line 1001: a file can have at most 1000 jobs' })
+})
+
 test('prose with = but without a setting is no reason to refuse a reload', () => {
   for (const prose of ['# holdfast: see https://wiki/?page=chdir', '# holdfast version=0.5 runs with --chdir /srv']) {
     const { entries, warnings } = parse(`# name: a\n${prose}\n@daily a`)
@@ -201,7 +298,6 @@ test('what cron accepts is read as cron reads it, with a warning', () => {
     ['PATH=$PATH:/opt/bin\n@daily x', '@daily', /not expanded/],
     ['@daily x\n@hourly x', '@daily', /2: line 1 has the same command/],
     ['0 0 31 2 * x', undefined, /left out/],
-    ['@reboot x', '@reboot', /each host/],
     ['@daily echo $(date +"%F")', '@daily', /first %/],
     ['@daily curl host/a%20b', '@daily', /first %/],
     ['@daily -n x', '@daily', /cronie/],
@@ -319,8 +415,8 @@ test('an error names the line and the remedy, and quotes no command', () => {
     ['@every 1h 30m secret', /duration without blanks/],
     ['@every 1h 30min secret', /duration without blanks/],
     ['@every 1h 30 secret', /duration without blanks/],
-    ['@every 45 secret', /units s, m, h and d/],
-    ['@every 500ms secret', /units s, m, h and d/],
+    ['@every 45 secret', /units s, m, h, d or w/],
+    ['@every 500ms secret', /whole seconds/],
     ['@every 45m', /command is missing/],
     ['60 3 * * * x secret', /minute/],
     ['0 3 * x secret y', /five time fields/],

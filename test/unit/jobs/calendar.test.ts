@@ -133,20 +133,64 @@ test('an interval has the multiples of its length, like the slots of once(), in 
 })
 
 test('an invalid interval, or that of another scheduler, gets advice', () => {
-  for (const rest of ['', '5m', ' 5', ' 5ms', ' 1.5h', ' 0s', ' -1m', ' 1M', ' 2w', ' 1h 30m', ' 1831d', ' 5m * *'])
+  for (const rest of ['', '5m', ' 5', ' 5ms', ' 1.5s', ' 0s', ' -1m', ' 1M', ' 262w', ' 1mo', ' 1831d', ' 5m * *'])
     assert.throws(() => new Calendar(`@every${rest}`, undefined, 0), { name: 'RangeError', message: /"@every 45m"/ })
   for (const [given, advice] of [
     ['rate(7 minutes)', '@every 7m'],
     ['Rate(1 day)', '@every 1d'],
+    ['rate(1 month)', '@every 5m'],
   ])
     assert.throws(() => new Calendar(given, undefined, 0), { name: 'RangeError', message: new RegExp(`"${advice}"$`) })
   assert.throws(() => new Calendar('@every 5m', 'Mars/Olympus', 0), /IANA/)
 })
 
+test('an interval can be any duration in whole seconds, and is stored in a form that earlier releases read', () => {
+  for (const [given, stored, everyMs] of [
+    ['5min', '5m', 5 * MINUTE],
+    ['1w', '7d', 7 * 1_440 * MINUTE],
+    ['1.5h', '1h30m', 90 * MINUTE],
+    ['1H', '1h', 60 * MINUTE],
+    ['1 hour 30 minutes', '1h30m', 90 * MINUTE],
+    ['PT45M', '45m', 45 * MINUTE],
+    ['2000ms', '2s', 2_000],
+    // Another text would be another schedule.
+    ['90m', '90m', 90 * MINUTE],
+    ['30m1h', '30m1h', 90 * MINUTE],
+  ] as const) {
+    const calendar = new Calendar(`@every ${given}`, undefined, 0)
+    assert.deepEqual([calendar.cron, calendar.next(0)], [`@every ${stored}`, everyMs])
+  }
+})
+
+test('the abbreviation of a zone keeps its times, with a warning that names the place', async () => {
+  const daily =
+    (timeZone?: string, cron = '0 9 * * *') =>
+    (leases) =>
+      schedule(leases, 'job', { cron, timeZone }, () => {})
+  const once = (timeZone: string) => (leases) => leases.once('job', { everyMs: 1_440 * MINUTE, timeZone }, () => {})
+  for (const [start, place] of [
+    [daily('BST'), 'Asia/Dhaka'],
+    [daily('ast'), 'America/Anchorage'],
+    [daily(undefined, 'CRON_TZ=ART 0 9 * * *'), 'Africa/Cairo'],
+    [once('NST'), 'Pacific/Auckland'],
+    [daily('BST', '@every 45m')],
+    ...['UTC', 'GMT', 'utc', 'Europe/London', 'Japan'].flatMap((zone) => [[daily(zone)], [once(zone)]]),
+  ]) {
+    const { clock, warnings } = leasesWithWarnings(NEW_YEAR)
+    await start(clock.leases)
+    await clock.close()
+    assert.deepEqual(
+      warnings.map(({ code, message }) => `${code} ${/reads as (\S+)\./.exec(message)?.[1]}`),
+      place ? [`HOLDFAST_TIME_ZONE_AMBIGUOUS ${place}`] : [],
+    )
+  }
+  assert.deepEqual(times('0 9 * * *', 'BST', NEW_YEAR, 1), ['01-01T03:00'])
+})
+
 test('an interval of several hours warns that it ignores a zone', () => {
   const warning = (cron: string, zone?: string) => new Calendar(cron, zone, 0).describeAmbiguity(0)
   assert.match(warning('@every 1d', 'Europe/Berlin'), /ignores the zone Europe\/Berlin.*1970-01-02T00:00/)
-  for (const args of [['@every 1d'], ['@every 1d', 'UTC'], ['@every 45m', 'Europe/Berlin']])
+  for (const args of [['@every 1d'], ['@every 1d', 'UTC'], ['@every 1d', 'GMT'], ['@every 45m', 'Europe/Berlin']])
     assert.equal(warning(...args), undefined)
 })
 
@@ -154,6 +198,11 @@ test('warns, with the next three times, if another scheduler reads the expressio
   for (const [cron, message] of [
     ['0 3 */2 * 1', /Friday,? 1 January 2027 at 03:00:00; Sunday,? 3 .*; Monday,? 4 .*Debian/],
     ['0 0 1 * */1', /Debian/],
+    ['0 9 1-7 * 1', /Friday,? 1 January.*Saturday,? 2 .*both in node-cron and Spring.*\+MON/],
+    ['0 0 9 13 * FRI', /node-cron/],
+    ['0 0 1 * 0-6', /node-cron/],
+    ['0 9 1-7 * +MON'],
+    ['0 9 1 * 0-6/2'],
     ['0 2 * * ? *', /00:02:00; .*01:02:00; .*02:02:00.*EventBridge/],
     ['0 2 ? * * *', /EventBridge/],
     ['0 15 10 ? * 6#3', /Saturday,? 16 January.*Quartz/],
