@@ -13,7 +13,9 @@ const [{ code }] = codeBlocks(PAGE, section)
 function load(source: string) {
   let [options, work, count] = [undefined, undefined, 0]
   const schedule = (...args) => ([, , options, work] = args)
-  new Function('schedule', 'leases', 'console', source)(schedule, undefined, { log: () => count++ })
+  new Function('schedule', 'leases', 'console', source)(schedule, undefined, {
+    log: (line) => /^running/.test(line) && count++,
+  })
   const works = async (time: number, triggered = false) => {
     const before = count
     await work(undefined, { plannedAt: new Date(time), attempt: 1, triggered })
