@@ -94,7 +94,9 @@ function estimateAge(
 /** Explains a grace period that the incarnation record imposes; see `lua/restart-checks.ts`. */
 export const describeRecordedRestart = (settings: Settings): string =>
   settings.isClusterInQuorum
-    ? explain("this is the first use of the key's slot since it moved, or since its master started or lost its data")
+    ? explain(
+        "this is the first use of the key's hash slot since it moved, or since its master started or lost its data",
+      )
     : explain(
         'this is the first use of the server since it started, failed over or lost its data',
         `If the wait keeps starting over, this server needs ${noServerChecksName()}. `,

@@ -97,7 +97,7 @@ test('a slot that leaves a restarted master gets no vote until its leases have e
   await cluster.waitUntilSettled()
 
   const rival = open(t, 'moved')
-  await assert.rejects(rival.acquire(key), { code: 'ERR_LEASE_NOT_READY', message: /slot since it moved/ })
+  await assert.rejects(rival.acquire(key), { code: 'ERR_LEASE_NOT_READY', message: /hash slot since it moved/ })
   await rival.acquire(nameWhere('unmoved', (slot) => slot > 6_000 && slot < 10_000))
   await until('the idle buckets have started their grace periods', async () => {
     await holder.store.probe(CALL)
