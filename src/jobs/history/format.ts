@@ -92,6 +92,8 @@ export interface Confirmation {
   readonly jitterMs?: number | undefined
   /** Set if `next` has waited for a place on some replica: that time, and the replica's `maxRunningJobs`. */
   readonly queued?: readonly [plannedAt: number, limit: number] | undefined
+  /** A time whose entry promises a retry, which the writer's expression or options no longer allow. */
+  readonly givenUp?: number | undefined
   /** Set if the writer reads a withdrawal before it starts a trigger, which 0.6.0 does not. */
   readonly withdraws?: 1
 }

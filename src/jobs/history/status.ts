@@ -208,7 +208,7 @@ function lateness(
 
 /** Returns the stop and the retry that have yet to happen. */
 function pendingOf(
-  { runs }: HistoryRecord,
+  { runs, schedules }: HistoryRecord,
   slots: SlotRecord,
   isRunning: (run: OpenRun) => boolean,
   wallMs: number,
@@ -225,7 +225,8 @@ function pendingOf(
     trigger?.plannedAt === plannedAt && outcome === 'succeeded' && order > last.order
   const aliveAt = last.endedAt ?? last.aliveAt ?? last.startedAt ?? plannedAt
   const isCancelled = stopOf(control, last) || wasPaused(control, Math.min(aliveAt, wallMs), Number.POSITIVE_INFINITY)
-  if (isCancelled || wallMs > until || slots.has(plannedAt) || runs.some(isRerun)) return pending
+  const isGivenUp = wallMs > until || schedules[0]?.confirmed?.givenUp === plannedAt
+  if (isCancelled || isGivenUp || slots.has(plannedAt) || runs.some(isRerun)) return pending
   const retry = { plannedAt: new Date(plannedAt), attempt: last.attempt + 1, maxAttempts, until: new Date(until) }
   return { ...pending, retry }
 }

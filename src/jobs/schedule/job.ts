@@ -121,7 +121,7 @@ export class ScheduledJob implements AsyncDisposable {
       unsavedEnds.hurry(key)
     }
     const recording = { request, recordErrors: timing.recordErrors, unsavedEnds, onSaved }
-    this.#context = Object.assign(schedule, { history, registrar, skips, recording })
+    this.#context = Object.assign(schedule, { history, registrar, skips, ended, recording })
     this.#triggers = new Triggers(this.#context)
     this.#failures = new FailureStreak(request.options)
     this.#alerts = onAlert && new AlertMonitor(this.#context, this.#times, onAlert)

@@ -92,6 +92,20 @@ export class Registrar {
     return time > this.#since
   }
 
+  /** Returns whether the time is that of another schedule, so that this one will not retry it. */
+  isForeign(time: number): boolean {
+    return time <= this.#since || this.#schedule.calendar.latest(time) !== time
+  }
+
+  /** Returns the time for which the history promises a retry, if this schedule will not start it. */
+  #givenUp(record: HistoryRecord, wallMs: number): number | undefined {
+    const last = record.runs.find(({ attempt, slot }) => attempt > 0 && typeof slot === 'number')
+    if (!Array.isArray(last?.retry) || wallMs > last.retry[1]) return undefined
+    const time = Number(last.slot)
+    const closesAt = windowEnd(this.#schedule, time, last.endedAt ?? last.aliveAt ?? last.startedAt)
+    return this.isForeign(time) || last.attempt > this.#schedule.retries || wallMs > closesAt ? time : undefined
+  }
+
   /** Returns whether the time was recorded as missed, or a later one has started. */
   isPassed(time: number): boolean {
     const { record } = this.#view
@@ -156,8 +170,10 @@ export class Registrar {
     if (predecessorsOf(record, calendar, own.since, wallMs).some(isLeftBehind)) return true
     const next = calendar.next(this.#cursor)
     if (this.#queued?.[0] === next && own.confirmed?.queued?.[0] !== next) return true
-    const hasNewWindow = own.due !== windowEnd(this.#schedule, next) && own.order < this.#createdAt
-    return next <= upTo || next !== own.next || hasNewWindow
+    const hasNewTerms =
+      own.order < this.#createdAt &&
+      (own.due !== windowEnd(this.#schedule, next) || own.confirmed?.givenUp !== this.#givenUp(record, wallMs))
+    return next <= upTo || next !== own.next || hasNewTerms
   }
 
   /** Older monitors follow the schedule that was written last, so one that has lost that place takes it back. */
@@ -186,7 +202,8 @@ export class Registrar {
     const next = calendar.next(through ?? since)
     const deadlines = { next, due: windowEnd(schedule, next), laterDue: windowEnd(schedule, calendar.next(next)) }
     const queued = [this.#queued, own?.confirmed?.queued].find((each) => each?.[0] === next)
-    const confirmed = { ...this.#confirm(own?.confirmed, wallMs, deadlines.due), ...(queued && { queued }) }
+    const givenUp = this.#givenUp(record, wallMs)
+    const confirmed = { ...this.#confirm(own?.confirmed, wallMs, deadlines.due), queued, givenUp }
     const { cron, timeZone } = calendar
     record.register({ cron, timeZone, since, through, ...deadlines, confirmed }, wallMs)
   }

@@ -21,6 +21,8 @@ const RETRY_BACKOFF = { baseMs: 2_000, capMs: 60_000 }
 /** The replica that failed draws its pause from this share at the top of the range, the others at the bottom. */
 const RETRY_SHARE = 0.2
 
+export const longestRetryPauseMs = (attempt: number): number => backoff(attempt - 1, 1, RETRY_BACKOFF)
+
 /** The `readAhead` of the lease that is passed to `begin`. */
 export const recordsToRead = (key: string): string[] => [controlRecord(key).name, historyRecord(key).name]
 

@@ -26,8 +26,7 @@ const EDITS: Record<string, (line: Line, state: State) => Line | undefined> = {
   command: (line) => ({ ...line, command: `true; ${line.command}` }),
   variable: (line) => ({ ...line, variable: 'edited' }),
   'added-time': (line) => ({ ...line, cron: line.cron.replace(/ \d+/, `$&,${laterHour(line.cron)}`) }),
-  // A retry of a time that is gone is reported when its catch-up window closes, which must not take an hour here.
-  'moved-time': (line) => add('catch-up=4m')({ ...line, cron: line.cron.replace(/ \d+/, ` ${laterHour(line.cron)}`) }),
+  'moved-time': (line) => ({ ...line, cron: line.cron.replace(/ \d+/, ` ${laterHour(line.cron)}`) }),
   zone: (line) => ({ ...line, zone: 'Atlantic/Reykjavik' }),
   retries: (line, { retries }) => add(`retries=${retries + 1}`)(line),
   'catch-up': add('catch-up=2h'),
@@ -189,4 +188,28 @@ describe('a reload repeats no time, and loses no limit or alert', { concurrency:
       replica.process.kill('SIGTERM')
       assert.equal(await replica.exited, 0)
     })
+})
+
+// The jobs above are daily and end at their limits, so none of them misses a time while its old schedule is stopping.
+isolatedLinuxTest('a job that stays hung goes on alerting for its missed times after each reload', async (cli) => {
+  const original = { cron: '* * * * * *', settings: 'retries=0', command: COMMAND }
+  const edits = { ...EDITS, 'added-time': undefined, 'moved-time': (line) => ({ ...line, cron: '*/2 * * * * *' }) }
+  const keys = KEYS.filter((key) => edits[key] && key !== 'skip' && key !== 'restored')
+  const write = (lineOf: (key: string) => Line) =>
+    writeFileSync(join(cli.directory, 'tab'), keys.map((key) => format(key, lineOf(key))).join(''))
+  write(() => original)
+  const replica = cli.start(['cron', '--file=tab', '--watch', '--ttl=30s', `--on-failure=${ALERT}`])
+  for (const key of keys) await replica.waitForOutput(new RegExp(`^up ${key}$`, 'm'))
+  write((key) => edits[key](original, STATES.hung))
+  await replica.waitForOutput(/reloaded tab: 0 added/)
+  const reloadedAt = Date.now()
+  const file = join(cli.directory, 'alerts')
+  const isSilent = (key: string) =>
+    ![...readFileSync(file, { encoding: 'utf8', flag: 'a+' }).matchAll(/^(\S+) alert (\S+) .*missed$/gm)].some(
+      ([, name, plannedAt]) => name === key && Date.parse(plannedAt) > reloadedAt,
+    )
+  await eventually('every job has alerted', () => !keys.some(isSilent), 60_000, 100).catch(() => {})
+  assert.deepEqual(keys.filter(isSilent), [])
+  replica.process.kill('SIGTERM')
+  await replica.exited
 })

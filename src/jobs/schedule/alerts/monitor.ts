@@ -8,6 +8,7 @@ import { Alarm } from '../../tasks.js'
 import type { ScheduleContext } from '../context.js'
 import type { PlannedTime } from '../planned-time.js'
 import { MISS_DELAY_MS, windowEnd } from '../schedule.js'
+import { longestRetryPauseMs } from '../starter.js'
 import { Expiries } from './expiries.js'
 import { alertOf, type FailureId, idOf, type JobAlert } from './failure.js'
 import { Outage } from './outage.js'
@@ -69,7 +70,7 @@ export class AlertMonitor {
     this.#outage = new Outage(context.jobs.clock)
     this.#expiries = new Expiries(context)
     this.#horizon = context.jobs.clock.wall() - LOOK_BACK_MS
-    this.#nextCheck = new Alarm(context.jobs.clock, context.stopped, () => this.#enqueue(() => this.#check()))
+    this.#nextCheck = new Alarm(context.jobs.clock, context.ended, () => this.#enqueue(() => this.#check()))
   }
 
   /** Plans a check if the history has something new other than a success. */
@@ -123,7 +124,7 @@ export class AlertMonitor {
     if (alert) this.#addOwn(`unconfirmed-${+alert.plannedAt}`, alert)
   }
 
-  /** Call this when the schedule has stopped. The failures of other replicas are left to those that remain. */
+  /** Call this after the schedule's last run. The failures of other replicas are left to those that remain. */
   stop(): Promise<void> {
     return this.#working.then(() => this.#report())
   }
@@ -148,9 +149,9 @@ export class AlertMonitor {
   }
 
   async #check(): Promise<void> {
-    const { jobs, stopped } = this.#context
+    const { jobs, ended } = this.#context
     this.#nextCheck.clear()
-    if (stopped.aborted) return
+    if (ended.aborted) return
     const readAt = jobs.clock.now()
     const isOpen = await this.#read(readAt).catch(() => undefined)
     const isRead = isOpen !== undefined
@@ -165,15 +166,16 @@ export class AlertMonitor {
 
   /** Resolves with whether another replica is running the job. */
   async #read(readAt: number): Promise<boolean> {
-    const { jobs, key, history, stopped } = this.#context
+    const { jobs, key, history, ended } = this.#context
+    const signal = ended.realSignal()
     const record = await history.read()
-    stopped.throwIfAborted()
+    signal.throwIfAborted()
     // The run that was being watched has usually succeeded. Only a trigger can then be unaccounted for.
     const hasTriggers = jobs.controls.known(key).triggers.length > 0 || Number.isFinite(this.#expiries.nextInMs)
     if (this.#examined.length + this.#suspects.size === 0 && !hasTriggers) return false
     // What the store has lost proves no failure, because another replica may be about to restore a later result.
-    const status = await jobs.ownStatus(key, stopped, history.isStoreBehind ? undefined : record)
-    stopped.throwIfAborted()
+    const status = await jobs.ownStatus(key, signal, history.isStoreBehind ? undefined : record)
+    signal.throwIfAborted()
     const { runs = [], triggers = [] } = status ?? {}
     const oldest = runs.findIndex(({ attempt, startedAt }) => attempt && Number(startedAt) < this.#horizon)
     const recent = runs.slice(0, oldest < 0 ? undefined : oldest + 1)
@@ -184,9 +186,9 @@ export class AlertMonitor {
 
   /** Counts only the time in which the store has worked without a break. */
   async #awaitLateEnds(isRead: boolean): Promise<void> {
-    const { jobs, request, stopped } = this.#context
+    const { jobs, request, ended } = this.#context
     const unended = () => [...this.#suspects].filter(([, { alert }]) => alert.outcome === 'unknown')
-    if (stopped.aborted || (isRead && unended().every(([, { deadAt }]) => deadAt !== undefined))) return
+    if (ended.aborted || (isRead && unended().every(([, { deadAt }]) => deadAt !== undefined))) return
     const isWorking = isRead && (await this.#reporter.canWrite())
     const at = jobs.clock.now() + Math.min(request.options.ttlMs, LATE_END.leaseMs) + LATE_END.writeMs
     for (const [id, suspect] of unended())
@@ -217,7 +219,7 @@ export class AlertMonitor {
 
   /** Without a preceding `check`, only what this process saw happen can be due. */
   async #report(check?: Check): Promise<void> {
-    const { jobs, skips, stopped } = this.#context
+    const { jobs, skips, ended } = this.#context
     for (const [id, { alert }] of this.#suspects) {
       // A status shows a time as missed until the registration has moved past its pause or skip.
       const isNoMiss = alert.outcome === 'missed' && !alert.triggered && skips.excuses(+alert.plannedAt)
@@ -225,12 +227,12 @@ export class AlertMonitor {
       if (isNoMiss || isRerun || this.#reporter.has(id)) this.#suspects.delete(id)
     }
     const due = [...this.#suspects].flatMap(([id, suspect]) => {
-      const alert = this.#dueAlert(suspect, stopped.aborted ? undefined : check)
+      const alert = this.#dueAlert(suspect, ended.aborted ? undefined : check)
       return alert && !this.#reporter.isWaiting(id) ? [[id, alert] as const] : []
     })
     if (due.length === 0) return
     this.#deferredAt ??= jobs.clock.now()
-    const mayDefer = !stopped.aborted && jobs.clock.now() < this.#deferredAt + MAX_DEFER_MS
+    const mayDefer = !ended.aborted && jobs.clock.now() < this.#deferredAt + MAX_DEFER_MS
     if (!(await this.#reporter.report(due, mayDefer))) return
     this.#deferredAt = undefined
     for (const [id] of due) if (!this.#reporter.isUndelivered(id)) this.#suspects.delete(id)
@@ -240,7 +242,7 @@ export class AlertMonitor {
     const isLast = this.#isLast(alert)
     if (isLast && isOwn) return alert
     if (!check || check.readAt < seenAt + HEAD_START_MS) return undefined
-    if (!isLast && !this.#isGivenUp(+alert.plannedAt)) return undefined
+    if (!isLast && !this.#isGivenUp(alert, check.readAt - seenAt)) return undefined
     const unconfirmed = { ...alert, unconfirmed: true } as const
     if (alert.outcome !== 'unknown') return isLast || check.isRead ? alert : unconfirmed
     if (deadAt !== undefined) return check.readAt >= deadAt ? alert : undefined
@@ -252,9 +254,12 @@ export class AlertMonitor {
   }
 
   /** Returns whether a planned time that has attempts left will not get another. */
-  #isGivenUp(plannedAt: number): boolean {
-    const time = this.#times.get(plannedAt)
-    return this.#isClosed(plannedAt) || (time?.ending !== undefined && time.attempts <= this.#context.retries)
+  #isGivenUp({ plannedAt, attempt = 1 }: JobAlert, waitedMs: number): boolean {
+    const { registrar, retries } = this.#context
+    // During a deploy, a replica that still has the earlier expression may be about to retry.
+    if (registrar.isForeign(+plannedAt) && waitedMs >= longestRetryPauseMs(attempt) + HEAD_START_MS) return true
+    const time = this.#times.get(+plannedAt)
+    return this.#isClosed(+plannedAt) || (time?.ending !== undefined && time.attempts <= retries)
   }
 
   #isClosed(plannedAt: number): boolean {

@@ -57,8 +57,8 @@ export class Reporter {
 
   /** Returns whether an alert waits for its next delivery. A schedule that is stopping cannot wait. */
   isWaiting(id: FailureId): boolean {
-    const { jobs, stopped } = this.#context
-    return !stopped.aborted && jobs.clock.now() < (this.#undelivered.get(id)?.retryAt ?? Number.NEGATIVE_INFINITY)
+    const { jobs, ended } = this.#context
+    return !ended.aborted && jobs.clock.now() < (this.#undelivered.get(id)?.retryAt ?? Number.NEGATIVE_INFINITY)
   }
 
   /** Returns whether the store grants leases. It answers reads during a restart grace period too. */
