@@ -26,6 +26,7 @@ import {
 import { type AcquireRequest, DEFAULTS, type ResolvedAcquireOptions } from './options.js'
 import type { Registry } from './registry.js'
 import { RetryScheduler } from './retry-scheduler.js'
+import { runningJob } from './running-jobs.js'
 import { CallTimeoutError } from './store-errors.js'
 import type { WaitTrace } from './tracing.js'
 import { slowStartAdvice } from './wake-up.js'
@@ -76,6 +77,8 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
   #waitTimer: Timer | undefined
   /** Runs while the first attempt waits for a holder in this instance. */
   #localHolderTimer: Timer | undefined
+  /** The lease that refused this call, if it is that of a job in this process. */
+  #refusingJob: ActiveLease | undefined
   #deadlockCheck: { readonly holder: object; readonly timer: Timer } | undefined
 
   constructor(
@@ -120,7 +123,10 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
   }
 
   fail(failure: Failure): void {
-    if (failure.kind === 'held') this.#checkForOwnJob()
+    if (failure.kind === 'held') {
+      this.#noteHolder(failure.holder)
+      this.#checkForOwnJob()
+    }
     this.#refuse({ isBusy: failure.kind === 'held', toError: () => this.#errorFor(failure) })
   }
 
@@ -307,6 +313,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
     this.#retries ??= new RetryScheduler(this.#store, this.options.environment, this.#endsAt, retry)
     if (failure.kind === 'held') {
       this.#retries.subscribe(owner)
+      this.#noteHolder(failure.holder)
       this.#checkForDeadlock()
       if (!failure.uncertain || this.#attempts >= MAX_UNCERTAIN_ATTEMPTS) this.#request.onBehind?.()
     }
@@ -367,9 +374,14 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
     this.#failures.onFailure(this.#attemptedAt, () => this.#errorFor(failure))
   }
 
+  #noteHolder(label: string | undefined): void {
+    this.#refusingJob = runningJob(this.options.environment.clock, this.#key.name, label)
+  }
+
   /** Warns if a job's work may be taking the job's own key. A job that finds its own earlier run there is ordinary. */
   #checkForOwnJob(): boolean {
-    const { holder, name } = this.localKey
+    const { name } = this.localKey
+    const holder = this.localKey.holder ?? this.#refusingJob
     const { slot, isOnce } = this.#request
     if (!holder?.job || !holder.isHeld || (slot !== undefined && !(isOnce && holder.job === 'schedule'))) return false
     // `once()` can have a key for each entity.
@@ -377,14 +389,14 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
     return true
   }
 
-  /** Warns after waiting for one TTL on the same lease of this `Leases` instance. */
+  /** Warns after waiting for one TTL on the same lease of this `Leases` instance, or of a job in this process. */
   #checkForDeadlock(): void {
-    const { holder } = this.localKey
+    const holder = this.localKey.holder ?? this.#refusingJob
     if (!holder || holder === this.#deadlockCheck?.holder) return
     const { environment, ttlMs, warn } = this.options
     this.#deadlockCheck?.timer.cancel()
     const timer = environment.clock.timer(ttlMs, () => {
-      if (!holder.isHeld || this.#checkForOwnJob()) return
+      if (!holder.isHeld || this.#checkForOwnJob() || holder !== this.localKey.holder) return
       warn('HOLDFAST_SELF_DEADLOCK', describeSelfDeadlock(this.#key.name, ttlMs))
     })
     this.#deadlockCheck = { holder, timer }

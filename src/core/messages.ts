@@ -130,7 +130,7 @@ export const describeSelfDeadlock = (key: string, waitedMs: number): string =>
   'reentrant: true in createLeases().'
 
 export const describeOwnJob = (key: string): string =>
-  `A call found ${JSON.stringify(key)} held by the job with that key, which is running in the same Leases instance. ` +
+  `A call found ${JSON.stringify(key)} held by the job with that key, which is running in this process. ` +
   "If the call is in the job's own work, it can never succeed: remove it, because the job already holds the key."
 
 export const describeUncertainRefusal = (key: string, attempts: number): string =>

@@ -6,6 +6,7 @@ import { coreOf, type Lease } from '../../core/lease.js'
 import { describeCurrentTimeSlot } from '../../core/messages.js'
 import { ACQUIRE_OPTIONS, type AcquireRequest, checkCallOptions, type TryAcquireOptions } from '../../core/options.js'
 import { releaseAfterWork, type Work } from '../../core/run.js'
+import { markAsJob } from '../../core/running-jobs.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { activePause, controlRecord } from '../control/format.js'
 import type { HistoryRecord } from '../history/record.js'
@@ -79,7 +80,7 @@ export async function once<T>(
     throw error
   }
   if (typeof run === 'object') {
-    active.job = 'once'
+    markAsJob(active, 'once', request)
     return { ran: true, value: await finishRun(host, active, run, work) }
   }
   if (run === 'done') warnIfEarly()

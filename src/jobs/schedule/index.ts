@@ -4,6 +4,7 @@ import { acquireUnlessClosing } from '../../core/host.js'
 import { describeLazyResult, warnIfLazy } from '../../core/lazy-result.js'
 import { Lease } from '../../core/lease.js'
 import { releaseAfterWork } from '../../core/run.js'
+import { markAsJob } from '../../core/running-jobs.js'
 import { type AcquireTimeoutError, LeaseError } from '../../errors.js'
 import type { Leases } from '../../leases.js'
 import type { Clock, Timer } from '../../runtime/environment.js'
@@ -70,7 +71,7 @@ export function schedule(
     })
     if (!started) return void (await releaseAfterWork(active))
     const { run, ...scheduled } = started
-    active.job = 'schedule'
+    markAsJob(active, 'schedule', request)
     await new Promise((resolve, reject) => {
       const watchedWork = async (lease: Lease) => {
         working()

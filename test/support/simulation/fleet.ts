@@ -102,6 +102,8 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
       name,
       clock,
       leases,
+      /** Creates another `Leases` in the same process. */
+      connect: (more = {}) => code.createLeases(store, { onWarning, ...more, environment: machine }),
       isAlive: true,
       /** The number of calls that it has made to the store. */
       sent: 0,

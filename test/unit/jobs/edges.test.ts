@@ -25,16 +25,29 @@ test("a job's work that tries the job's own key gets a warning", async () => {
       const waiting = leases.acquire('job', { signal: cancel.signal }).catch(nothing)
       return leases.inspect('job').then(() => cancel.abort() ?? waiting)
     },
-  ]) {
-    const { fleet } = setUp()
-    fleet.replica().schedule({ cron: '* * * * *' }, (_lease, _run, { leases }) => tryKey(leases))
-    await fleet.until(DUE + 3 * MINUTE)
-    assert.deepEqual(fleet.warnings, ['HOLDFAST_SELF_DEADLOCK'], String(tryKey))
-    assert.match(fleet.messages[0], /"job" held by the job with that key/)
-  }
+  ])
+    for (const isSecond of [false, true]) {
+      const { fleet } = setUp()
+      const replica = fleet.replica()
+      const leases = isSecond ? replica.connect() : replica.leases
+      replica.schedule({ cron: '* * * * *' }, () => tryKey(leases))
+      await fleet.until(DUE + 3 * MINUTE)
+      assert.deepEqual(fleet.warnings, ['HOLDFAST_SELF_DEADLOCK'], String(tryKey))
+      assert.match(fleet.messages[0], /"job" held by the job with that key/)
+    }
   const { fleet, operator, wait } = setUp()
   await wait(operator.once('job', { slot: 'a' }, () => operator.tryAcquire('job')))
   assert.deepEqual(fleet.warnings, ['HOLDFAST_SELF_DEADLOCK'])
+})
+
+test("a job's key in another namespace, and a second Leases with the same job, get no such warning", async () => {
+  const { fleet, wait } = setUp()
+  const replica = fleet.replica()
+  await wait(fleet.replica({ namespace: 'other' }).leases.acquire('job'))
+  const [other, second] = [replica.connect({ namespace: 'other' }), replica.connect()]
+  const work = () => Promise.all([other.tryAcquire('job'), second.once('job', { slot: 'b', waitMs: MINUTE }, nothing)])
+  const { value } = await wait(replica.leases.once('job', { slot: 'a' }, work))
+  assert.deepEqual([value[0], value[1].reason, fleet.warnings], [null, 'held', []])
 })
 
 test('overlapping calls of once(), and a lock in another process, get no such warning', async () => {
