@@ -161,7 +161,7 @@ export class ScheduledCommand {
     const attempt = session
       .branch(job, acquisition, async (own) => {
         const started = await this.#begin(own, due).catch((error) => this.#reportDelay(due, error))
-        return started ? this.#run(own, job, started, acquisition.lastAcquired, due.working) : undefined
+        return started ? this.#run(own, job, started, acquisition.lastAcquired, due) : undefined
       })
       .catch((error) => {
         fail(error)
@@ -193,7 +193,7 @@ export class ScheduledCommand {
     job: Job,
     started: Grant & ScheduledRun,
     acquired: LeaseEvent | undefined,
-    onSpawn: () => void,
+    { working, isSkipped }: DueRun,
   ): Promise<RunFailedError | undefined> {
     const { log, hooks, options, prefixesOutput } = this.#context
     const { signals, request } = session
@@ -202,7 +202,7 @@ export class ScheduledCommand {
     const prefix = prefixesOutput ? `[${displayText(job.key)}] ` : undefined
     const capture = await (prefix || options.recordErrors ? OutputCapture.open(prefix) : hooks.captureOutput())
     await waitToSpawn()
-    onSpawn()
+    working()
     // The planned time is used up, so a drain lets it run.
     if (signals.stopping.aborted) {
       await capture?.finish()
@@ -229,7 +229,7 @@ export class ScheduledCommand {
       exitCode === EXIT.lost && coreOf(started.lease).lost ? 'lost its lease' : `failed with exit code ${exitCode}`
     const next =
       hasSucceeded || started.run?.isComplete || attempt > retries
-        ? this.#announceNext(triggered ? startedAtWall : +plannedAt)
+        ? this.#announceNext(triggered ? startedAtWall : +plannedAt, isSkipped)
         : '; it is retried if the catch-up window allows'
     const duration = formatDuration(this.#clock.now() - startedAt)
     if (!request.quiet || !hasSucceeded)
@@ -240,10 +240,11 @@ export class ScheduledCommand {
   }
 
   /** Logs the next planned time, and returns the end of a message about it. One since `after` may be due already. */
-  #announceNext(after?: number): string {
+  #announceNext(after?: number, isSkipped?: DueRun['isSkipped']): string {
     const upcoming = this.#schedule?.nextRun
     if (!upcoming) return ''
-    const due = after === undefined ? undefined : this.#dueSince(after)
+    const latest = after === undefined ? undefined : this.#dueSince(after)
+    const due = latest !== undefined && isSkipped?.(latest) ? undefined : latest
     const next = due ?? +upcoming
     this.#context.idle.schedule('scheduled', this.#job.key, new Date(next))
     const when = due === undefined ? `in ${formatDuration(next - this.#clock.wall())}` : 'which is already due'
@@ -252,8 +253,7 @@ export class ScheduledCommand {
 
   #dueSince(after: number): number | undefined {
     const { cron, timeZone } = this.#job
-    const { catchUpMs = DEFAULT_CATCH_UP_MS, skipWhileRunning } = this.#optionsOf(this.#job)
-    if (skipWhileRunning) return undefined
+    const { catchUpMs = DEFAULT_CATCH_UP_MS } = this.#optionsOf(this.#job)
     const wall = this.#clock.wall()
     const latest = Calendar.of(cron, timeZone, wall).latest(wall)
     return latest > after && wall <= latest + catchUpMs ? latest : undefined

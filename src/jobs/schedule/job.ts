@@ -51,13 +51,15 @@ export interface DueRun {
   held(holder: string | undefined): void
   /** Call this as the work begins, so that another schedule may start. */
   working(): void
+  /** Returns whether a planned time will not start, because it came during a run. */
+  isSkipped(time: number): boolean
 }
 
 /** Tries once to acquire the key, and if that succeeds, does the run. Rejects if the work or the store fails. */
 export type Runner = (due: DueRun) => Promise<void>
 
 /** What differs between a try at a planned time and at a trigger. */
-interface StartCandidate extends Omit<DueRun, 'request' | 'begin' | 'working'> {
+interface StartCandidate extends Omit<DueRun, 'request' | 'begin' | 'working' | 'isSkipped'> {
   readonly readAhead: AcquireRequest['readAhead']
   begin(lease: ActiveLease): Promise<StartedRun | null>
 }
@@ -351,7 +353,8 @@ export class ScheduledJob implements AsyncDisposable {
     const triedAt = jobs.clock.now()
     try {
       const working = () => this.#queue.markRunning(this.#sleeper)
-      await this.#runner({ request: { readAhead, ...request }, begin: beginWith, working, ...due })
+      const isSkipped = (time: number) => skips.forbids(time)
+      await this.#runner({ request: { readAhead, ...request }, begin: beginWith, working, isSkipped, ...due })
       this.#failures.end()
     } catch (error) {
       failure = { error }
