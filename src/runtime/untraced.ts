@@ -61,10 +61,22 @@ const isThenable = (value: unknown): boolean => typeof (value as PromiseLike<unk
 
 /**
  * A socket keeps the context in which it was opened, and a pool later lends it to the application, whose callbacks then
- * run in that context. The suppression must therefore end with the request.
+ * run in that context. The suppression must therefore end with the request. For the same reason, the result has every
+ * other member of the context, because an agent such as New Relic's calls methods of its own on it.
  */
-const suppressedDuring = (request: { readonly isPending: boolean }, context: Context): Context => ({
-  getValue: (key) => (key === SUPPRESS_TRACING && request.isPending) || context.getValue(key),
-  setValue: (key, value) => suppressedDuring(request, context.setValue(key, value)),
-  deleteValue: (key) => suppressedDuring(request, context.deleteValue(key)),
-})
+function suppressedDuring(request: { readonly isPending: boolean }, context: Context): Context {
+  const replaced: Context = {
+    getValue: (key) => (key === SUPPRESS_TRACING && request.isPending) || context.getValue(key),
+    setValue: (key, value) => suppressedDuring(request, context.setValue(key, value)),
+    deleteValue: (key) => suppressedDuring(request, context.deleteValue(key)),
+  }
+  // Private fields need the context itself as `this`. It cannot be the proxy's target, because it may be frozen.
+  return new Proxy(Object.create(context), {
+    get(_, name) {
+      if (Object.hasOwn(replaced, name)) return Reflect.get(replaced, name)
+      const value = Reflect.get(context, name)
+      return typeof value === 'function' && name !== 'constructor' ? value.bind(context) : value
+    },
+    set: (_, name, value) => Reflect.set(context, name, value),
+  })
+}
