@@ -75,6 +75,8 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
   #failures: FailureStreak | undefined
   /** Enforces `waitMs` while the request is queued in this process, or ends the pause after a refusal. */
   #waitTimer: Timer | undefined
+  /** What was known when the request was first queued in this process. */
+  #whenQueued: { readonly responses: number; readonly lastFailure: Failure | undefined } | undefined
   /** Runs while the first attempt waits for a holder in this instance. */
   #localHolderTimer: Timer | undefined
   /** The lease that refused this call, if it is that of a job in this process. */
@@ -181,17 +183,19 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
   #limitLocalWait(): void {
     if (this.#request.waitMs === 0 || this.#request.waitMs === Number.POSITIVE_INFINITY) return
     const { dispatcher } = this.registry
-    const { responses } = dispatcher
+    this.#whenQueued ??= { responses: dispatcher.responses, lastFailure: this.localKey.lastFailure }
+    const before = this.#whenQueued
     this.#waitTimer?.cancel()
     this.#waitTimer = dispatcher.clock.timer(Math.max(this.#endsAt - this.#now(), 0), () => {
       // The connection timeout applies instead.
       if (dispatcher.waking) return void dispatcher.waking.then(() => this.#isQueuedLocally && this.#limitLocalWait())
       if (this.#attempt) this.#attempts--
       const { lastFailure, holder } = this.localKey
-      // What another caller was told earlier does not show that a store which this one could not reach has a holder.
-      const isStale = lastFailure?.kind === 'held' && this.#attempt && this.#attempts === 0 && !holder?.isHeld
+      // What another caller was told before this wait does not show that a store which is now silent has a holder.
+      const isOldRefusal = lastFailure?.kind === 'held' && lastFailure === before.lastFailure
+      const isStale = isOldRefusal && this.#attempt && this.#attempts === 0 && !holder?.isHeld
       if (lastFailure && !isStale) return this.fail(lastFailure)
-      const isResponding = dispatcher.responses !== responses
+      const isResponding = dispatcher.responses !== before.responses
       this.#refuse({ isBusy: false, toError: () => backlogError(this.#store, this.#details(undefined), isResponding) })
     })
   }

@@ -143,6 +143,15 @@ for (const [keys, keyOf] of Object.entries({ 'many keys': (i: number) => `key ${
   })
 }
 
+test('callers that are admitted just as their wait ends are told that the key is held', async () => {
+  const { env, leases, open } = slowServer({ maxWaitersPerKey: 64 })
+  await env.runUntil(open().acquire('key'))
+  const calls = times(2000, (i) => settling(leases.acquire('key', { waitMs: i < 64 ? 500 : 500 + (i % 200) })))
+  await env.advance(2000)
+  assert.deepEqual(codesOf(calls), ['ERR_LEASE_HELD'])
+  assert.ok(calls.every(({ error }) => error.holder !== undefined))
+})
+
 test('local waiters are served in order, each with its own grant and a bounded number of calls', async () => {
   const { env, server, leases, warnings } = slowServer()
   const fences = await env.runUntil(Promise.all(times(500, () => leases.run('key', ({ fence }) => fence))))
