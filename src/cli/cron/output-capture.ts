@@ -10,6 +10,7 @@ import { systemEnvironment } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
 import { within } from '../../util/within.js'
 import { flushMessages, relay, say } from '../output/output.js'
+import { withoutSecrets } from '../process/secrets.js'
 import { LinePrefixer } from './line-prefixer.js'
 
 export const TAIL_BYTES = 16_384
@@ -34,7 +35,7 @@ function handOverPipes(): void {
   for (const [stream, fd] of leftOpen) {
     const warn = () => say('could not start cat, so a process that was left running gets SIGPIPE when it writes')
     try {
-      spawn('cat', { stdio: [stream, fd, 'ignore'], cwd: '/', detached: true })
+      spawn('cat', { stdio: [stream, fd, 'ignore'], cwd: '/', detached: true, env: withoutSecrets(process.env) })
         .on('error', warn)
         .unref()
       stream.destroy()

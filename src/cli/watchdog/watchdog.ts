@@ -6,6 +6,7 @@
  *
  * A command does not wait for either to start, since their pipes buffer the orders. A helper that dies is replaced.
  */
+
 import { type ChildProcess, type IOType, spawn } from 'node:child_process'
 import { fstatSync, readlinkSync, statSync } from 'node:fs'
 import type { Stream } from 'node:stream'
@@ -17,6 +18,7 @@ import { restoreSockets } from '../../runtime/socket-descriptor.js'
 import { CliError, EXIT } from '../exit.js'
 import { say } from '../output/output.js'
 import { canSeeProcesses, readProcess } from '../process/processes.js'
+import { withoutSecrets } from '../process/secrets.js'
 import { WATCHDOG_PROGRAM } from '../programs.js'
 import { HelperProcess } from './helper-process.js'
 import { ACTING, ALL_TOLD, encodeOrders, FORGET, PING, type WatchdogOrders, WITHHOLDING } from './protocol.js'
@@ -333,6 +335,6 @@ function identityOf(path: string): string | undefined {
  * directory, which may be unmounted, nor the runtime's start-up variables that are meant for other programs.
  */
 function spawnOptions() {
-  const { NODE_OPTIONS, NODE_V8_COVERAGE, NODE_EXTRA_CA_CERTS, BUN_OPTIONS, ...env } = process.env
+  const { NODE_OPTIONS, NODE_V8_COVERAGE, NODE_EXTRA_CA_CERTS, BUN_OPTIONS, ...env } = withoutSecrets(process.env)
   return { cwd: '/', detached: true, env }
 }

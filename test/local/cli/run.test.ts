@@ -4,6 +4,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { alive, cliFixture, eventually, MAIN, ONE_LINE, pidsIn } from '../../support/cli/fixture.js'
+import { waitForHelper } from '../../support/cli/run-losses.js'
 import { LINUX_ONLY, NOT_ON_WINDOWS } from '../../support/host/platform.js'
 
 const cli = cliFixture()
@@ -182,4 +183,19 @@ test('--min-hold keeps the key after a short command', NOT_ON_WINDOWS, async () 
 test('no lease remains after all runs', NOT_ON_WINDOWS, async () => {
   const { stdout } = await cli.run(['ls', '--json'])
   assert.equal(stdout, '[]\n')
+})
+
+test('the watchdogs do not get the secrets of the environment', LINUX_ONLY, async () => {
+  const url = 'redis://app:s3cret@cache'
+  const env = { HOLDFAST_STORE: url, CACHE_URL: url, PGPASSWORD: 's3cret', PLAIN: 'kept' }
+  const command = ['sh', '-c', 'echo "$PGPASSWORD"; exec cat']
+  const run = cli.start(['run', '--store', 'sqlite:secrets.db', 'k', '--', ...command], { env })
+  await run.waitForOutput(/^s3cret$/m)
+  for (const helper of ['watchdog', 'backup'] as const) {
+    const variables = readFileSync(`/proc/${await waitForHelper(run.pid, helper)}/environ`, 'utf8')
+    assert.match(variables, /PLAIN=kept/)
+    assert.doesNotMatch(variables, /s3cret/)
+  }
+  run.process.kill('SIGTERM')
+  await run.ended
 })
