@@ -59,7 +59,7 @@ export interface JobStatus {
   /** Set if `nextRunAt` is not overdue yet, but over a minute later than jitter, limits and its own runs explain. */
   readonly isLate?: true
   /**
-   * Set if `nextRunAt` is over a minute late, because a replica already runs as many jobs as its `maxRunningJobs` allows.
+   * Set if `nextRunAt` is over a minute late, because a replica has reached its `maxRunningJobs`.
    * `isLate` follows only after half of the catch-up window. Neither affects `state` or `problem`.
    */
   readonly waitsForPlace?: { readonly maxRunningJobs: number }

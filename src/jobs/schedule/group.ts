@@ -82,7 +82,7 @@ export class ScheduleGroup {
     const unwatch = jobs.watch(key)
     // Neither the job nor a listener may run before `schedule()` has returned.
     await undefined
-    // The upkeep, the visits and the alerts go on during a run that outlasts `stop()`, but the polls for triggers do not.
+    // Upkeep, visits and alerts go on during a run that outlasts `stop()`, but the polls for triggers do not.
     const endVisits = this.poller(idlePollMs).join(upkeep)
     const upkeeping = upkeep.run(ended)
     if (!stopped.aborted && Number.isFinite(idlePollMs))

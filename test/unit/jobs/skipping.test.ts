@@ -153,7 +153,7 @@ async function watchUntil(fleet, end: number) {
   }
 }
 
-test('after a rerun, the latest time that came due starts if its window is open, and the others are skipped', async () => {
+test('after a rerun, the latest time that came due starts if its window is open, and no other', async () => {
   for (const skews of [[0], [0, -SECOND, 10 * SECOND]])
     for (const [options, plannedAt, expected] of [
       [NIGHT, FIRST - DAY, [0]],
