@@ -1,11 +1,13 @@
 import type { Refusal } from '../../core/acquisition.js'
 import { ActiveLease } from '../../core/active-lease.js'
 import type { PatternHost } from '../../core/host.js'
+import type { ReleaseResult } from '../../core/lease.js'
 import { unconfirmedReleaseError } from '../../core/messages.js'
 import { releaseAfterWork } from '../../core/run.js'
 import { StoreUnavailableError, StoreUnsafeError } from '../../errors.js'
 import { sleep } from '../../runtime/environment.js'
 import type { Holding } from '../../store.js'
+import { deferred } from '../../util/async.js'
 import { backoff } from '../../util/backoff.js'
 import { onAbort } from '../../util/cancellation.js'
 import { LinkedList } from '../../util/linked-list.js'
@@ -18,6 +20,10 @@ import { ReaderSlot } from './reader-slot.js'
 
 /** The backoff while every slot is held. */
 const POLL = { baseMs: 20, capMs: 1_000 }
+/** How many waiting readers are admitted in one turn of the event loop, so that renewals get a turn in between. */
+const READERS_PER_STEP = 512
+/** How many readers that need a slot of their own are passed over, in search of those that can share one. */
+const MAX_PASSED_OVER = 256
 
 type Outcome = Parts | (Refusal & { readonly isFinal?: true; readonly lostTurn?: true })
 
@@ -88,7 +94,7 @@ class Readers {
     const { clock, random } = call.host.settings.environment
     // A newcomer would take each slot that this process frees, before the readers of other processes see it.
     const mustQueue = this.#isFull && !call.isOverdue
-    const canSkipKey = () => !reader.isFenced || this.#slotFor(call, true) !== undefined
+    const canSkipKey = () => (reader.isFenced ? this.#slotFor(call, true) !== undefined : this.#hasRoomFor(call))
     if (!mustQueue && canSkipKey() && (await call.race(this.#isOpen(call))) && canSkipKey()) {
       const outcome = await this.#takeSlot(reader, false)
       if (!('isBusy' in outcome)) return outcome
@@ -171,29 +177,50 @@ class Readers {
     next?.wake()
   }
 
-  /** Tries a slot for each waiting reader. Never waits for one while it holds the key, which would starve writers. */
+  /** Tries slots for the waiting readers. Never waits for one while it holds the key, which would starve writers. */
   async #admitAll(leader: Reader, turn: ActiveLease): Promise<Outcome> {
-    const followers = this.#followers.toArray()
-    const readers = [leader, ...followers.map((each) => each.reader)]
-    const shares = readers.map((each) => this.#takeSlot(each, true))
-    const released = Promise.all(shares).then(() => releaseAfterWork(turn))
-    const outcomes = readers.map(async ({ call, isFenced }, index): Promise<Outcome> => {
-      const [share, result] = await Promise.all([shares[index] as Promise<Share | Refusal>, released])
-      if ('isBusy' in share || !isFenced) return share
-      if (turn.wasHeldUntilRelease) {
-        share.slot.readFence = turn.fence
-        return { ...share, readFence: turn.fence }
-      }
-      // A writer with a higher token may have run before the slot was granted.
-      call.host.track(share.release())
-      const error =
-        result === 'lost'
-          ? (turn.lost ?? turn.missingError())
-          : unconfirmedReleaseError(call.key, turn.unconfirmed?.error)
-      return { ...failure(error), lostTurn: true }
-    })
-    for (const [index, { wake }] of followers.entries()) wake(outcomes[index + 1])
-    return outcomes[0] as Promise<Outcome>
+    const pause = () => sleep(leader.call.host.settings.environment.clock, 0, { keepAlive: true })
+    const shares: Promise<Share | Refusal>[] = []
+    // The readers of a step continue when its promise resolves, which is after the release of the key.
+    let step = deferred<ReleaseResult>()
+    const steps = [step]
+    const admit = async (reader: Reader): Promise<Outcome> => {
+      const share = this.#takeSlot(reader, true)
+      shares.push(share)
+      return outcomeOf(reader, turn, ...(await Promise.all([share, step.promise])))
+    }
+    const outcome = admit(leader)
+    // Later readers wait for the next turn, so that a stream of them cannot keep the key held.
+    for (let left = this.#followers.size; this.#admitStep(admit) && left > READERS_PER_STEP; left -= READERS_PER_STEP) {
+      await pause()
+      step = deferred()
+      steps.push(step)
+    }
+    await Promise.all(shares)
+    const result = await releaseAfterWork(turn)
+    for (const [index, { resolve }] of steps.entries()) {
+      if (index > 0) await pause()
+      resolve(result)
+    }
+    return outcome
+  }
+
+  /** Admits the first followers for which a slot may be free. Returns whether there may be more of them. */
+  #admitStep(admit: (reader: Reader) => Promise<Outcome>): boolean {
+    const admitted: [Follower, Promise<Outcome>][] = []
+    let passedOver = 0
+    for (const follower of this.#followers) {
+      if (this.#hasRoomFor(follower.reader.call)) admitted.push([follower, admit(follower.reader)])
+      else passedOver++
+      if (admitted.length === READERS_PER_STEP || passedOver === MAX_PASSED_OVER) break
+    }
+    for (const [{ wake }, outcome] of admitted) wake(outcome)
+    return admitted.length === READERS_PER_STEP
+  }
+
+  /** Returns false if this process is using every slot, and the call can share none of them. */
+  #hasRoomFor(call: CompositeCall): boolean {
+    return this.#slots.size < SLOTS || this.#slotFor(call, false) !== undefined
   }
 
   /** Never rejects. Without the key, a fenced reader needs a slot that already has a token. */
@@ -209,7 +236,8 @@ class Readers {
   }
 
   #slotFor({ request }: CompositeCall, needsToken: boolean): ReaderSlot | undefined {
-    return [...this.#slots].find((slot) => slot.admits(request) && (!needsToken || slot.readFence !== 0n))
+    for (const slot of this.#slots) if (slot.admits(request) && (!needsToken || slot.readFence !== 0n)) return slot
+    return undefined
   }
 
   #createSlot(call: CompositeCall, hasKey: boolean): ReaderSlot {
@@ -224,6 +252,25 @@ class Readers {
   #discardIfUnused(): void {
     if (this.#calls === 0 && this.#slots.size === 0) this.#onUnused()
   }
+}
+
+/** Completes the admission of a reader, once the release of the key has given `result`. */
+function outcomeOf(
+  { call, isFenced }: Reader,
+  turn: ActiveLease,
+  share: Share | Refusal,
+  result: ReleaseResult,
+): Outcome {
+  if ('isBusy' in share || !isFenced) return share
+  if (turn.wasHeldUntilRelease) {
+    share.slot.readFence = turn.fence
+    return { ...share, readFence: turn.fence }
+  }
+  // A writer with a higher token may have run before the slot was granted.
+  call.host.track(share.release())
+  const error =
+    result === 'lost' ? (turn.lost ?? turn.missingError()) : unconfirmedReleaseError(call.key, turn.unconfirmed?.error)
+  return { ...failure(error), lostTurn: true }
 }
 
 function isTransient(refusal: Refusal): boolean {
