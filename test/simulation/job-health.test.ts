@@ -16,9 +16,10 @@ test(`in ${HISTORIES} random histories, jobs --check agrees with what happened`,
   const soak = new URL('../../scripts/soak.js', import.meta.url)
   const { code, stdout, stderr } = await runChild(soak, ['job-health', String(HISTORIES)])
   assert.equal(code, 0, stdout + stderr)
-  const { histories, failed, skips, reruns, ...tally } = JSON.parse(/^\{.*/m.exec(stdout)[0])
+  const { histories, failed, skips, reruns, withdrawals, ...tally } = JSON.parse(/^\{.*/m.exec(stdout)[0])
   assert.deepEqual([histories, failed], [HISTORIES, 0])
   assert.ok(skips > HISTORIES / 10, `${skips} skips`)
+  assert.ok(withdrawals > HISTORIES / 10, `${withdrawals} withdrawals`)
   assert.ok(reruns > 0, 'no time came during a rerun')
   assert.ok(
     Object.values(tally).every((count) => count > HISTORIES / 4),
@@ -114,6 +115,18 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'a sleeping schedule is not woken',
     ['trigger'],
     cron('job', 'if (this.#triggers.next())', 'if (false)'),
+  ],
+  [
+    'withdrawn but run',
+    'a start does not read the mark again',
+    ['withdraw'],
+    cron('triggers', 'await this.#claim(trigger, lease, slots)', '{}'),
+  ],
+  [
+    'withdrawn but reported',
+    'a withdrawn trigger counts as expired',
+    ['withdraw'],
+    cron('alerts/expiries', 'if (trigger.withdrawn)', 'if (false)'),
   ],
   ['no alert', 'only the runner reports', ['crash later'], cron('job', 'this.#alerts?.examine(record)', '{}')],
   ['needless alert', 'every replica reports', ['throw'], cron('alerts/reporter', '.flatMap(parse)', '.slice(0, 0)'), 3],

@@ -44,7 +44,7 @@ export function* pauseRules({ pauses, runs, checks, losses, outages, wrongClocks
 /** A trigger runs at most once, and within 15 s if nothing is in the way. */
 export function* triggerRules(world, tally) {
   const { triggers, triggered, runs, lives, holds, losses, wrongClocks, isDisturbed } = world
-  for (const { plannedAt, from, hasReturned } of triggers) {
+  for (const { plannedAt, from, hasReturned, mayBeWithdrawn } of triggers) {
     const own = triggered.filter((run) => run.plannedAt === plannedAt)
     tally.triggers++
     if (own.length > 1 && !losses.some((loss) => loss > from)) yield `triggered twice: at ${time(from)}`
@@ -53,7 +53,22 @@ export function* triggerRules(world, tally) {
     const isClear =
       !isDisturbed(after, until) && !overlaps([...holds, ...world.neighbours, ...others, ...wrongClocks], after, until)
     const isServed = until < world.to && lives.some((life) => life.from < from && life.to > until)
-    if (hasReturned && isClear && isServed && !(own[0]?.from < until)) yield `not triggered: at ${time(from)}`
+    if (hasReturned && !mayBeWithdrawn && isClear && isServed && !(own[0]?.from < until))
+      yield `not triggered: at ${time(from)}`
+  }
+}
+
+/** A trigger that was reported as withdrawn never runs, alerts or shows again, unless the store loses the mark. */
+export function* withdrawalRules({ triggers, triggered, calls, checks, losses }, tally) {
+  for (const { plannedAt, from, withdrawnAt } of triggers) {
+    if (!withdrawnAt || losses.some((loss) => loss > from)) continue
+    tally.withdrawals++
+    const isOwn = (each) => +(each.plannedAt ?? each.slot) === plannedAt
+    if (triggered.some(isOwn)) yield `withdrawn but run: the trigger of ${time(from)}`
+    if (calls.some((call) => isOwn(call) && call.at > withdrawnAt))
+      yield `withdrawn but reported: the trigger of ${time(from)}`
+    if (checks.some(({ at, job }) => at > withdrawnAt && [job?.runs ?? [], job?.triggers ?? []].flat().some(isOwn)))
+      yield `withdrawn but listed: the trigger of ${time(from)}`
   }
 }
 
@@ -118,14 +133,14 @@ export function* resumeRules({ pauses, lives, losses, checks, hasVisited, isDist
 export function* expiryRules(world, tally) {
   const { triggers, triggered, calls, lives, losses, outages, wrongClocks, hasVisited } = world
   if (wrongClocks.length > 0) return
-  for (const { plannedAt, from, expiresAt } of triggers.filter(({ hasReturned }) => hasReturned)) {
+  for (const { plannedAt, from, expiresAt, mayBeWithdrawn } of triggers.filter(({ hasReturned }) => hasReturned)) {
     const run = triggered.find((each) => each.plannedAt === plannedAt)
     if (run?.from > expiresAt + SKEW_MS + 5 * SECOND && !overlaps(outages, expiresAt - SKEW_MS, run.from))
       yield `late trigger: that of ${time(from)} started at ${time(run.from)}`
     const hasHeard = (life) => life.from < from && !world.isDisturbed(from, from + noticeMs(world))
     const isWitness = (life) =>
       hasVisited(life, expiresAt + SKEW_MS, world.to) && (hasHeard(life) || losses.every((loss) => loss < from))
-    if (!lives.some(isWitness)) continue
+    if (mayBeWithdrawn || !lives.some(isWitness)) continue
     tally.accepted++
     if (!run && !calls.some((call) => call.plannedAt === plannedAt))
       yield `vanished: the trigger of ${time(from)} neither ran nor was reported`

@@ -10,6 +10,7 @@ import {
   pauseRules,
   resumeRules,
   triggerRules,
+  withdrawalRules,
   withLostResumes,
 } from './job-operation-rules.js'
 import { retryRules, successRules } from './job-recovery-rules.js'
@@ -398,6 +399,7 @@ export const newTally = () => ({
   recoveries: 0,
   skips: 0,
   reruns: 0,
+  withdrawals: 0,
 })
 
 /**
@@ -409,7 +411,7 @@ export async function checkJob(seed: number, tally = newTally(), under = undefin
   world.isStrict = under?.isStrict
   world.pauses = withLostResumes(world)
   const rules = world.isOperated
-    ? [pauseRules, resumeRules, triggerRules, expiryRules]
+    ? [pauseRules, resumeRules, triggerRules, expiryRules, withdrawalRules]
     : [alarms, droppedTimes, falseAlarms, untruths]
   const violations = [
     ...rules,

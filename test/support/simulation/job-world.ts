@@ -91,6 +91,7 @@ export async function playJob(seed: number, { code = undefined, explain = curren
     endings.push('slow', 'slow', 'slow')
     if (takes('rerun', seed % 10 === 9)) operations.push('rerun', 'rerun', ...(only ? [] : ['run now']))
   }
+  if (takes('withdraw', seed % 6 === 3 && seed % 10 !== 9)) operations.push('withdraw', 'withdraw')
   const failureRate = pick(recovers || options.skipWhileRunning ? [0.5, 1] : [0.2, 0.5, 1])
   const truth = {
     from: now(),
@@ -284,6 +285,22 @@ export async function playJob(seed: number, { code = undefined, explain = curren
       const plannedAt = periods * periodMs + offsetMs
       return truth.triggers.some((each) => each.plannedAt === plannedAt) || inject.trigger(plannedAt, true)
     },
+    /** The replicas poll every 5 s, so some of these come too late. The stop also ends a planned time's run. */
+    async withdraw() {
+      const delayMs = Math.round(pick([1, 6, 12, 40]) * SECOND * random.next())
+      // The key becomes free before the replicas have polled again.
+      if (random.next() < 0.5) await inject.hold(delayMs + 2 * SECOND)
+      await inject.trigger()
+      await new Promise<void>((resolve) => clock.timer(delayMs, resolve))
+      const result = await operator.stopJob('job', { cancelTriggers: true }).catch(nothing)
+      for (const entry of truth.triggers) {
+        const named = result?.triggers?.find(({ plannedAt }) => +plannedAt === entry.plannedAt)
+        if (named?.withdrawn && !named.mayStillRun) entry.withdrawnAt ??= now()
+        entry.mayBeWithdrawn ||= named?.withdrawn || !result
+      }
+      const run = truth.runs.findLast(({ plannedAt }) => !result || plannedAt === Number(result.run?.slot))
+      if (run) truth.stops.push({ plannedAt: run.plannedAt, at: result?.outcome === 'asked' ? now() : NEVER, run })
+    },
     'run now': () => inject.trigger(Math.floor(now())),
     async trigger(plannedAt = truth.from + 1 + truth.triggers.length, isRerun = false) {
       const entry = { from: now(), plannedAt, isRerun, hasReturned: false }
@@ -304,8 +321,7 @@ export async function playJob(seed: number, { code = undefined, explain = curren
       const ms = pick([MINUTE, 25 * MINUTE, 2 * HOUR])
       for (const life of alive()) void restart(life, ms)
     },
-    async hold() {
-      const ms = Math.round(pick([MINUTE, 12 * MINUTE]) * (1 + random.next()))
+    async hold(ms = Math.round(pick([MINUTE, 12 * MINUTE]) * (1 + random.next()))) {
       const claim = plainClaim(`operator-${now()}`, {
         key: { namespace: 'default', name: 'job' },
         ttlMs: ms,
