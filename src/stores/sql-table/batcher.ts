@@ -33,6 +33,19 @@ interface Queued<Request, Result> {
   reject(error: unknown): void
 }
 
+export type Submit<Request, Result> = PoolBatcher<Request, Result>['submit']
+
+/** Has a second queue for the requests that may use the extra connection, so that they wait behind no others. */
+export function twoQueues<Request, Result>(
+  connections: Connections,
+  policy: BatchPolicy<Request, Result>,
+  isForHolder: (request: Request) => boolean | undefined,
+): Submit<Request, Result> {
+  const ordinary = new PoolBatcher(connections, policy)
+  const forHolders = new PoolBatcher(connections, { ...policy, isForHolder: true })
+  return (request, submission) => (isForHolder(request) ? forHolders : ordinary).submit(request, submission)
+}
+
 /**
  * Combines requests into few statements. A batch is formed only when a connection is ready for it, so batches grow as
  * the server gets slower.

@@ -7,6 +7,7 @@ import { type ConnectionPool, onReturn, type PooledConnection, type Query } from
 import { ConnectionLimit } from './connection-limit.js'
 import { isWrongServer, type TableBackend, type TableDialect } from './dialect.js'
 import { ExtraConnection } from './extra-connection.js'
+import { HeldKeys } from './held-keys.js'
 import { PoolHealth } from './pool-health.js'
 import { StalledCommits } from './stalled-commits.js'
 
@@ -30,7 +31,7 @@ const HELD_POOL_CHECK_MS = 500
 
 export interface Task<T> {
   readonly isRenewal?: boolean | undefined
-  /** Whether the task may use the extra connection, normally because a held lease depends on it. */
+  /** Whether the task may use the extra connection, normally because a held lease or a running job depends on it. */
   readonly isForHolder?: boolean | undefined
   /** Read before each statement. */
   readonly timeoutMs?: number | undefined
@@ -58,6 +59,8 @@ export class Connections<Reply = unknown> {
   readonly clock: Clock
   readonly stalledCommits: StalledCommits
   readonly extra: ExtraConnection<Reply> | undefined
+  /** Present together with `extra`. */
+  readonly heldKeys: HeldKeys | undefined
   readonly #backend: TableBackend<Reply>
   readonly #limit: ConnectionLimit
   readonly #health: PoolHealth
@@ -75,6 +78,7 @@ export class Connections<Reply = unknown> {
     this.#limit = new ConnectionLimit(pool)
     this.#health = new PoolHealth(clock, pool)
     this.extra = pool?.createExtra && !pool.isDedicated ? new ExtraConnection(pool, this.#health, clock) : undefined
+    this.heldKeys = this.extra && new HeldKeys(clock)
     this.stalledCommits = new StalledCommits(backend, this, random.id())
   }
 

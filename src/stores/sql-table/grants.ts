@@ -3,7 +3,7 @@ import type { ClaimRef } from '../../store.js'
 import { deferred } from '../../util/async.js'
 import { resultWithin } from '../../util/within.js'
 import { keyId } from '../shared/key-id.js'
-import { PoolBatcher, type Submission } from './batcher.js'
+import { PoolBatcher, type Submission, type Submit, twoQueues } from './batcher.js'
 import type { Connections } from './connections.js'
 import { claimId, type KeepRequest, type TableBackend, type TableClaim, type TableGrant } from './dialect.js'
 import { HandoverWrites, type Predecessor } from './handover-writes.js'
@@ -29,7 +29,7 @@ export class Grants {
   readonly #location: string
   readonly #connections: Connections
   readonly #rowLocks: RowLocks
-  readonly #acquires: PoolBatcher<TableClaim, TableGrant>
+  readonly #sendClaim: Submit<TableClaim, TableGrant>
   readonly #releases: PoolBatcher<ClaimRef, boolean>
   readonly #keeps: PoolBatcher<KeepRequest, boolean>
   readonly #handoverWrites: HandoverWrites
@@ -43,7 +43,9 @@ export class Grants {
     const byKey = { maxSize: MAX_BATCH, isWrite: true, idOf: ({ key }: ClaimRef) => keyId(key) }
     // One connection is for renewals, and one for releases and everything else.
     const byClaim = { ...byKey, idOf: claimId, concurrency: Math.max(connections.size - 2, 1) }
-    this.#acquires = new PoolBatcher(connections, { ...byClaim, send: (sql, batch) => sql.acquire(batch) })
+    this.#sendClaim = twoQueues(connections, { ...byClaim, send: (sql, batch) => sql.acquire(batch) }, ({ key }) =>
+      connections.heldKeys?.needsLease(key),
+    )
     const ending = { ...byKey, isForHolder: true }
     this.#releases = new PoolBatcher(connections, { ...ending, send: (sql, batch) => sql.release(batch) })
     this.#keeps = new PoolBatcher(connections, { ...ending, send: (sql, batch) => sql.keep(batch) })
@@ -77,9 +79,7 @@ export class Grants {
         predecessor && (await this.#handoverWrites.send(predecessor, each, { ...submission, assertWanted }))
       const result =
         handed ??
-        (await this.#rowLocks.run(claim.key, submission, (retry) =>
-          this.#acquires.submit(each, { ...retry, assertWanted }),
-        ))
+        (await this.#rowLocks.run(claim.key, submission, (retry) => this.#sendClaim(each, { ...retry, assertWanted })))
       assertNotReleased()
       return result
     }

@@ -160,7 +160,8 @@ export class Poller {
     const sentAt = this.#environment.clock.now()
     const due = batch.filter((watched) => watched.turn.isDue(watched))
     const keys = [...batch.map(({ key }) => key), ...due.map(({ key }) => reservationKey(key))]
-    const rows = await this.#connections.run({ run: (sql) => sql.poll?.(keys) ?? sql.read(keys) })
+    const isForHolder = batch.some(({ key }) => this.#connections.heldKeys?.needsLease(key))
+    const rows = await this.#connections.run({ isForHolder, run: (sql) => sql.poll?.(keys) ?? sql.read(keys) })
     const intervals = batch.map((watched, i) => this.#onRead(watched, rows[i] ?? null, sentAt))
     for (const [i, watched] of due.entries()) {
       if (this.#keys.get(keyId(watched.key)) === watched) watched.turn.update(watched, rows[batch.length + i] ?? null)

@@ -39,6 +39,10 @@ export class ServerChecks {
     this.#maxVolatileTtlMs = settings.maxTtlMs ?? MAX_TTL_MS.default
     this.#checks = new PoolBatcher(connections, {
       maxSize: Number.POSITIVE_INFINITY,
+      // A running job's reads and the lease on its history wait for the check.
+      get isForHolder() {
+        return connections.heldKeys?.hasAny === true
+      },
       send: (sql, batch) => inspect(sql).then((server) => batch.map(() => server)),
     })
   }

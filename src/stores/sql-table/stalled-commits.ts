@@ -10,7 +10,11 @@ const GAP_MS = 1_000
 interface Connections {
   readonly clock: Clock
   readonly size: number
-  run(task: { readonly timeoutMs: number | undefined; run(dialect: TableDialect): Promise<void> }): Promise<void>
+  run(task: {
+    timeoutMs: number | undefined
+    isForHolder: boolean
+    run(dialect: TableDialect): Promise<void>
+  }): Promise<void>
 }
 
 /**
@@ -72,7 +76,7 @@ export class StalledCommits {
     const { clock } = this.#connections
     if (this.#test && clock.now() < this.#test.until) return this.#test.result
     const result = this.#connections
-      .run({ timeoutMs, run: (sql) => this.guard(sql, () => sql.testCommit(this.#testKey), 1) })
+      .run({ timeoutMs, isForHolder: true, run: (sql) => this.guard(sql, () => sql.testCommit(this.#testKey), 1) })
       .catch((error: unknown) => (this.#backend.isLockWait(error) ? undefined : Promise.reject(error)))
     // A task that waits for a connection reports no silence, so callers do not join it for long.
     const test = { result, until: clock.now() + 2 * Math.max(timeoutMs ?? 0, GAP_MS) }

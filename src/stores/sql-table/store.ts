@@ -40,7 +40,7 @@ import { serveReadsFromGrants } from '../shared/read-ahead.js'
 import { MAX_RECORD_READS } from '../shared/record-listing.js'
 import { type Page, type PageRange, type RecordWrite, recordFindings, scanTable } from '../shared/record-table.js'
 import { ServerLimits } from '../shared/server-limits.js'
-import { PoolBatcher, type Submission } from './batcher.js'
+import { PoolBatcher, type Submission, type Submit, twoQueues } from './batcher.js'
 import { Connections } from './connections.js'
 import { LocalContention } from './contention.js'
 import { MAX_BATCH, type TableBackend, type TableDialect } from './dialect.js'
@@ -81,7 +81,7 @@ export class TableStore implements Store {
   readonly #grants: Grants
   readonly #renewals: Renewals
   readonly #inspections: PoolBatcher<Key, Holding | null>
-  readonly #recordPeeks: PoolBatcher<Key, string[]>
+  readonly #peek: Submit<Key, string[]>
   readonly #recordReads: PoolBatcher<HeldRef, ReadRecordOutcome>
   readonly #recordWrites: PoolBatcher<RecordWrite, WriteRecordOutcome>
   /** Operations that cannot be combined. They queue here, so that a burst of them does not delay the batches. */
@@ -120,10 +120,11 @@ export class TableStore implements Store {
     this.#grants = new Grants(backend, connections, this.#rowLocks)
     this.#renewals = new Renewals(backend, connections, warn)
     this.#inspections = new PoolBatcher(connections, { maxSize: MAX_BATCH, send: (sql, keys) => sql.read(keys) })
-    this.#recordPeeks = new PoolBatcher(connections, {
-      maxSize: MAX_RECORD_READS,
-      send: (sql, keys) => sql.records.peek(keys),
-    })
+    this.#peek = twoQueues(
+      connections,
+      { maxSize: MAX_RECORD_READS, send: (sql, keys) => sql.records.peek(keys) },
+      (key) => connections.heldKeys?.needsRecord(key),
+    )
     this.#recordReads = recordReader(connections)
     this.#recordWrites = recordWriter(connections)
     this.#singles = new PoolBatcher(connections, { maxSize: 1, send: async (sql, [run]) => [await run?.(sql)] })
@@ -186,6 +187,7 @@ export class TableStore implements Store {
         }
         if (this.#checks.needsGrace(server)) await this.#assertNotRestarted(claim, call)
         this.#poller.onGrant(claim)
+        this.#connections.heldKeys?.onGrant(claim)
         this.#prune(this.#pruner, (sql, limit) => sql.prune(limit))
         return { ...result, ttlMs: claim.ttlMs }
       }),
@@ -196,6 +198,7 @@ export class TableStore implements Store {
   async renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome> {
     const outcome = await this.#runOnRow(held.key, call, (each) => this.#renewals.submit(this.#limitTtl(held), each))
     if (outcome.kind === 'renewed') this.#connections.extra?.onRenewed(held)
+    else this.#connections.heldKeys?.onEnd(held)
     this.#others.onUse(held.key)
     return outcome
   }
@@ -238,7 +241,7 @@ export class TableStore implements Store {
   }
 
   peekRecord(key: Key, call: CallOptions): Promise<readonly string[]> {
-    return this.#read(call, (each) => this.#recordPeeks.submit(key, each))
+    return this.#read(call, (each) => this.#peek(key, each))
   }
 
   listRecords(filter: RecordFilter, call: CallOptions): AsyncIterable<string> {
@@ -248,6 +251,7 @@ export class TableStore implements Store {
   release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
     this.#poller.onRelease(ref.key)
     this.#connections.extra?.onRelease(ref)
+    this.#connections.heldKeys?.onEnd(ref)
     return this.#handovers.release(ref, call)
   }
 
