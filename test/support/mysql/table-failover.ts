@@ -85,8 +85,8 @@ export function failoverTests(flavor: MysqlFlavor): void {
     test('no decision rests on a read that a proxy sends to a stale replica', async (t) => {
       for (const server of [primary, replica]) await server.sql('CREATE DATABASE stale')
       const [writer, lender, reader] = [primary, primary, replica].map((each) => poolOn(t, each, { database: 'stale' }))
-      // ProxySQL's usual rules, except that the proxy also sees through MariaDB's prefix.
-      const isRead = (text: string) => /^(SET STATEMENT [\w =,]+ FOR )?SELECT /.test(text) && !/FOR UPDATE$/.test(text)
+      // ProxySQL's usual rules, which ignore comments.
+      const isRead = (text: string) => /^(\/\*.*?\*\/ )?SELECT /.test(text) && !/FOR UPDATE$/.test(text)
       lender.pool.on('connection', (connection) => {
         const send = connection.query.bind(connection)
         connection.query = (text, ...rest) => (isRead(text) ? reader.pool.query(text, ...rest) : send(text, ...rest))

@@ -102,7 +102,7 @@ export function stallTests(fixture: TableFixture): void {
     const [reached, resumed] = [deferred(), deferred()]
     let matches = 0
     const client = rowsOnly(pool, async (text) => {
-      if (!pattern.test(text.replace(/^SET STATEMENT .*? FOR /, '')) || matches++ > 0) return text
+      if (!pattern.test(text.replace(/^\/\*.*?\*\/ /, '')) || matches++ > 0) return text
       reached.resolve()
       await resumed.promise
       return text

@@ -15,6 +15,7 @@ import {
 } from '../../sql-table/client.js'
 import { formatLocation } from '../driver.js'
 import { serverErrno } from '../errors.js'
+import { MARIADB_PREFIX } from './lock-waits.js'
 
 /**
  * A `mysql2` pool or connection in either style, a Prisma client, or an object whose `query(text, values)` resolves to
@@ -165,7 +166,7 @@ function createExtra(pool: CorePool, connectTimeout: number): ExtraPool<TableRep
 
 function toReply(text: string, result: unknown): TableReply {
   const first: unknown = Array.isArray(result) ? result[0] : result
-  if (!/^(SET STATEMENT [a-z_ =,0-9]+ FOR )?(SELECT|SHOW) /.test(text)) {
+  if (!/^(SELECT|SHOW) /.test(text.replace(MARIADB_PREFIX, ''))) {
     const { serverStatus, affectedRows, insertId } = (first ?? {}) as Record<string, unknown>
     if (typeof serverStatus !== 'number') return { rows: [], serverStatus: undefined }
     const isExact = Number.isSafeInteger(insertId) || (typeof insertId === 'string' && /^\d+$/.test(insertId))

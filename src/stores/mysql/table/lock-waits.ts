@@ -27,8 +27,14 @@ export interface Statement {
 export const textOf = (statement: Statement | string, syntax: NoWaitSyntax = 'none', prefixesReads = false): string =>
   typeof statement === 'string' ? statement : statement.text(syntax, prefixesReads)
 
+/**
+ * MariaDB executes this comment. ProxySQL cannot parse a bare `SET STATEMENT`, so it would tie the connection to the
+ * writers and reject every later read that its rules send to a replica.
+ */
+export const MARIADB_PREFIX = '/*M! SET STATEMENT innodb_lock_wait_timeout = 0, lock_wait_timeout = 1 FOR */ '
+
 function begin(verb: string, syntax: NoWaitSyntax): string {
-  if (syntax === 'mariadb') return `SET STATEMENT innodb_lock_wait_timeout = 0, lock_wait_timeout = 1 FOR ${verb}`
+  if (syntax === 'mariadb') return `${MARIADB_PREFIX}${verb}`
   return syntax === 'mysql' ? `${verb} /*+ SET_VAR(lock_wait_timeout = 1) */` : verb
 }
 
