@@ -3,6 +3,7 @@
 import { forAudience } from '../util/message-style.js'
 import { nearest } from '../util/nearest.js'
 import { quoteInput, shorten } from '../util/redact.js'
+import { hasStrayParameter, STRAY_PARAMETER_ADVICE } from '../util/stray-parameter.js'
 import type { StoreAdapter } from './adapter.js'
 import { type DynamodbDescription, dynamodbAdapter } from './dynamodb.js'
 import { type EtcdDescription, etcdAdapter } from './etcd.js'
@@ -105,6 +106,7 @@ export function parseStoreUrl(text: string): ParsedStoreUrl {
   try {
     return parse(url)
   } catch (error) {
+    if (hasStrayParameter(url)) throw invalidUrl(url, STRAY_PARAMETER_ADVICE)
     throw url.endsWith(',') ? invalidUrl(url, `remove the trailing comma; for several URLs, ${listAdvice()}`) : error
   }
 }

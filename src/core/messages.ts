@@ -111,7 +111,9 @@ const CLOSED_MESSAGES = {
   drained:
     'is shutting down and accepts no new calls: the work that acceptCalls covered has ended or used up drainMs. ' +
     'Stop taking new work before calling close(), or increase drainMs',
-  closed: 'was closed. Call close() only after the last use, or create a new instance with createLeases() or connect()',
+  closed:
+    'was closed. Await every call, such as run(), before you call close(), ' +
+    'or create a new instance with createLeases() or connect()',
 }
 
 export const closedError = (stage: keyof typeof CLOSED_MESSAGES): LeaseError =>

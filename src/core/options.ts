@@ -203,8 +203,9 @@ export function checkCallOptions(method: string, options: unknown, names: readon
 export function describeUnknownOption(name: string, valid: readonly string[]): string {
   if (LEASES_OPTIONS.includes(name) && !ACQUIRE_OPTIONS.includes(name))
     return 'It is an option of the Leases instance: pass it to createLeases() or connect()'
-  return (
-    `Valid options: ${valid.join(', ')}. ` +
-    'If it is an option of the store, set it in the store URL, or pass it to the function that creates the store'
+  return check.listOptions(
+    name,
+    valid,
+    'If it is an option of the store, set it in the store URL, or pass it to the function that creates the store',
   )
 }

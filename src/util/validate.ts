@@ -4,6 +4,7 @@
  */
 
 import { forAudience, optionMs, optionName } from './message-style.js'
+import { nearest } from './nearest.js'
 import { describeClient } from './wrong-argument.js'
 
 export const describeValue = (value: unknown): string => {
@@ -19,6 +20,14 @@ const typeError = (option: string, expected: string, value: unknown) =>
 const rangeError = (option: string, expected: string, value: unknown) =>
   new RangeError(`${optionName(option)} must be ${expected}, but got ${describeValue(value)}`)
 
+/** Lists the valid options, after the one that `name` resembles. `otherwise` is added if it resembles none. */
+export function listOptions(name: string, names: readonly string[], otherwise?: string): string {
+  const list = `Valid options: ${names.join(', ')}`
+  const near = nearest(name, names)
+  if (near !== null) return `Did you mean ${near}? ${list}`
+  return otherwise ? `${list}. ${otherwise}` : list
+}
+
 /** Rejects unknown option names, so that a misspelled option does not silently fall back to its default. */
 export function knownOptions(
   caller: string,
@@ -29,7 +38,7 @@ export function knownOptions(
   if (typeof options !== 'object' || options === null) throw typeError(`options of ${caller}`, 'an object', options)
   for (const name of Object.keys(options)) {
     if (names.includes(name)) continue
-    const hint = hintFor?.(name, names) ?? `Valid options: ${names.join(', ')}`
+    const hint = hintFor?.(name, names) ?? listOptions(name, names)
     throw new TypeError(`${caller}: unknown option ${JSON.stringify(name)}. ${hint}`)
   }
 }

@@ -1,5 +1,6 @@
 import { errorMessage } from '../../util/error-message.js'
 import { forAudience } from '../../util/message-style.js'
+import { hasStrayParameter, STRAY_PARAMETER_ADVICE } from '../../util/stray-parameter.js'
 import { describeCertificateError, type TlsSettings } from '../shared/certificates.js'
 
 /** Server error numbers. */
@@ -133,6 +134,8 @@ const REQUIRED_TLS =
 /** Returns a human-readable message that omits the statement's values. */
 export function describeError(error: unknown): string {
   const message = errorMessage(error)
+  const isAboutDatabase = errnoOf(error) === ERRNO.unknownDatabase || errnoOf(error) === ERRNO.databaseAccessDenied
+  if (isAboutDatabase && hasStrayParameter(message)) return `${message}; ${STRAY_PARAMETER_ADVICE}`
   const explanation = EXPLANATIONS[errnoOf(error) ?? 0]
   const text = explanation ? `${explanation} (${message})` : message
   if (errnoOf(error) === ERRNO.accessDenied || /insecure transport/.test(message)) return `${text}; ${REQUIRED_TLS}`

@@ -1,4 +1,5 @@
 import { errorMessage } from '../../util/error-message.js'
+import { hasStrayParameter, STRAY_PARAMETER_ADVICE } from '../../util/stray-parameter.js'
 import { describeCertificateError, type TlsSettings } from '../shared/certificates.js'
 
 export const SQLSTATE = {
@@ -68,6 +69,7 @@ const TLS: TlsSettings = { option: "the driver's ssl.", ca: 'sslrootcert=FILE', 
 export function describeError(error: unknown): string {
   const message = errorMessage(error)
   const explanation = EXPLANATIONS[sqlStateOf(error) ?? '']
+  if (sqlStateOf(error) === '3D000' && hasStrayParameter(message)) return `${message}; ${STRAY_PARAMETER_ADVICE}`
   // The server may only accept this role over TLS.
   if (explanation && /^no pg_hba\.conf entry.*(?:no encryption|SSL off)/.test(message))
     return `${explanation} (${message}); if the server requires TLS, set sslmode=verify-full in the URL`

@@ -89,6 +89,7 @@ describe('PostgreSQL', async () => {
       await refused(url(`guarded:wrong-${SECRET}`), /password/)
       await refused(url('nobody'), /"nobody" does not exist/)
       await refused(url('postgres', 'nothing'), /create it.*"nothing" does not exist/)
+      await refused(url().replace('?', '&'), /write \? instead of &/)
     })
 
     test(`${kind}: the SQL in the error for missing tables makes the check pass`, async () => {
@@ -102,6 +103,14 @@ describe('PostgreSQL', async () => {
       await refused(app, /grant /i)
     })
   }
+
+  test('the SQL in the error for a read-only role makes the check pass', async () => {
+    await postgres.sql('create role reader login superuser; alter role reader set default_transaction_read_only = on')
+    const url = `${postgres.url('reader', 'table_db')}?${KINDS.table}`
+    const message = await refused(url, /read-only/)
+    await postgres.sql(/to run: (.*? = off)/.exec(message)[1].replace('NAME', 'reader'))
+    await check(url)
+  })
 
   test('a standby', async (t) => {
     // A standby copies the configuration file, and needs as many connections as its primary.
@@ -140,6 +149,7 @@ describe('MySQL', async () => {
     test(`${kind}: a wrong password or database`, async () => {
       await refused(url(`root:wrong-${SECRET}`), /password/)
       await refused(url('root', 'nothing'), /nothing/)
+      await refused(url().replace('?', '&'), /write \? instead of &/)
     })
 
     test(`${kind}: missing tables, and then a missing privilege`, async () => {

@@ -143,12 +143,12 @@ test('B012: every method rejects unknown options and lists the valid ones', asyn
   const leases = create({})
   assert.throws(() => create({ ttl: 5 }), {
     name: 'TypeError',
-    message: /^createLeases: unknown option "ttl"\. Valid options: namespace, ttlMs,/,
+    message: /^createLeases: unknown option "ttl"\. Did you mean ttlMs\? Valid options: namespace, ttlMs,/,
   })
   assert.throws(() => create({ retryCount: 3 }), /unknown option "retryCount"/)
   await assert.rejects(leases.acquire('k', { wait: 5 } as never), {
     name: 'TypeError',
-    message: /^acquire: unknown option "wait"\. Valid options: .*waitMs/,
+    message: /^acquire: unknown option "wait"\. Did you mean waitMs\? Valid options: [\w, ]*waitMs$/,
   })
   await assert.rejects(leases.tryAcquire('k', { waitMs: 5 } as never), {
     message: /^tryAcquire: unknown option "waitMs"/,
@@ -159,7 +159,7 @@ test('B012: every method rejects unknown options and lists the valid ones', asyn
   )
   await assert.rejects(
     leases.revoke('k', { forced: true } as never),
-    /^TypeError: revoke: unknown option "forced"\. Valid options: force, fence$/,
+    /^TypeError: revoke: unknown option "forced"\. Did you mean force\? Valid options: force, fence$/,
   )
   await assert.rejects(leases.revoke('k', { force: 1 } as never), /^TypeError: force must be true or false, but got 1$/)
   for (const options of [5, 'x', null]) {
@@ -203,4 +203,13 @@ test('elect() and schedule() accept every lease option except heartbeat', () => 
       TRY_OPTIONS.filter((name) => !accepted.includes(name)),
       ['heartbeat'],
     )
+})
+
+test('a call that nobody awaited before close() names the missing await', async () => {
+  const leases = create({})
+  const forgotten = assert.rejects(
+    leases.run('k', () => 1),
+    { code: 'ERR_LEASE_CLOSED', message: /Await every call/ },
+  )
+  await Promise.all([leases.close(), forgotten])
 })

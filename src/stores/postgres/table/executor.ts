@@ -26,7 +26,9 @@ export const transactionError = (location: string): StoreUnsafeError =>
 export const readOnlyError = (location: string): StoreUnsafeError =>
   markWrongServer(
     new StoreUnsafeError(
-      `${location} is a standby or is read-only (default_transaction_read_only); connect to the writable primary`,
+      `${location} is a standby or is read-only (default_transaction_read_only); connect to the writable primary. ` +
+        'If this is the primary, use a role that may write, or ask an administrator to run: ' +
+        'alter role NAME set default_transaction_read_only = off',
     ),
   )
 
