@@ -15,7 +15,7 @@ export function validOptions(...calls: (() => unknown)[]): string[] {
       return (error as Error).message
     }
   })
-  const listed = messages.map((message) => /Valid options: (.+)/.exec(message)?.[1]).find(Boolean)
+  const listed = messages.map((message) => /Valid options: ([^.]+)/.exec(message)?.[1]).find(Boolean)
   assert.ok(listed, messages.join('\n'))
   return listed.split(', ')
 }
