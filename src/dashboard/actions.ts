@@ -1,6 +1,6 @@
 /** What the buttons do. */
 import { isScheduled, UNVERIFIED } from '../display/job-reasons.js'
-import { timeToRerun } from '../display/remedies.js'
+import { timeToRerun } from '../display/undone.js'
 import type { Leases } from '../index.js'
 import type { RerunObstacle } from '../jobs/control/rerun.js'
 import { isRunning, type Job } from './health.js'

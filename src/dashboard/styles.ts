@@ -64,7 +64,8 @@ button:hover, .button:hover { border-color: var(--muted); text-decoration: none 
 .primary, .button[aria-current=true] { border-color: var(--text); background: var(--text); color: var(--card) }
 .command { display: flex; align-items: start; gap: 8px; padding: 6px 8px; border-radius: 6px; background: var(--page) }
 .command code { flex: 1; align-self: center; white-space: pre-wrap; user-select: all }
-.copy { display: none; height: 24px; padding: 0 8px; font-size: 0.75rem }
+.small, .copy { height: 24px; padding: 0 8px; font-size: 0.75rem }
+.copy { display: none }
 .can-copy .copy { display: block }
 dl, dd, ul { margin: 0; padding: 0; list-style: none }
 dd + dt, li + li, dl + small, ul + small { margin-top: 10px }

@@ -1,49 +1,34 @@
-import { rerunObstacle } from '../jobs/control/rerun.js'
-import type { JobStatus, RunOutcome } from '../jobs/history/status.js'
+import { hasFailed as isFailure } from '../jobs/archive/status.js'
+import type { JobStatus } from '../jobs/history/status.js'
 import { currentOrLastRun } from './job-fields.js'
 import { isAbandoned, isScheduled } from './job-reasons.js'
+import { isUndone, timeToRerun, undoneRuns } from './undone.js'
 import { isoTime } from './wall-time.js'
-
-const UNDONE: readonly RunOutcome[] = ['failed', 'lost', 'unknown', 'missed']
 
 /** Builds a command line for the job. */
 type Suggest = (command: string, ...flags: string[]) => string
 
-/** Neither a trigger nor a run by hand helps a schedule that no process attends to. */
-export function remedies(job: JobStatus, suggest: Suggest, wall: number): [string, string | undefined][] {
+type Remedy = [purpose: string, command: string]
+
+/** Neither a trigger nor a run by hand helps a schedule that no process attends to, or whose run holds the key. */
+export function remedies(job: JobStatus, suggest: Suggest, wall: number): Remedy[] {
   const { problem, pause } = job
-  const outcome = currentOrLastRun(job)?.outcome
-  const stop: [string, string][] = outcome === 'running' && !job.stop ? [['to stop', suggest('stop')]] : []
-  if (pause) {
-    const hasFailed = outcome === 'failed' || outcome === 'lost' || outcome === 'unknown'
-    return [
-      ...stop,
-      // A pause stops a run with a slot too.
-      ['to rerun', hasFailed && isScheduled(job) ? suggestRerun(job, suggest, wall) : undefined],
-      ['to resume', suggest('resume')],
-    ]
-  }
-  if ((problem !== 'failed' && problem !== 'overdue') || outcome === 'running') return stop
-  const retire: [string, string] = ['if retired', suggest('history', '--clear')]
+  const resume: Remedy[] = pause ? [['to resume', suggest('resume')]] : []
+  if (currentOrLastRun(job)?.outcome === 'running') return job.stop ? resume : [['to stop', suggest('stop')], ...resume]
+  const first = timeToRerun(job)
+  const reruns = undoneRuns(job)
+    .sort((a, b) => Number(b.slot === first) - Number(a.slot === first))
+    .map(({ slot }): Remedy => ['to rerun', suggest('trigger', '--planned-at', isoTime(+slot))])
+  const hasFailed = problem === 'failed' || problem === 'overdue' || (pause && isScheduled(job) && lastHasFailed(job))
+  // A run by hand counts only if it has a slot.
+  if (hasFailed && !isScheduled(job))
+    reruns.push(['to rerun', suggest('run', '--slot', `rerun-${isoTime(wall)}`, '-c', 'COMMAND')])
+  else if (hasFailed && !job.runs.some(isUndone) && !job.triggers) reruns.push(['to rerun', suggest('trigger')])
+  if (pause || !hasFailed) return [...reruns, ...resume]
+  const retire: Remedy = ['if retired', suggest('history', '--clear')]
   if (isAbandoned(job, wall))
     return [['to continue', 'make sure that a scheduler is running and can take the key'], retire]
-  return [['to rerun', suggestRerun(job, suggest, wall)], retire]
+  return [...reruns, retire]
 }
 
-/** Returns the planned time that a failed or overdue job has left undone, unless it is running or queued again. */
-export function timeToRerun(job: JobStatus): Date | undefined {
-  const { problem, pause, runs } = job
-  if (!isScheduled(job) || !(pause || problem === 'failed' || problem === 'overdue')) return undefined
-  const ended = runs.find(({ outcome }) => outcome !== 'running')
-  const run = pause ? ended : runs.find(({ slot, outcome }) => slot instanceof Date && UNDONE.includes(outcome))
-  return run?.slot instanceof Date && !rerunObstacle(job, +run.slot) ? run.slot : undefined
-}
-
-/** A run by hand counts only if it has a slot. Returns `undefined` if the rerun is under way already. */
-function suggestRerun(job: JobStatus, suggest: Suggest, wall: number): string | undefined {
-  if (!isScheduled(job)) return suggest('run', '--slot', `rerun-${isoTime(wall)}`, '-c', 'COMMAND')
-  const time = timeToRerun(job)
-  if (time) return suggest('trigger', '--planned-at', isoTime(+time))
-  const hasTime = job.runs.some(({ slot, outcome }) => slot instanceof Date && UNDONE.includes(outcome))
-  return hasTime || job.triggers ? undefined : suggest('trigger')
-}
+const lastHasFailed = ({ runs: [last] }: JobStatus): boolean => last !== undefined && isFailure(last)

@@ -9,6 +9,7 @@ import {
   lacksMessage,
   NO_MESSAGES,
 } from '../../display/job-reasons.js'
+import { countUndone, describeUndone } from '../../display/undone.js'
 import { fullTime, shortTime } from '../../display/wall-time.js'
 import type { JobRun, JobStatus } from '../../jobs/history/status.js'
 import { detailFields, replicaNotes } from './job-details.js'
@@ -71,8 +72,8 @@ export function formatJobTable(jobs: readonly JobStatus[], wall: number, width: 
 
 /** These are too long for a column, which a terminal would truncate. */
 const notesOn = (job: JobStatus): string[] =>
-  [...(job.pause ? [describePause(job.pause, zoneOf(job))] : []), ...describePending(job)].map(
-    (note) => `${job.key}: ${note}`,
+  [job.pause && describePause(job.pause, zoneOf(job)), ...describePending(job), countUndone(job)].flatMap((note) =>
+    note ? `${job.key}: ${note}` : [],
   )
 
 /** Formats the output of `holdfast history`. `more` are further fields. */
@@ -89,6 +90,7 @@ export function formatHistory(
     ['key', key],
     ['state', formatState(job)],
     ['why', why],
+    ['undone', describeUndone(job)],
     ...describePending(job).map((text) => ['pending', text] as const),
     ['schedule', formatSchedule(job)],
     ['last success', lastSuccessAt ? fullTime(+lastSuccessAt, zone) : 'none recorded'],

@@ -1,6 +1,6 @@
 /** The buttons of a job. Each leads to a confirmation, whose POST has all its parameters in the address. */
 import { zoneOf } from '../../display/job-fields.js'
-import { timeToRerun } from '../../display/remedies.js'
+import { listUndone, timeToRerun, undoneRuns } from '../../display/undone.js'
 import { fullTime } from '../../display/wall-time.js'
 import { ACTIONS, addressOf, findAction, plannedAtOf } from '../actions.js'
 import type { Job } from '../health.js'
@@ -8,10 +8,18 @@ import { type Content, html, link } from '../html.js'
 import type { ViewContext } from './layout.js'
 import { hiddenFields, notice } from './parts.js'
 
+const fieldsOf = ({ key }: Job, name: string, time?: Date): Content =>
+  hiddenFields({ 'encoded-job': encodeURIComponent(key), confirm: name, 'planned-at': time?.toJSON() })
+
+/** The button in the row of a run. */
+export const rerunButton = (job: Job, time: Date): Content =>
+  html`<form>${fieldsOf(job, 'rerun', time)}
+    <button class="small" aria-label="${withTime('Rerun', job, time)}">Rerun</button></form>`
+
 export function buttons(job: Job): Content {
   const form = (name: string, label: string, time?: Date) =>
     html`<form class="${name === 'pause' && 'row'}">
-      ${hiddenFields({ 'encoded-job': encodeURIComponent(job.key), confirm: name, 'planned-at': time?.toJSON() })}
+      ${fieldsOf(job, name, time)}
       ${name === 'pause' && html`<input name="reason" placeholder="Reason to pause" aria-label="Reason to pause">`}
       <button class="${time && 'primary'}">${withTime(label, job, time)}</button></form>`
   const forms = Object.entries(ACTIONS).map(
@@ -32,10 +40,12 @@ export function confirmation(job: Job, { key, query }: ViewContext): Content {
   const time = name === 'rerun' ? plannedAtOf(query) : undefined
   if (!action || (name === 'rerun' && !time)) return undefined
   const reason = query.get('reason')?.trim()
-  const undone = name === 'trigger' && timeToRerun(job)
+  const others = time || name === 'trigger' ? undoneRuns(job).filter(({ slot }) => +slot !== Number(time)) : []
   const { count = 1 } = (time && job.runs.find(({ slot }) => Number(slot) === +time)) ?? {}
   const caution = [
-    undone && html`<p>This does not redo the run for ${fullTime(+undone, zoneOf(job))}.</p>`,
+    others.length > 0 &&
+      html`<p>This does not redo the ${others.length > 1 ? 'runs' : 'run'} for ${listUndone(job, others)}.
+        Use Rerun in the list of runs.</p>`,
     count > 1 && html`<p>This redoes only one of the ${count} missed times, but its success ends the problem.</p>`,
   ]
   const target = addressOf(key, name, reason, time)

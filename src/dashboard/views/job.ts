@@ -4,6 +4,7 @@ import { describePending, explainReplicas, isScheduled } from '../../display/job
 import { nextTimes } from '../../display/next-times.js'
 import { remedies } from '../../display/remedies.js'
 import { keyCommand } from '../../display/shell.js'
+import { describeUndone, type UndoneRun, undoneRuns } from '../../display/undone.js'
 import type { JobRun, Replica } from '../../index.js'
 import { formatDuration } from '../../util/format-duration.js'
 import { ACTIONS } from '../actions.js'
@@ -11,7 +12,7 @@ import { assess, type Job, reasonsOf } from '../health.js'
 import { type Content, html, link } from '../html.js'
 import type { JobDetails } from '../snapshots.js'
 import { durationChart, OUTCOME_TONES } from './charts.js'
-import { buttons, confirmation } from './controls.js'
+import { buttons, confirmation, rerunButton } from './controls.js'
 import type { View, ViewContext } from './layout.js'
 import { describeWaiters } from './leases.js'
 import { absoluteTime, badge, card, commands, empty, fields, note, relativeTime, sentence, table } from './parts.js'
@@ -53,10 +54,16 @@ function lastFailure(job: Job, wall: number): Content {
   ]
 }
 
-function runTable(job: Job, wall: number): Content {
+function runTable(job: Job, { wall, settings }: ViewContext): Content {
   if (job.runs.length === 0) return html`<p class="muted">No run is recorded.</p>`
+  const offered = settings.hasButtons && !job.isUnverified ? undoneRuns(job) : []
+  const isOffered = (run: JobRun): run is UndoneRun => offered.some((each) => each === run)
   const row = (run: JobRun) => [
-    [badge(OUTCOME_TONES[run.outcome], run.outcome), note(describeRun(run))],
+    [
+      html`<div class="row">${badge(OUTCOME_TONES[run.outcome], run.outcome)}
+        ${isOffered(run) && rerunButton(job, run.slot)}</div>`,
+      note(describeRun(run)),
+    ],
     isScheduled(job) && run.slot instanceof Date ? absoluteTime(run.slot, wall, zoneOf(job)) : formatSlot(job, run),
     absoluteTime(run.startedAt, wall, zoneOf(job)),
     formatRunDuration(run, wall),
@@ -96,7 +103,7 @@ const isRerun = ([purpose]: readonly unknown[]): boolean => purpose === 'to reru
 function suggestions(job: Job, { settings: { commandArgs }, wall }: ViewContext): Content {
   const suggest = (command: string, ...flags: string[]) => keyCommand(command, job.key, [...commandArgs, ...flags])
   const specific = (job.isUnverified ? [] : remedies(job, suggest, wall)).filter(([, line]) =>
-    line?.startsWith('holdfast '),
+    line.startsWith('holdfast '),
   )
   const general = Object.entries(ACTIONS)
     .filter(([name]) => name !== 'rerun')
@@ -113,7 +120,9 @@ export function jobView(details: JobDetails, context: ViewContext): View {
     return { title: key, status: 404, content: [html`<h1>${key}</h1>`, empty('This job has no history', advice)] }
   }
   const { tone, word, group } = assess(job)
-  const messages = [...reasonsOf(job, wall), ...describePending(job)].map((text) => html`<p>${sentence(text)}</p>`)
+  const messages = [...reasonsOf(job, wall), ...describePending(job), !job.isUnverified && describeUndone(job)].flatMap(
+    (text) => (text ? html`<p>${sentence(text)}</p>` : []),
+  )
   const content = html`<div class="row spread">
       <div class="row heading"><h1>${key}</h1>${badge(tone, word)}</div>${settings.hasButtons && buttons(job)}
     </div>
@@ -123,7 +132,7 @@ export function jobView(details: JobDetails, context: ViewContext): View {
       <div class="stack">
         ${card('Last failure', lastFailure(job, now))}
         ${card('Durations', durationChart(job.recent ?? [], wall, zoneOf(job)))}
-        ${card('Runs', runTable(job, wall))}
+        ${card('Runs', runTable(job, context))}
       </div>
       <div class="stack">
         ${card('Overview', overview(details, now))}

@@ -4,6 +4,7 @@ import { causeOf } from '../../display/cause.js'
 import { formatRunDuration, formatSchedule, zoneOf } from '../../display/job-fields.js'
 import { isAbandoned } from '../../display/job-reasons.js'
 import { countReplicas } from '../../display/replica-counts.js'
+import { countUndone } from '../../display/undone.js'
 import type { UncheckedJob } from '../../jobs/survey.js'
 import { assess, GROUPS, isRunning, type Job, reasonsOf } from '../health.js'
 import { type Content, html, link } from '../html.js'
@@ -54,8 +55,9 @@ function row(job: Job, { wall, now }: ViewContext): Content[] {
   const next = Number(job.nextRunAt) < now ? 'due' : relativeTime(job.nextRunAt, now, zone)
   const { tone, word, group } = assess(job)
   const run = job.runs.find(({ startedAt }) => startedAt)
+  const reasons = reasonsOf(job, wall).concat((!job.isUnverified && countUndone(job)) || [])
   return [
-    [keyLink(job.key), note(reasonsOf(job, wall).map(sentence).join(' ')), cause(job)],
+    [keyLink(job.key), note(reasons.map(sentence).join(' ')), cause(job)],
     [
       badge(tone, word),
       note(isRunning(job) ? group !== 'running' && 'running' : job.retry && 'will retry'),

@@ -149,7 +149,11 @@ const QUIET = { ttlMs: 30_000, onWarning() {} }
 /** Set HOLDFAST_TEST_SCREENSHOTS to a directory to look at the incidents. */
 async function photograph(page, name: string) {
   const directory = process.env.HOLDFAST_TEST_SCREENSHOTS
-  if (directory) await page.screenshot({ path: join(directory, `${name}.png`), fullPage: true })
+  if (!directory) return
+  for (const width of [360, 1280]) {
+    await page.setViewportSize({ width, height: 720 })
+    await page.screenshot({ path: join(directory, `${name}-${width}.png`), fullPage: true })
+  }
 }
 
 async function shows(page, pattern: RegExp) {
@@ -164,28 +168,80 @@ async function shows(page, pattern: RegExp) {
   return text
 }
 
+/** Lets the daily job `invoices` fail on each of the last nights, and returns their times, newest first. */
+async function failNights(namespace: string, count: number) {
+  const { time, options } = dailyAt(-22 * HOUR)
+  const nights = Array.from({ length: count }, (_, days) => new Date(+time - days * 24 * HOUR))
+  const shift = { ms: +nights.at(-1) - HOUR - Date.now() }
+  await using past = await connect(store, { ...QUIET, namespace, environment: shiftedEnvironment(shift) })
+  for (const night of [undefined, ...nights.toReversed()]) {
+    if (night) shift.ms = +night - Date.now()
+    const job = schedule(past, 'invoices', { ...options, recordErrors: true }, (_, run) => run.customer.id)
+    await until(night ? 'it has failed' : 'it is registered', async () => {
+      const status = await past.history('invoices', { details: true })
+      return night ? !!status.lastFailure?.stack && +status.lastFailure.slot === +night : !!status
+    })
+    await job.stop()
+  }
+  return { nights, options }
+}
+
+const shown = (time: Date) => `${time.toJSON().slice(0, 19).replace('T', ' ')} +0000`
+
+test('each of three failed nights has a Rerun until it has succeeded, and "Run now" displaces none', async (t) => {
+  const { nights, options } = await failNights('nights', 3)
+  await using app = await connect(store, { ...QUIET, namespace: 'nights' })
+  const ran: Date[] = []
+  schedule(app, 'invoices', options, (_, { plannedAt }) => assert.ok(+plannedAt <= +nights[0] && ran.push(plannedAt)))
+  const url = await serve(t, nodeDashboard(app, { authorize: () => 'ada', refreshMs: 100 }))
+  const page = await open(t, `${url}?job=invoices`, { viewport: { width: 360, height: 700 } })
+  const offered = () => page.$$eval('td [name=planned-at]', (all) => all.map(({ value }) => new Date(value)))
+  const history = async () => (await cli.run(['history', 'invoices', '--store', store, '--namespace', 'nights'])).stdout
+  const suggested = (text: string) => [...text.matchAll(/--planned-at (\S+)/g)].map(([, time]) => new Date(time))
+
+  await confirm(page, 'Run now')
+  await shows(page, /Failed\s+AssertionError.*triggered by ada/s)
+  const click = (await app.history('invoices')).runs[0].slot
+  assert.equal(await page.textContent('button.primary'), `Rerun ${shown(nights[0])}`)
+  assert.deepEqual(await offered(), [click, ...nights])
+  assert.deepEqual(suggested(await history()), [...nights, click])
+  assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360)
+
+  await page.click('button.primary')
+  const caution = await page.textContent('.notice:has(form)')
+  for (const night of nights.slice(1)) assert.ok(caution.includes(shown(night)), caution)
+  await photograph(page, 'three-nights')
+  await page.click('button:text-is("Confirm")')
+  await shows(page, /invoices\s+OK.*3 times failed or were missed/s)
+  await photograph(page, 'two-nights-left')
+  assert.deepEqual(await offered(), [click, ...nights.slice(1)])
+  const text = await history()
+  assert.match(text, /^state +ok$.*^undone +3 times/ms)
+  assert.deepEqual(suggested(text), [...nights.slice(1), click])
+  const check = await cli.run(['jobs', '--check', '--store', store, '--namespace', 'nights'])
+  assert.match(`${check.code} ${check.stdout}`, /^0 .*invoices: 3 times failed or were missed/s)
+  const list = await open(t, url)
+  await shows(list, /3 times failed or were missed/)
+  await photograph(list, 'two-nights-list')
+
+  await page.click(`td button[aria-label="Rerun ${shown(nights[2])}"]`)
+  await page.click('button:text-is("Confirm")')
+  await shows(page, /invoices\s+OK.*2 times failed.*(?:Succeeded.*){2}/s)
+  assert.deepEqual([ran, await offered()], [[nights[0], nights[2]], [click, nights[1]]])
+})
+
 test("the main button reruns yesterday's failed time, and a stale page cannot repeat it", async (t) => {
   const namespace = 'rerun'
-  const { time, options } = dailyAt(-22 * HOUR)
-  const shift = { ms: -23 * HOUR }
-  const yesterday = await connect(store, { ...QUIET, namespace, environment: shiftedEnvironment(shift) })
-  t.after(() => yesterday.close())
+  const { nights, options } = await failNights(namespace, 1)
+  const [time] = nights
   await using today = await connect(store, { ...QUIET, namespace })
-  const start = () => schedule(yesterday, 'invoices', { ...options, recordErrors: true }, (_, run) => run.customer.id)
-  const early = start()
-  await until('it is registered', async () => !!(await today.history('invoices')))
-  await early.stop()
-  shift.ms = -22 * HOUR
-  start()
-  await until('it has failed', async () => !!(await today.history('invoices', { details: true })).lastFailure.stack)
-  await yesterday.close()
   const ran: Date[] = []
   schedule(today, 'invoices', options, (_, { plannedAt }) => void ran.push(plannedAt))
 
   const url = `${await serve(t, nodeDashboard(today, { authorize: () => 'ada', refreshMs: 100 }))}?job=invoices`
   const [page, stale] = [await open(t, url), await open(t, url, { javaScriptEnabled: false })]
-  const label = `Rerun ${time.toJSON().slice(0, 19).replace('T', ' ')} +0000`
-  assert.deepEqual(await page.locator('form button').allInnerTexts(), [label, 'Run now', 'Pause'])
+  const label = `Rerun ${shown(time)}`
+  assert.deepEqual(await page.locator('form button').allInnerTexts(), [label, 'Run now', 'Pause', 'Rerun'])
   assert.equal(await page.textContent('button.primary'), label)
   assert.match(await page.textContent('pre'), /reading 'id'\)\n +at .*browser\.test\.js:\d+/)
   await photograph(page, 'failed-yesterday')

@@ -1,0 +1,53 @@
+/** The listed times of a schedule that failed or were missed, and have not succeeded since. */
+import { rerunObstacle } from '../jobs/control/rerun.js'
+import type { JobRun, JobStatus } from '../jobs/history/status.js'
+import { zoneOf } from './job-fields.js'
+import { isScheduled } from './job-reasons.js'
+import { nextTimes } from './next-times.js'
+import { fullTime } from './wall-time.js'
+
+export type UndoneRun = JobRun & { readonly slot: Date }
+
+export const isUndone = (run: JobRun): run is UndoneRun =>
+  run.slot instanceof Date && ['failed', 'lost', 'unknown', 'missed'].includes(run.outcome)
+
+/**
+ * Returns the newest entry of each such time, unless the time is running or queued again. The schedule's own times come
+ * before those that only a trigger has named, such as the moment of a "Run now".
+ */
+export function undoneRuns(job: JobStatus): UndoneRun[] {
+  if (!isScheduled(job)) return []
+  const entriesOf = (time: Date) => job.runs.filter(({ slot }) => slot instanceof Date && +slot === +time)
+  const isPlanned = ({ slot }: UndoneRun) =>
+    entriesOf(slot).some(({ trigger }) => !trigger) || Number(nextTimes(job, +slot - 1, 1)[0]) === +slot
+  const all = job.runs.filter(isUndone).filter((run) => entriesOf(run.slot)[0] === run && !rerunObstacle(job, +run.slot))
+  const planned = all.filter(isPlanned)
+  return [...planned, ...all.filter((run) => !planned.includes(run))]
+}
+
+/** Returns the time to rerun first. A time from before the schedule last succeeded is not part of today's problem. */
+export function timeToRerun(job: JobStatus): Date | undefined {
+  const { problem, pause, runs } = job
+  const ended = runs.find(({ outcome }) => outcome !== 'running')
+  if (!(pause ? ended && isUndone(ended) : problem === 'failed' || problem === 'overdue')) return undefined
+  const newest = runs.findIndex(isUndone)
+  const success = runs.findIndex(({ outcome, trigger }, index) => index > newest && outcome === 'succeeded' && !trigger)
+  return undoneRuns(job).find((run) => success < 0 || runs.indexOf(run) < success)?.slot
+}
+
+export const listUndone = (job: JobStatus, runs: readonly UndoneRun[]): string =>
+  runs
+    .map(({ slot, count = 1 }) => fullTime(+slot, zoneOf(job)) + (count > 1 ? ` (the last of ${count} missed)` : ''))
+    .join(', ')
+
+/** Counts the undone times, unless the job's problem already explains the only one. */
+export function countUndone(job: JobStatus): string | undefined {
+  const { length } = undoneRuns(job)
+  if (length > 1) return `${length} times failed or were missed, and have not succeeded since`
+  return length === 1 && !timeToRerun(job) ? '1 time failed or was missed, and has not succeeded since' : undefined
+}
+
+export function describeUndone(job: JobStatus): string | undefined {
+  const count = countUndone(job)
+  return count && `${count}: ${listUndone(job, undoneRuns(job))}`
+}
