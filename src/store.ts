@@ -114,6 +114,8 @@ export interface ProbeOptions extends CallOptions {
   readonly brief?: boolean
   /** The caller needs only the findings that have `isIncident`. It asks every few seconds, and may only read. */
   readonly incidentsOnly?: boolean
+  /** The keys that the caller asks about. A store can then leave out clients that hold none of them. */
+  readonly keys?: readonly string[] | undefined
   /** Set by a quorum, which accepts a `partial` result. */
   readonly asMember?: boolean
 }
@@ -264,6 +266,8 @@ export interface Finding {
   readonly topic?: 'records'
   /** Set if other clients hold leases that this one cannot see. */
   readonly hidesLeases?: true
+  /** With `hidesLeases`: which of the probe's `keys` those clients hold. If it is absent, they may hold any key. */
+  readonly hiddenKeys?: readonly string[]
   /**
    * Set if the condition stops work or falsifies its reported state now. The dashboard shows such a finding, so it must
    * not be set merely because the account may only read.

@@ -1,6 +1,6 @@
 /** Finds live clients that use the other kind of locks. Tables alone are no evidence. */
 
-import { describeSessionClients, describeTableClients, type Usage } from '../shared/other-clients.js'
+import { describeSessionClients, describeTableClients, type Mismatch, type Usage } from '../shared/other-clients.js'
 import type { Executor } from '../sql-session/operations.js'
 import { brief } from './brief.js'
 import { lockOf, sessionLockOf } from './keys.js'
@@ -12,10 +12,12 @@ const HAS_SESSIONS =
   'EXISTS (SELECT 1 FROM information_schema.processlist ' +
   `WHERE db = DATABASE() AND IS_USED_LOCK(${sessionLockOf('id')}) IS NOT NULL)`
 
-export async function findTableMismatches(executor: TableExecutor, { keys }: Usage): Promise<string[]> {
-  const areHeld = keys.map((key) => `IS_USED_LOCK('${lockOf(key).id}') IS NOT NULL`)
-  const [[found] = []] = await executor.select(`SELECT CONCAT((${[...areHeld, HAS_SESSIONS].join(' OR ')})) AS a`)
-  return found === '1' ? [describeSessionClients('named locks')] : []
+export async function findTableMismatches(executor: TableExecutor, usage: Usage): Promise<Mismatch[]> {
+  const areHeld = usage.keys.map((key) => `IS_USED_LOCK('${lockOf(key).id}') IS NOT NULL`)
+  // The result has a digit for each condition.
+  const [[found] = []] = await executor.select(`SELECT CONCAT(${[...areHeld, HAS_SESSIONS].join(', ')}) AS a`)
+  const held = usage.keys.filter((_, index) => found?.[index] === '1')
+  return describeSessionClients('named locks', usage, held, found?.at(-1) === '1')
 }
 
 export async function findSessionMismatches(session: Executor, { namespaces }: Usage): Promise<string[]> {

@@ -1,6 +1,6 @@
 /** Finds live clients that use the other kind of locks, or another schema. Tables alone are no evidence. */
 
-import { describeSessionClients, describeTableClients, type Usage } from '../shared/other-clients.js'
+import { describeSessionClients, describeTableClients, type Mismatch, type Usage } from '../shared/other-clients.js'
 import { lockOf, SESSIONS } from './keys.js'
 import { BUCKET, LOCK_ID, MICROSECONDS, TIMELINE_BITS } from './queries.js'
 import { quoteSchema } from './schema.js'
@@ -48,7 +48,7 @@ select json_build_object(
       schema, $2::text, string_to_array($2::text, ',')), false, true, '')::text from '<n>([0-9a-f]+)'))
     from leases where (schema <> $1::text or $4::text = 'session') and ${SET_LOCK_TIMEOUT} is not null order by schema),
   'hasSessions', exists(select from advisory where id = ${SESSIONS}),
-  'sharesKey', exists(select from advisory where id::text = any(string_to_array($3::text, ','))),
+  'sharedLocks', array(select id::text from advisory where id::text = any(string_to_array($3::text, ','))),
   'fenced', array(select nspname from pg_class c join pg_namespace n on n.oid = relnamespace
     where relname = 'fences' and exists(select from pg_attribute where attrelid = c.oid and attname = 'bucket')),
   'fences', array(${readable('fences', 'bucket smallint', 'step integer', 'fence bigint')}),
@@ -58,9 +58,9 @@ select json_build_object(
 interface Found {
   /** A namespace, in hexadecimal, that has a lease in each schema's table. */
   readonly held: readonly [schema: string, namespace: string | null][]
-  /** Whether other sessions use advisory locks, and whether one of them holds a key of this store. */
+  /** Whether other sessions use advisory locks, and which locks of this store's keys they hold. */
   readonly hasSessions: boolean
-  readonly sharesKey: boolean
+  readonly sharedLocks: readonly string[]
   /** The schemas in which advisory locks have been used. */
   readonly fenced: readonly string[]
   /** The schemas whose fence table, or record table, can be read. */
@@ -79,12 +79,16 @@ const describeHeld = ({ held }: Found, remedy: string): string[] =>
     hex ? describeTableClients(`${quoteSchema(schema)}.leases`, fromHex(hex), remedy) : [],
   )
 
-export async function findTableMismatches(runner: StatementRunner, schema: string, usage: Usage): Promise<string[]> {
+export async function findTableMismatches(runner: StatementRunner, schema: string, usage: Usage): Promise<Mismatch[]> {
   const found = await search(runner, schema, usage, 'table')
-  const { hasSessions, sharesKey, fenced } = found
+  const { hasSessions, sharedLocks, fenced } = found
   // A lock does not reveal its namespace. Sessions that keep their tokens in another schema are another application's.
-  const hasRivals = sharesKey || (hasSessions && (fenced.length === 0 || fenced.includes(schema)))
-  return [...(hasRivals ? [describeSessionClients('advisory locks')] : []), ...describeHeld(found, 'schema')]
+  const hasRivals = hasSessions && (fenced.length === 0 || fenced.includes(schema))
+  const held = usage.keys.filter((key) => sharedLocks.includes(lockOf(key).id))
+  return [
+    ...describeSessionClients('advisory locks', usage, held, hasRivals),
+    ...describeHeld(found, 'schema').map((message) => ({ message })),
+  ]
 }
 
 export async function findSessionMismatches(
@@ -101,7 +105,7 @@ export async function findSessionMismatches(
       usage.keys.map(rowId).join(),
     ])
     // Without a common key, the other clients may belong to an application with its own namespace.
-    if (row?.[0] && (row[1] || found.sharesKey || usage.keys.length === 0))
+    if (row?.[0] && (row[1] || found.sharedLocks.length > 0 || usage.keys.length === 0))
       messages.push(
         `other clients use advisory locks with the schema ${quoteSchema(other)}, but this one uses ` +
           `${quoteSchema(schema)}. They share neither fencing tokens nor the slots of once(), so a slot can run ` +

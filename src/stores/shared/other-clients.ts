@@ -13,16 +13,30 @@ const FINISH_MS = 1_000
 export interface Usage {
   readonly keys: readonly Key[]
   readonly namespaces: readonly string[]
+  /** Set if the caller has named the keys, so that the locks of other keys are irrelevant. */
+  readonly isExact: boolean
 }
 
+export type Mismatch = Pick<Finding, 'message' | 'hiddenKeys'>
+
 /** Describes the live clients that disagree with the store. It only reads, and may reject. */
-export type FindMismatches = (usage: Usage) => Promise<readonly string[]>
+export type FindMismatches = (usage: Usage) => Promise<readonly Mismatch[]>
 
 const TWO_HOLDERS = 'They do not exclude this client, so a key can have two holders'
 
-export const describeSessionClients = (locks: 'advisory locks' | 'named locks'): string =>
-  `other clients use ${locks}, but this one uses a lease table (locks=table). ${TWO_HOLDERS}. ` +
-  'Use the same kind of locks in every process'
+/** `held` are the keys of `usage` whose session lock is held. `hasSessions` says that there are session clients at all. */
+export function describeSessionClients(
+  locks: 'advisory locks' | 'named locks',
+  { isExact }: Usage,
+  held: readonly Key[],
+  hasSessions: boolean,
+): Mismatch[] {
+  const message =
+    `other clients use ${locks}, but this one uses a lease table (locks=table). ${TWO_HOLDERS}. ` +
+    'Use the same kind of locks in every process'
+  if (isExact) return held.length > 0 ? [{ message, hiddenKeys: held.map(({ name }) => name) }] : []
+  return held.length > 0 || hasSessions ? [{ message }] : []
+}
 
 export const describeTableClients = (table: string, namespace: string, remedy: string): string =>
   `other clients hold leases of namespace ${JSON.stringify(namespace)} in the table ${table} (locks=table). ` +
@@ -49,16 +63,17 @@ export class OtherClients {
     this.#keys[this.#uses++ % RECENT_KEYS] = key
     if (this.#running || this.#clock.now() < this.#dueAt) return
     this.#dueAt = this.#clock.now() + EVERY_MS
-    this.#running = this.#search().then((messages) => {
+    this.#running = this.#search().then((found) => {
       this.#running = null
-      for (const message of messages) this.#warn('HOLDFAST_CONFIG_MISMATCH', message, message)
+      for (const { message } of found) this.#warn('HOLDFAST_CONFIG_MISMATCH', message, message)
     })
   }
 
-  async findings({ brief, namespace }: ProbeOptions): Promise<Finding[]> {
+  async findings({ brief, namespace, keys }: ProbeOptions): Promise<Finding[]> {
     if (brief) return []
-    const messages = await this.#search(namespace)
-    return messages.map((message) => ({ level: 'warning', hidesLeases: true, isIncident: true, message }))
+    const named = namespace === undefined ? undefined : keys?.map((name) => ({ namespace, name }))
+    const found = await this.#search(namespace, named)
+    return found.map((mismatch) => ({ level: 'warning', hidesLeases: true, isIncident: true, ...mismatch }))
   }
 
   /** Waits briefly for a running search, which a short-lived process would otherwise cut off every time. */
@@ -67,11 +82,11 @@ export class OtherClients {
     if (this.#running) await finishWithin(this.#clock, FINISH_MS, this.#running)
   }
 
-  async #search(namespace?: string): Promise<readonly string[]> {
-    const keys = this.#keys.filter((key) => namespace === undefined || key.namespace === namespace)
+  async #search(namespace?: string, named?: readonly Key[]): Promise<readonly Mismatch[]> {
+    const keys = named ?? this.#keys.filter((key) => namespace === undefined || key.namespace === namespace)
     const namespaces = namespace === undefined ? [...new Set(keys.map((key) => key.namespace))] : [namespace]
     try {
-      return await this.#find({ keys, namespaces })
+      return await this.#find({ keys, namespaces, isExact: named !== undefined })
     } catch {
       // The search needs permissions and features that leases do not.
       return []

@@ -97,7 +97,8 @@ export class SessionStore implements Store {
     this.#others = new OtherClients(clock, warn, async (usage) => {
       const session = this.#sessions.usable
       if (!session || session.server.refusal) return []
-      return (await backend.findMismatches(session, usage)).map((text) => `${session.location}: ${text}`)
+      const found = await backend.findMismatches(session, usage)
+      return found.map((text) => ({ message: `${session.location}: ${text}` }))
     })
     this.name = backend.name
     this.traits = traits

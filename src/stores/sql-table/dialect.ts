@@ -14,7 +14,7 @@ import type {
   Store,
 } from '../../store.js'
 import { keyId } from '../shared/key-id.js'
-import type { Usage } from '../shared/other-clients.js'
+import type { Mismatch, Usage } from '../shared/other-clients.js'
 import type { GrantRecords } from '../shared/read-ahead.js'
 import type { Page, PageRange, RecordTable } from '../shared/record-table.js'
 import type { PooledConnection, Query, TableClient } from './client.js'
@@ -122,7 +122,7 @@ export interface TableDialect {
   /** Runs before the first grant, after errors and periodically. Must work without the tables. */
   inspectServer(purpose?: 'probe'): Promise<TableServer>
   /** Describes the live clients that use session locks or another schema. Only called after `inspectServer`. */
-  findMismatches(usage: Usage): Promise<readonly string[]>
+  findMismatches(usage: Usage): Promise<readonly Mismatch[]>
   /** Describes the risks of a failover, if `inspectServer` cannot without another statement. */
   checkFailover?(): Promise<readonly Finding[]>
   /** As `Store.acquire`. Several owners may request one key. Writes and locks nothing for a key that another holds. */

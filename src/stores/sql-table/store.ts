@@ -135,7 +135,7 @@ export class TableStore implements Store {
     this.#pruner = new Pruner('leases', clock, warn)
     this.#others = new OtherClients(clock, warn, async (usage) => {
       const found = await connections.whenIdle(() => connections.run({ run: (sql) => sql.findMismatches(usage) }))
-      return found.map((text) => `${backend.location}: ${text}`)
+      return found.map((each) => ({ ...each, message: `${backend.location}: ${each.message}` }))
     })
     serveReadsFromGrants(this)
     const { whyNoExtra, pool } = backend.client

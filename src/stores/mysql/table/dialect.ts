@@ -7,7 +7,7 @@ import { StoreError } from '../../../errors.js'
 import type { Environment } from '../../../runtime/environment.js'
 import type { Adoption, Claim, ClaimRef, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../../store.js'
 import { pauseAfterConflict } from '../../shared/conflict-retry.js'
-import type { Usage } from '../../shared/other-clients.js'
+import type { Mismatch, Usage } from '../../shared/other-clients.js'
 import type { RecordTable } from '../../shared/record-table.js'
 import { MAX_PAGE_HOLDINGS, type Page, type PageRange } from '../../shared/record-table.js'
 import type { PooledConnection } from '../../sql-table/client.js'
@@ -96,7 +96,7 @@ export class MysqlTableDialect implements TableDialect {
     return this.#inspector.inspect(this.#executor)
   }
 
-  async findMismatches(usage: Usage): Promise<readonly string[]> {
+  async findMismatches(usage: Usage): Promise<readonly Mismatch[]> {
     return this.#inspector.hasNamedLocks ? findTableMismatches(this.#executor, usage) : []
   }
 

@@ -2,7 +2,7 @@ import { StoreError } from '../../../errors.js'
 import type { Adoption, ClaimRef, Finding, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../../store.js'
 import { sha256 } from '../../shared/key-hash.js'
 import { keyId } from '../../shared/key-id.js'
-import type { Usage } from '../../shared/other-clients.js'
+import type { Mismatch, Usage } from '../../shared/other-clients.js'
 import type { RecordTable } from '../../shared/record-table.js'
 import { MAX_PAGE_HOLDINGS, type Page, type PageRange } from '../../shared/record-table.js'
 import {
@@ -108,7 +108,7 @@ export class PostgresTableDialect implements TableDialect {
     return failoverFindings(this.#executor, this.#executor.location)
   }
 
-  async findMismatches(usage: Usage): Promise<readonly string[]> {
+  async findMismatches(usage: Usage): Promise<readonly Mismatch[]> {
     return this.#inspector.canSearch ? findTableMismatches(this.#executor, this.#tables.schema, usage) : []
   }
 
