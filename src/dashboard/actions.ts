@@ -1,6 +1,6 @@
 /** What the buttons do. */
-import { isScheduled, UNVERIFIED } from '../display/job-reasons.js'
-import { timeToRerun } from '../display/undone.js'
+import { countWaiting, isScheduled, UNVERIFIED } from '../display/job-reasons.js'
+import { mayOfferRerun, timeToRerun } from '../display/undone.js'
 import type { Leases } from '../index.js'
 import type { RerunObstacle } from '../jobs/control/rerun.js'
 import { isRunning, type Job } from './health.js'
@@ -25,7 +25,7 @@ const NOT_STOPPED: Partial<Record<string, string>> = {
 const NOT_RERUN: Record<RerunObstacle, string> = {
   succeeded: 'the run for that time has succeeded meanwhile',
   running: 'a run for that time is in progress',
-  queued: 'a run for that time is queued already',
+  queued: 'a run for that time is queued already, or was withdrawn but may still start',
   unlisted: 'the history no longer shows how that time ended; to run it anyway, use holdfast trigger --planned-at',
   unverified: UNVERIFIED,
 }
@@ -37,13 +37,15 @@ export function plannedAtOf(query: URLSearchParams): Date | undefined {
   return text !== null && time.toJSON() === text ? time : undefined
 }
 
+export const offersReruns = (job: Job): boolean => !job.isUnverified && mayOfferRerun(job)
+
 export const ACTIONS = {
   rerun: {
     label: 'Rerun',
     effect:
       'One replica runs the job for this planned time. Nothing runs if the time has succeeded meanwhile, ' +
       'is running or is queued.',
-    appliesTo: (job) => !job.isUnverified && timeToRerun(job) !== undefined,
+    appliesTo: (job) => offersReruns(job) && timeToRerun(job) !== undefined,
     async perform(leases, key, by, query) {
       const time = plannedAtOf(query)
       if (!time) throw new TypeError('planned-at must be a time such as 2026-03-04T01:30:00.000Z')
@@ -61,7 +63,23 @@ export const ACTIONS = {
     label: 'Stop run',
     effect: 'The replica is asked to end the run that is in progress when you confirm. The run is not retried.',
     appliesTo: (job) => isRunning(job) || job.retry !== undefined,
-    perform: async (leases, key, by) => NOT_STOPPED[(await leases.stopJob(key, { by })).outcome],
+    async perform(leases, key, by) {
+      const { outcome, triggers } = await leases.stopJob(key, { by })
+      const reason = NOT_STOPPED[outcome]
+      return reason && triggers ? `${reason}; a trigger is waiting, and a stop does not withdraw it` : reason
+    },
+  },
+  withdraw: {
+    label: 'Withdraw triggers',
+    effect:
+      'All triggers that are waiting when you confirm are withdrawn. This also stops a run that is in progress ' +
+      'then, and cancels a pending retry.',
+    appliesTo: (job) => countWaiting(job) > 0,
+    async perform(leases, key, by) {
+      const { outcome, triggers } = await leases.stopJob(key, { by, cancelTriggers: true })
+      const reason = NOT_STOPPED[outcome]
+      return reason && !triggers ? `no trigger is waiting, and ${reason}` : undefined
+    },
   },
   resume: {
     label: 'Resume',
@@ -82,21 +100,29 @@ export const findAction = (name: string | null): Action | undefined =>
   Object.entries(ACTIONS).find(([each]) => each === name)?.[1]
 
 /**
- * The address of a POST. A rerun is sent as a `trigger`, so that `authorize()` judges it as one. Version 0.5.0 would
- * ignore the planned time and run the job for the present, but it refuses a request that repeats a parameter.
+ * These actions are sent as an older one with a parameter, so that an `authorize()` that denies the older one denies
+ * them too. An earlier version would ignore the parameter, but it refuses a request that repeats one.
  */
-export const addressOf = (key: string, name: string, reason: string | undefined, time: Date | undefined): string =>
-  time
-    ? `${link({ job: key, action: 'trigger' })}${`&planned-at=${time.toJSON()}`.repeat(2)}`
-    : link({ job: key, action: name, reason })
+const VARIANTS = [
+  { name: 'rerun', action: 'trigger', parameter: 'planned-at' },
+  { name: 'withdraw', action: 'stop', parameter: 'cancel-triggers' },
+] as const
+
+/** The address of a POST. */
+export function addressOf(key: string, name: string, reason: string | undefined, time: Date | undefined): string {
+  const variant = VARIANTS.find((each) => each.name === name)
+  if (!variant) return link({ job: key, action: name, reason })
+  return link({ job: key, action: variant.action }) + `&${variant.parameter}=${time?.toJSON() ?? 'yes'}`.repeat(2)
+}
 
 /** Returns `undefined` if a parameter has no single meaning, because `authorize()` may have judged it by another. */
 export function requestedAction(key: string, query: URLSearchParams): Action | undefined {
   const isClear = [...query].every(([name, value]) =>
-    name === 'planned-at' ? value === query.get(name) : query.getAll(name).length === 1,
+    VARIANTS.some(({ parameter }) => parameter === name) ? value === query.get(name) : query.getAll(name).length === 1,
   )
   const name = query.get('action')
-  // Under the name `rerun`, a request would get past an `authorize()` that denies triggers.
-  if (!isClear || query.get('job') !== key || name === 'rerun') return undefined
-  return findAction(name === 'trigger' && query.has('planned-at') ? 'rerun' : name)
+  // Under its own name, a variant would get past `authorize()`.
+  if (!isClear || query.get('job') !== key || VARIANTS.some((each) => each.name === name)) return undefined
+  if ((query.get('cancel-triggers') ?? 'yes') !== 'yes') return undefined
+  return findAction(VARIANTS.find(({ action, parameter }) => action === name && query.has(parameter))?.name ?? name)
 }

@@ -1,7 +1,7 @@
 /** Decides how a job is presented. A job about which too little is known is never shown as healthy. */
-import { explain, explainReplicas, seemsDead, UNVERIFIED } from '../display/job-reasons.js'
+import { describeWaitForPlace, explain, explainReplicas, seemsDead, UNVERIFIED } from '../display/job-reasons.js'
 import type { JobStatus } from '../index.js'
-import type { StoreProblem } from '../jobs/store-problems.js'
+import { hidesLease, type StoreProblem } from '../jobs/store-problems.js'
 
 export interface Job extends JobStatus {
   /** The job is expected, but has no history. */
@@ -11,9 +11,7 @@ export interface Job extends JobStatus {
 }
 
 export const withDoubt = (job: Job, problems: readonly StoreProblem[]): Job =>
-  (job.problem === 'failed' || job.pause) && seemsDead(job) && problems.some(({ hidesLeases }) => hidesLeases)
-    ? { ...job, isUnverified: true }
-    : job
+  seemsDead(job) && hidesLease(problems, job.key) ? { ...job, isUnverified: true } : job
 
 export type Tone = 'good' | 'bad' | 'warn' | 'busy' | 'idle'
 
@@ -28,12 +26,13 @@ export interface Health {
 
 export function assess(job: Job): Health {
   const { isMissing, problem, state, replicas, detailsError, runs } = job
-  if (job.isUnverified && !job.pause) return { group: 'problems', word: 'unknown', tone: 'warn' }
+  if (job.isUnverified && problem === 'failed') return { group: 'problems', word: 'unknown', tone: 'warn' }
   if (isMissing || problem) return { group: 'problems', word: problem ?? 'missing', tone: 'bad' }
   if (state === 'paused') return { group: 'paused', word: state, tone: 'warn' }
   if (state === 'running') return { group: 'running', word: state, tone: 'busy' }
   if (replicas?.state === 'absent') return { group: 'problems', word: 'no replica', tone: 'bad' }
   if (job.isLate) return { group: 'problems', word: 'late', tone: 'warn' }
+  if (job.waitsForPlace) return { group: 'problems', word: 'waiting', tone: 'warn' }
   if (detailsError !== undefined) return { group: 'problems', word: 'incomplete', tone: 'warn' }
   if (runs[0]?.outcome === 'unrecorded') return { group: 'other', word: 'unrecorded', tone: 'idle' }
   return { group: 'other', word: state === 'ok' ? 'OK' : state, tone: state === 'ok' ? 'good' : 'idle' }
@@ -44,7 +43,7 @@ export const isRunning = ({ runs }: Job): boolean => runs.some(({ outcome }) => 
 /** Says why the job needs attention, is paused or is late. */
 export function reasonsOf(job: Job, wall: number): string[] {
   if (job.isMissing) return ['the job is expected, but has no history']
-  if (job.isUnverified) return [(job.pause && explain(job, wall)) || [], UNVERIFIED].flat()
+  if (job.isUnverified) return [(job.problem !== 'failed' && explain(job, wall)) || [], UNVERIFIED].flat()
   const unattended = job.replicas?.state === 'absent' ? explainReplicas(job) : ''
-  return [explain(job, wall), unattended, job.detailsError].flatMap((reason) => reason || [])
+  return [explain(job, wall), describeWaitForPlace(job), unattended, job.detailsError].flatMap((reason) => reason || [])
 }

@@ -1,8 +1,10 @@
 /** Everything that the pages read from the store. */
 
+import { keysToCheck, MAX_CHECKED_KEYS, seemsDead } from '../display/job-reasons.js'
 import { findPermits } from '../display/permits.js'
 import { type Entry, groupSlots, inspectWithReaders, withoutRepeatedSlots } from '../display/read-write.js'
 import type { Holding, LeaseError, Leases } from '../index.js'
+import { digest } from '../jobs/slot-record.js'
 import type { StoreProblem } from '../jobs/store-problems.js'
 import type { Survey, UncheckedJob } from '../jobs/survey.js'
 import { systemEnvironment } from '../runtime/environment.js'
@@ -15,6 +17,8 @@ import { SharedRead, type Snapshot } from './shared-read.js'
 
 /** A store with a key for each order or message must not fill the application's memory. Schedules are exempt. */
 export const MAX_LISTED = 10_000
+/** If more keys than this have run once and succeeded, the list checks them only when it shows them. */
+const MAX_SINGLES = 200
 const MAX_SHARED_READS = 200
 /** Shorter than a viewer's wait for a page's data. */
 const PROBE_PATIENCE_MS = 1_500
@@ -30,6 +34,8 @@ export interface Listing<T> {
 /** The store's problems, as they were known when the page's data was read. */
 export interface Checked {
   readonly problems: readonly StoreProblem[]
+  /** Clients with session locks hold none of the page's keys, but may hold others of this namespace. */
+  readonly hasOtherClients?: boolean
 }
 
 export interface JobListing extends Listing<Job>, Checked {
@@ -44,6 +50,11 @@ export interface JobDetails extends Checked {
 }
 
 const hasCode = (error: unknown, code: LeaseError['code']): boolean => (error as LeaseError)?.code === code
+
+const hidesAny = (problems: readonly StoreProblem[]): boolean => problems.some(({ hidesLeases }) => hidesLeases)
+
+/** Leases work without the records of jobs. */
+const forLeases = (problems: readonly StoreProblem[]) => problems.filter(({ topic }) => topic !== 'records')
 
 async function collect<T>(source: AsyncIterable<T>): Promise<Listing<T>> {
   const items: T[] = []
@@ -76,21 +87,32 @@ export class Snapshots {
     return this.#share('probe', () => this.#readJob(this.#settings.prefix || PROBE_KEY, false)).get()
   }
 
-  jobs(patienceMs?: number): Promise<Snapshot<JobListing>> {
+  jobs(): Promise<Snapshot<JobListing>> {
+    return this.#jobs('jobs', MAX_SINGLES)
+  }
+
+  /** Metrics have a series for each key, so they need the healthy ones too. */
+  allJobs(patienceMs: number): Promise<Snapshot<JobListing>> {
+    return this.#jobs('all jobs', MAX_LISTED, patienceMs)
+  }
+
+  #jobs(name: string, singlesLimit: number, patienceMs?: number): Promise<Snapshot<JobListing>> {
     const { prefix, expect } = this.#settings
     const read = async (): Promise<JobListing> => {
-      const [survey, problems] = await Promise.all([this.#survey(prefix), this.#problems()])
+      const [survey, general] = await Promise.all([this.#survey(prefix, singlesLimit), this.#problems()])
       const { items = [], unchecked = [], isTruncated } = survey ?? {}
       const listed = new Set(items.map(({ key }) => key))
       const others = await Promise.all(expect.filter((key) => !listed.has(key)).map((key) => this.#readJob(key)))
+      const all = [...items, ...others]
+      const problems = await this.#narrow(general, keysToCheck(all), all.filter(seemsDead))
       return {
-        items: [...items, ...others].map((job) => withDoubt(job, problems)),
+        items: all.map((job) => withDoubt(job, problems)),
         unchecked: unchecked.filter(({ key }) => !expect.includes(key)),
         gap: !survey ? 'unsupported' : isTruncated ? 'truncated' : undefined,
         problems,
       }
     }
-    return this.#list('jobs', read, patienceMs)
+    return this.#list(name, read, patienceMs)
   }
 
   /** Reads the unchecked jobs that a page shows. */
@@ -100,11 +122,12 @@ export class Snapshots {
 
   job(key: string): Promise<Snapshot<JobDetails>> {
     return this.#share(`job ${key}`, async () => {
-      const [job, holding, problems] = await Promise.all([
+      const [job, holding, general] = await Promise.all([
         this.#readJob(key),
         this.#leases.inspect(key).catch(() => undefined),
         this.#problems(),
       ])
+      const problems = await this.#narrow(general, [key], [job].filter(seemsDead))
       const doubted = withDoubt(job, problems)
       return { job: doubted, holding: doubted.isUnverified ? undefined : holding, problems }
     }).get()
@@ -113,8 +136,11 @@ export class Snapshots {
   leases(): Promise<Snapshot<Listing<Entry> & Checked>> {
     return this.#list('leases', async () => {
       const listing = collect(this.#leases.list(this.#settings.prefix))
-      const [{ items, gap }, problems] = await Promise.all([listing, this.#leaseProblems()])
-      return { items: withoutRepeatedSlots(groupSlots(items)), gap, problems }
+      const [{ items, gap }, general] = await Promise.all([listing, this.#problems()])
+      const keys = items.slice(0, MAX_CHECKED_KEYS).map(({ key }) => key)
+      const problems = forLeases(await this.#narrow(general, keys))
+      const hasOtherClients = hidesAny(general) && !hidesAny(problems)
+      return { items: withoutRepeatedSlots(groupSlots(items)), gap, problems, hasOtherClients }
     })
   }
 
@@ -122,22 +148,22 @@ export class Snapshots {
     return this.#share(`lease ${key}`, async () => {
       const { holding, readers, leftovers = [] } = await inspectWithReaders(this.#leases, key)
       const permitsRead = findPermits(this.#leases, key, listsNames(this.#leases))
-      const [permits, problems] = await Promise.all([permitsRead, this.#leaseProblems()])
+      const [permits, general] = await Promise.all([permitsRead, this.#problems()])
       const items = withoutRepeatedSlots([...(holding ? [holding] : []), ...permits, ...readers, ...leftovers])
-      return { items, problems }
+      return { items, problems: forLeases(await this.#narrow(general, [key])) }
     }).get()
   }
 
   /** Makes an operator's change visible. */
   expire(key: string): void {
     this.#reads.delete(`job ${key}`)
-    this.#reads.get('jobs')?.expire()
+    for (const name of ['jobs', 'all jobs']) this.#reads.get(name)?.expire()
   }
 
   /** Resolves with `undefined` if the store cannot list jobs. */
-  #survey(prefix: string): Promise<Survey | undefined> {
+  #survey(prefix: string, singlesLimit: number): Promise<Survey | undefined> {
     return operatorApiOf(this.#leases)
-      .survey(prefix, MAX_LISTED)
+      .survey(prefix, MAX_LISTED, singlesLimit)
       .catch((error) => (hasCode(error, 'ERR_LEASE_UNSUPPORTED') ? undefined : Promise.reject(error)))
   }
 
@@ -149,9 +175,17 @@ export class Snapshots {
     return last?.value ?? []
   }
 
-  /** Leases work without the records of jobs. */
-  async #leaseProblems(): Promise<StoreProblem[]> {
-    return (await this.#problems()).filter(({ topic }) => topic !== 'records')
+  /**
+   * The shared probe cannot tell whose locks other clients hold. If it has found some, or runs seem `dead`, this asks
+   * about the page's own keys. An answer from before one of those runs began does not count.
+   */
+  async #narrow(general: readonly StoreProblem[], keys: readonly string[], dead: readonly Job[] = []) {
+    if (!hidesAny(general) && dead.length === 0) return general
+    const name = `locks ${digest(JSON.stringify([keys, dead.map(({ runs }) => runs[0])]))}`
+    const { last } = await this.#share(name, () => operatorApiOf(this.#leases).storeProblems(keys)).get(
+      PROBE_PATIENCE_MS,
+    )
+    return last?.value ?? general
   }
 
   /** A listing that hangs looks like a long one, so the probe decides whether the previous one can be trusted. */

@@ -29,11 +29,27 @@ export function describePending(job: JobStatus): string[] {
   return [
     stop ? `${stop.by} asked at ${at(stop.at)} to stop the run, which has not ended yet` : [],
     retry ? `${attempt} for ${at(retry.plannedAt)} can start until ${at(retry.until)}` : [],
-    triggers.map(
-      ({ by, plannedAt, expiresAt }) =>
-        `triggered by ${by} for ${at(plannedAt)}, waiting for a host until ${at(expiresAt)}`,
-    ),
+    triggers.map(({ by, plannedAt, expiresAt, mayStillRun }) => {
+      if (!mayStillRun) return `triggered by ${by} for ${at(plannedAt)}, waiting for a host until ${at(expiresAt)}`
+      const doubt =
+        mayStillRun === 'starting'
+          ? 'run, because a host had begun to start it'
+          : `start until ${at(expiresAt)} on a host with holdfast 0.6.0 or older`
+      return `the trigger by ${by} for ${at(plannedAt)} was withdrawn, but may still ${doubt}`
+    }),
   ].flat()
+}
+
+/** Counts the triggers that can still be withdrawn. */
+export const countWaiting = ({ triggers = [] }: JobStatus): number => triggers.filter((each) => !each.withdrawn).length
+
+export function describeWaitForPlace(job: JobStatus): string | undefined {
+  const { waitsForPlace, nextRunAt } = job
+  if (!waitsForPlace || !nextRunAt) return undefined
+  return (
+    `the run of ${fullTime(+nextRunAt, zoneOf(job))} waits for a place, because a scheduler has reached its limit of ` +
+    `${waitsForPlace.maxRunningJobs} on running jobs (--max-running or maxRunningJobs); look for jobs that hang`
+  )
 }
 
 /** Returns `undefined` if a replica is present, or the status does not have the replicas. */
@@ -69,16 +85,16 @@ export function explain(job: JobStatus, wall: number): string | undefined {
       return `its replicas have had two schedules for more than an hour, ${names.join(' and ')}; give all the same`
     }
     case 'failed':
-      return `${ended && explainFailure(job.lastFailure ?? ended, inProgress !== '')}${inProgress}`
+      return `${ended && explainFailure(job, job.lastFailure ?? ended, inProgress !== '')}${inProgress}`
     case 'overdue': {
       const held = holder === undefined ? '' : `; the key is now held by ${holder}`
       // A run that ends its process is followed by misses, which must not hide it.
       const last = runs[0]?.outcome === 'missed' ? runs.find(({ outcome }) => outcome !== 'missed') : undefined
-      const crash = last?.outcome === 'unknown' && nextRunAt ? `; ${explainFailure(last)}` : ''
+      const crash = last?.outcome === 'unknown' && nextRunAt ? `; ${explainFailure(job, last)}` : ''
       return `${explainOverdue(job, ended, wall)}${held}${crash}`
     }
     default:
-      if (!nextRunAt || !overdueAt || +nextRunAt > wall) return undefined
+      if (!nextRunAt || !overdueAt || job.waitsForPlace || +nextRunAt > wall) return undefined
       return (
         `no start is recorded yet for ${fullTime(+nextRunAt, zone)}; ` +
         `the run is overdue after ${fullTime(+overdueAt, zone)}`
@@ -99,6 +115,14 @@ export const isOfCommand = ({ error }: JobFailure): boolean => COMMAND_ENDING.te
 export const seemsDead = ({ runs }: JobStatus): boolean =>
   runs.find(({ outcome }) => outcome !== 'missed')?.outcome === 'unknown'
 
+export const MAX_CHECKED_KEYS = 1_000
+
+/** Returns the keys whose locks a store should look for: those of all jobs that seem dead, and of some others. */
+export function keysToCheck(jobs: readonly JobStatus[]): string[] {
+  const others = [...jobs.filter(isScheduled), ...jobs.filter((job) => !isScheduled(job))].slice(0, MAX_CHECKED_KEYS)
+  return [...new Set([...jobs.filter(seemsDead), ...others].map(({ key }) => key))]
+}
+
 export const UNVERIFIED =
   'the last run has no recorded end, and may still be running: this process cannot see the leases of some clients'
 
@@ -106,7 +130,11 @@ export const UNVERIFIED =
 export const lacksMessage = ({ outcome, error, message }: JobFailure): boolean =>
   outcome === 'failed' && !message && error !== undefined && !COMMAND_ENDING.test(error)
 
-function explainFailure(run: JobRun, isPrevious = false): string | undefined {
+/** Only the details show whether a message is stored. */
+export const hasNoMessage = ({ lastFailure, detailsError }: JobStatus): boolean =>
+  lastFailure !== undefined && !lastFailure.message && detailsError === undefined
+
+function explainFailure(job: JobStatus, run: JobRun, isPrevious = false): string | undefined {
   const { outcome, label = 'an unknown host', attempt, error } = run
   const subject = `the ${isPrevious ? 'previous' : 'last'} run, on ${label},`
   const detail = error === undefined ? '' : ` (${error})`
@@ -120,7 +148,7 @@ function explainFailure(run: JobRun, isPrevious = false): string | undefined {
   if (outcome === 'lost') return `${subject} lost its lease before it had finished${detail}`
   if (outcome !== 'failed') return undefined
   const what = attempt ? 'failed' : 'did not start, because the store did not confirm it'
-  return `${subject} ${what}${detail}${lacksMessage(run) ? `; ${NO_MESSAGES}` : ''}`
+  return `${subject} ${what}${detail}${lacksMessage(run) && hasNoMessage(job) ? `; ${NO_MESSAGES}` : ''}`
 }
 
 function explainOverdue(job: JobStatus, ended: JobRun | undefined, wall: number): string {
@@ -136,7 +164,7 @@ function explainOverdue(job: JobStatus, ended: JobRun | undefined, wall: number)
       'it did not start, or the store has lost the record'
     )
   const since = lastSuccessAt ? ` since ${fullTime(+lastSuccessAt, zone)}` : ''
-  const cause = isRunning ? 'a run is in progress' : ((ended && explainFailure(ended)) ?? NOT_CALLED)
+  const cause = isRunning ? 'a run is in progress' : ((ended && explainFailure(job, ended)) ?? NOT_CALLED)
   return `no run has succeeded${since}: ${cause}`
 }
 

@@ -2,7 +2,7 @@ import { hasFailed as isFailure } from '../jobs/archive/status.js'
 import type { JobStatus } from '../jobs/history/status.js'
 import { currentOrLastRun } from './job-fields.js'
 import { isAbandoned, isScheduled } from './job-reasons.js'
-import { isUndone, timeToRerun, undoneRuns } from './undone.js'
+import { isUndone, mayOfferRerun, timeToRerun, undoneRuns } from './undone.js'
 import { isoTime } from './wall-time.js'
 
 /** Builds a command line for the job. */
@@ -16,7 +16,7 @@ export function remedies(job: JobStatus, suggest: Suggest, wall: number): Remedy
   const resume: Remedy[] = pause ? [['to resume', suggest('resume')]] : []
   if (currentOrLastRun(job)?.outcome === 'running') return job.stop ? resume : [['to stop', suggest('stop')], ...resume]
   const first = timeToRerun(job)
-  const reruns = undoneRuns(job)
+  const reruns = (mayOfferRerun(job) ? undoneRuns(job) : [])
     .sort((a, b) => Number(b.slot === first) - Number(a.slot === first))
     .map(({ slot }): Remedy => ['to rerun', suggest('trigger', '--planned-at', isoTime(+slot))])
   const hasFailed = problem === 'failed' || problem === 'overdue' || (pause && isScheduled(job) && lastHasFailed(job))

@@ -20,10 +20,15 @@ export function undoneRuns(job: JobStatus): UndoneRun[] {
   const entriesOf = (time: Date) => job.runs.filter(({ slot }) => slot instanceof Date && +slot === +time)
   const isPlanned = ({ slot }: UndoneRun) =>
     entriesOf(slot).some(({ trigger }) => !trigger) || Number(nextTimes(job, +slot - 1, 1)[0]) === +slot
-  const all = job.runs.filter(isUndone).filter((run) => entriesOf(run.slot)[0] === run && !rerunObstacle(job, +run.slot))
+  const all = job.runs
+    .filter(isUndone)
+    .filter((run) => entriesOf(run.slot)[0] === run && !rerunObstacle(job, +run.slot))
   const planned = all.filter(isPlanned)
   return [...planned, ...all.filter((run) => !planned.includes(run))]
 }
+
+/** A withdrawn trigger that runs after all could repeat the work of a rerun. */
+export const mayOfferRerun = ({ triggers = [] }: JobStatus): boolean => !triggers.some((each) => each.mayStillRun)
 
 /** Returns the time to rerun first. A time from before the schedule last succeeded is not part of today's problem. */
 export function timeToRerun(job: JobStatus): Date | undefined {

@@ -9,8 +9,9 @@ export const OPERATOR_API: unique symbol = Symbol.for('holdfast.operatorApi')
 
 /** The dashboard can come from another version of the package, so these members must keep their names and meaning. */
 export interface OperatorApi {
-  survey(prefix: string, limit: number): Promise<Survey>
-  storeProblems(): Promise<StoreProblem[]>
+  /** Version 0.6.0 ignores `singlesLimit` and `keys`. */
+  survey(prefix: string, limit: number, singlesLimit?: number): Promise<Survey>
+  storeProblems(keys?: readonly string[]): Promise<StoreProblem[]>
   rerun(key: string, time: Date, by: string): Promise<RerunObstacle | undefined>
 }
 
@@ -18,7 +19,7 @@ export interface OperatorApi {
 const PROBE_WAIT_MS = 10_000
 
 export const operatorApiFor = (jobs: Jobs): OperatorApi => ({
-  survey: (prefix, limit) => surveyJobs(jobs, prefix, limit),
-  storeProblems: () => findStoreProblems(jobs, PROBE_WAIT_MS),
+  survey: (prefix, limit, singlesLimit) => surveyJobs(jobs, prefix, limit, singlesLimit),
+  storeProblems: (keys) => findStoreProblems(jobs, keys, PROBE_WAIT_MS),
   rerun: (key, time, by) => rerunJob(jobs, key, time, by),
 })

@@ -3,16 +3,23 @@ import type { Finding, ProbeOptions } from '../store.js'
 import { errorMessage } from '../util/error-message.js'
 import type { Jobs } from './jobs.js'
 
-export type StoreProblem = Pick<Finding, 'topic' | 'hidesLeases' | 'message'>
+export type StoreProblem = Pick<Finding, 'topic' | 'hidesLeases' | 'hiddenKeys' | 'message'>
 
-/** Whether a run that seems to have died may hold a lease that this process cannot see. */
-export const hidesLeases = (problems: readonly StoreProblem[]): boolean =>
-  problems.some((problem) => problem.hidesLeases)
+/** Whether a run of the job that seems to have died may hold a lease that this process cannot see. */
+export const hidesLease = (problems: readonly StoreProblem[], key: string): boolean =>
+  problems.some(({ hidesLeases, hiddenKeys }) => hidesLeases && (hiddenKeys?.includes(key) ?? true))
 
-/** Never rejects. Warnings would not do instead: each is reported once, and nothing reports its end. */
-export async function findStoreProblems({ sideRecords, host }: Jobs, minWaitMs = 0): Promise<StoreProblem[]> {
+/**
+ * Never rejects. Warnings would not do instead: each is reported once, and nothing reports its end. A session lock does
+ * not reveal its namespace, so without `keys` the result includes clients that may belong to another application.
+ */
+export async function findStoreProblems(
+  { sideRecords, host }: Jobs,
+  keys?: readonly string[],
+  minWaitMs = 0,
+): Promise<StoreProblem[]> {
   const { store } = sideRecords.registry.dispatcher
-  const options = { namespace: host.settings.namespace, incidentsOnly: true } satisfies Partial<ProbeOptions>
+  const options = { namespace: host.settings.namespace, incidentsOnly: true, keys } satisfies Partial<ProbeOptions>
   const probe = async (call: ProbeOptions) => store.probe(Object.assign(call, options))
   // A probe can need rights that reading does not, so only its silence is a problem.
   const found = await sideRecords

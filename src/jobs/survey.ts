@@ -26,19 +26,19 @@ export interface Survey {
 const KINDS = ['scheduled', 'problem', 'open', 'periodic', 'repeated', 'single'] as const
 type Kind = (typeof KINDS)[number]
 
-/** Checks every scheduled job, and up to `limit` others. */
-export async function surveyJobs(jobs: Jobs, prefix: string, limit: number): Promise<Survey> {
+/** Checks every scheduled job, and up to `limit` others. Keys that have succeeded once have their own limit too. */
+export async function surveyJobs(jobs: Jobs, prefix: string, limit: number, singlesLimit = limit): Promise<Survey> {
   const histories = await listHistories(jobs, prefix)
   const { wanted, ...rest } =
-    histories.size <= limit
+    histories.size <= Math.min(limit, singlesLimit)
       ? { wanted: [...histories.keys()], unchecked: [], isTruncated: false }
-      : await choose(jobs, histories, limit)
+      : await choose(jobs, histories, limit, singlesLimit)
   const items: JobStatus[] = []
   for await (const status of statusesOf(jobs, wanted, histories, 'all')) items.push(status)
   return { items, ...rest }
 }
 
-async function choose({ clock }: Jobs, histories: Histories, limit: number) {
+async function choose({ clock }: Jobs, histories: Histories, limit: number, singlesLimit: number) {
   const steps = new Steps(undefined, clock)
   const byKind = new Map(KINDS.map((kind): [Kind, UncheckedJob[]] => [kind, []]))
   for (const [key, values] of histories) {
@@ -52,7 +52,8 @@ async function choose({ clock }: Jobs, histories: Histories, limit: number) {
   for (const [kind, all] of byKind) {
     const isUrgent = kind === 'problem' || kind === 'open'
     // An arbitrary part of the jobs that look healthy would say little, for three reads each.
-    const count = kind === 'scheduled' || all.length <= room ? all.length : isUrgent ? room : 0
+    const fits = all.length <= (kind === 'single' ? Math.min(room, singlesLimit) : room)
+    const count = kind === 'scheduled' || fits ? all.length : isUrgent ? room : 0
     if (kind !== 'scheduled') room -= count
     isTruncated ||= isUrgent && count < all.length
     wanted.push(all.slice(0, count))

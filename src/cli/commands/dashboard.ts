@@ -64,7 +64,7 @@ export async function dashboard(parsed: Parsed): Promise<number> {
 
 /** Old or partial values would silence alerts, so the scrape fails instead. */
 async function metrics({ snapshots }: Dashboard): Promise<Reply> {
-  const { last, doubt } = await snapshots.jobs(SCRAPE_PATIENCE_MS)
+  const { last, doubt } = await snapshots.allJobs(SCRAPE_PATIENCE_MS)
   if (doubt || !last) return textReply(503, `${printable(doubt?.error ?? 'The store has not answered yet.')}\n`)
   const { items, gap } = last.value
   if (gap === 'truncated') return textReply(503, `More than ${MAX_LISTED} jobs need to be checked; give a prefix.\n`)

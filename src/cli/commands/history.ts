@@ -3,7 +3,7 @@ import { describePause, seemsDead, UNVERIFIED } from '../../display/job-reasons.
 import { remedies } from '../../display/remedies.js'
 import { commandLine } from '../../display/shell.js'
 import { JOBS } from '../../jobs/shared.js'
-import { findStoreProblems, hidesLeases } from '../../jobs/store-problems.js'
+import { findStoreProblems, hidesLease } from '../../jobs/store-problems.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { EXIT } from '../exit.js'
 import { describeHolding } from '../output/holdings.js'
@@ -37,14 +37,14 @@ async function report(key: string, target: Target, json: boolean): Promise<boole
     Promise.all([
       leases.history(key, { details: true }),
       json ? null : leases.inspect(key).catch(() => null),
-      json ? [] : findStoreProblems(leases[JOBS]),
+      json ? [] : findStoreProblems(leases[JOBS], [key]),
     ]),
   )
   printStoreProblems(problems)
   if (json) await print(`${JSON.stringify(job, null, 2)}\n`)
   else if (job) {
     const wall = systemEnvironment().clock.wall()
-    const isUnverified = hidesLeases(problems) && seemsDead(job)
+    const isUnverified = hidesLease(problems, key) && seemsDead(job)
     const more = [
       ['caution', isUnverified ? UNVERIFIED : undefined],
       ['lease', holding ? describeHolding(holding) : undefined],

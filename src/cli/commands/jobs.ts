@@ -1,11 +1,11 @@
 import { isatty } from 'node:tty'
-import { explain, seemsDead, UNVERIFIED } from '../../display/job-reasons.js'
+import { explain, keysToCheck, lacksMessage, seemsDead, UNVERIFIED } from '../../display/job-reasons.js'
 import type { LeaseError } from '../../errors.js'
 import { healthOf } from '../../jobs/history/events.js'
 import { type JobStatus, unreadableStatus } from '../../jobs/history/status.js'
 import { listJobs } from '../../jobs/queries.js'
 import { JOBS } from '../../jobs/shared.js'
-import { findStoreProblems, hidesLeases } from '../../jobs/store-problems.js'
+import { findStoreProblems, hidesLease } from '../../jobs/store-problems.js'
 import type { Leases } from '../../leases.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import * as check from '../../util/validate.js'
@@ -19,46 +19,41 @@ import { terminalSize } from '../output/screen.js'
 import type { Parsed } from '../parser/args.js'
 import { readFlags } from '../parser/flags.js'
 import { JOBS_FLAGS } from '../specs/jobs.js'
-import { describeTarget, resolveTarget, suggestCommand } from '../stores/target.js'
+import { describeTarget, resolveTarget, suggestCommand, type Target } from '../stores/target.js'
 import { storeUrlHint } from '../stores/url-hint.js'
 import { printStoreProblems } from '../warnings.js'
 import { withLeases } from './common.js'
 
 /** So many histories suggest a key for each order or message. */
 const MANY_JOBS = 10_000
+/** For this many failed jobs, `--check` finds out whether a message is stored. */
+const MAX_DETAILED = 10
 
 /** `holdfast jobs`: lists the jobs that have a history. With `--check`, exits with 1 unless all are in order. */
 export async function jobs(parsed: Parsed): Promise<number> {
   const { json, metrics, isCheck, expect } = readFlags(parsed, JOBS_FLAGS)
   if (json && metrics) throw usageError('--json and --metrics cannot be used together')
+  const isTable = !json && !metrics
   const prefix = parsed.positionals[0] ?? ''
   if (prefix !== '') asUsage(() => check.text('prefix', prefix, 1024))
   const expected = new Set(expect)
   for (const key of expected) asUsage(() => check.key(key))
   const target = resolveTarget(parsed)
-  const absent: string[] = []
-  const unverified = new Set<JobStatus>()
+  let absent: string[] = []
+  let unverified = new Set<JobStatus>()
+  let detailed = new Map<JobStatus, JobStatus>()
   const all = await withLeases(target, async (leases, store) => {
-    const storeProblems = json || metrics ? [] : findStoreProblems(leases[JOBS])
     const found = await collect(listJobs(leases[JOBS], prefix, metrics ? 'none' : 'replicas'), json ? undefined : store)
-    for (const key of expected) {
-      if (found.some((job) => job.key === key)) continue
-      const job = await readUnlisted(leases, key)
-      if (job) found.push(job)
-      else absent.push(key)
-    }
-    printStoreProblems(await storeProblems)
-    if (hidesLeases(await storeProblems)) for (const job of found.filter(seemsDead)) unverified.add(job)
+    absent = await addExpected(leases, found, expected)
+    if (isTable) unverified = await checkStore(leases, found)
+    if (isCheck) detailed = await readFailures(leases, found)
     return found
   })
   const wall = systemEnvironment().clock.wall()
   if (json) await printJsonArray(all)
   else if (metrics) await printMetrics(all, absent)
   else if (all.length > 0) await print(formatJobTable(all, wall, terminalSize()?.columns ?? null))
-  if (all.length === 0 && (isCheck || storeUrlHint(prefix) || !(json || metrics))) {
-    const hint = storeUrlHint(prefix) || (prefix.includes('*') ? '; a prefix is not a pattern, so omit the *' : '')
-    say(`no jobs${prefix && ` with prefix ${JSON.stringify(prefix)}`} have a history ${describeTarget(target)}${hint}`)
-  }
+  if (all.length === 0 && (isCheck || storeUrlHint(prefix) || isTable)) sayNoJobs(prefix, target)
   if (all.length >= MANY_JOBS && !json && isatty(1))
     say(`${all.length} keys have a history; if each key is used only once, pass history: false to once()`)
   const problems = all.filter(({ problem }) => (isCheck ? problem : problem === 'unreadable'))
@@ -66,8 +61,46 @@ export async function jobs(parsed: Parsed): Promise<number> {
     say(`${JSON.stringify(key)}: the job is expected, but has no history ${describeTarget(target)}`)
   for (const { key } of unverified) say(`${JSON.stringify(key)}: ${UNVERIFIED}`)
   for (const job of problems.filter((each) => !unverified.has(each)))
-    say(`${JSON.stringify(job.key)}: ${explain(job, wall)}; see ${suggestCommand(target, 'history', job.key)}`)
+    say(
+      `${JSON.stringify(job.key)}: ${explain(detailed.get(job) ?? job, wall)}; see ${suggestCommand(target, 'history', job.key)}`,
+    )
   return isCheck && (all.length === 0 || problems.length + absent.length > 0) ? EXIT.no : EXIT.ok
+}
+
+function sayNoJobs(prefix: string, target: Target): void {
+  const hint = storeUrlHint(prefix) || (prefix.includes('*') ? '; a prefix is not a pattern, so omit the *' : '')
+  say(`no jobs${prefix && ` with prefix ${JSON.stringify(prefix)}`} have a history ${describeTarget(target)}${hint}`)
+}
+
+/** Adds the expected jobs that the listing lacks, and returns the keys of those that have no history. */
+async function addExpected(leases: Leases, found: JobStatus[], expected: Iterable<string>): Promise<string[]> {
+  const absent: string[] = []
+  for (const key of expected) {
+    if (found.some((job) => job.key === key)) continue
+    const job = await readUnlisted(leases, key)
+    if (job) found.push(job)
+    else absent.push(key)
+  }
+  return absent
+}
+
+/** Prints the store's problems, and returns the jobs that seem dead but may be running. */
+async function checkStore(leases: Leases, all: readonly JobStatus[]): Promise<Set<JobStatus>> {
+  const problems = await findStoreProblems(leases[JOBS], keysToCheck(all))
+  printStoreProblems(problems)
+  return new Set(all.filter((job) => seemsDead(job) && hidesLease(problems, job.key)))
+}
+
+/** Reads the details of some failed jobs. Those that cannot be read, or show a later run, are left out. */
+async function readFailures(leases: Leases, all: readonly JobStatus[]): Promise<Map<JobStatus, JobStatus>> {
+  const detailed = new Map<JobStatus, JobStatus>()
+  const read = async (job: JobStatus) => {
+    const details = await leases.history(job.key, { details: true }).catch(() => null)
+    if (details && JSON.stringify(details.runs) === JSON.stringify(job.runs)) detailed.set(job, details)
+  }
+  const failed = all.filter(({ problem, runs }) => problem && runs.some(lacksMessage))
+  await Promise.all(failed.slice(0, MAX_DETAILED).map(read))
+  return detailed
 }
 
 /** The job may lie outside the prefix, or be too damaged to be listed. */

@@ -4,7 +4,9 @@ import { currentOrLastRun, formatRunDuration, formatSchedule, formatSlot, zoneOf
 import {
   describePause,
   describePending,
+  describeWaitForPlace,
   explain,
+  hasNoMessage,
   isAbandoned,
   lacksMessage,
   NO_MESSAGES,
@@ -47,8 +49,8 @@ export const formatOutcome = ({ outcome, error, count = 1 }: JobRun): string =>
   `${outcome}${count > 1 ? ` ${count} times` : ''}${error === undefined ? '' : ` (${error})`}`
 
 /** A run in progress must not hide the failure before it. */
-function formatState({ state, problem, isLate }: JobStatus): string {
-  const remark = problem ?? (isLate && 'late')
+function formatState({ state, problem, isLate, waitsForPlace }: JobStatus): string {
+  const remark = problem ?? (isLate ? 'late' : waitsForPlace && 'waiting')
   return remark === undefined || remark === state ? state : `${state} (${remark})`
 }
 
@@ -72,9 +74,12 @@ export function formatJobTable(jobs: readonly JobStatus[], wall: number, width: 
 
 /** These are too long for a column, which a terminal would truncate. */
 const notesOn = (job: JobStatus): string[] =>
-  [job.pause && describePause(job.pause, zoneOf(job)), ...describePending(job), countUndone(job)].flatMap((note) =>
-    note ? `${job.key}: ${note}` : [],
-  )
+  [
+    job.pause && describePause(job.pause, zoneOf(job)),
+    describeWaitForPlace(job),
+    ...describePending(job),
+    countUndone(job),
+  ].flatMap((note) => (note ? `${job.key}: ${note}` : []))
 
 /** Formats the output of `holdfast history`. `more` are further fields. */
 export function formatHistory(
@@ -90,6 +95,7 @@ export function formatHistory(
     ['key', key],
     ['state', formatState(job)],
     ['why', why],
+    ['waiting', describeWaitForPlace(job)],
     ['undone', describeUndone(job)],
     ...describePending(job).map((text) => ['pending', text] as const),
     ['schedule', formatSchedule(job)],
@@ -103,7 +109,7 @@ export function formatHistory(
     ...more,
     [
       'failed runs',
-      !lastFailure?.message && runs.some(lacksMessage) && !why?.includes(NO_MESSAGES) ? NO_MESSAGES : undefined,
+      hasNoMessage(job) && runs.some(lacksMessage) && !why?.includes(NO_MESSAGES) ? NO_MESSAGES : undefined,
     ],
   ])
   const row = (run: JobRun) => [

@@ -1,12 +1,13 @@
 /** The buttons of a job. Each leads to a confirmation, whose POST has all its parameters in the address. */
 import { zoneOf } from '../../display/job-fields.js'
+import { countWaiting } from '../../display/job-reasons.js'
 import { listUndone, timeToRerun, undoneRuns } from '../../display/undone.js'
 import { fullTime } from '../../display/wall-time.js'
 import { ACTIONS, addressOf, findAction, plannedAtOf } from '../actions.js'
-import type { Job } from '../health.js'
+import { isRunning, type Job } from '../health.js'
 import { type Content, html, link } from '../html.js'
 import type { ViewContext } from './layout.js'
-import { hiddenFields, notice } from './parts.js'
+import { hiddenFields, notice, plural } from './parts.js'
 
 const fieldsOf = ({ key }: Job, name: string, time?: Date): Content =>
   hiddenFields({ 'encoded-job': encodeURIComponent(key), confirm: name, 'planned-at': time?.toJSON() })
@@ -47,6 +48,10 @@ export function confirmation(job: Job, { key, query }: ViewContext): Content {
       html`<p>This does not redo the ${others.length > 1 ? 'runs' : 'run'} for ${listUndone(job, others)}.
         Use Rerun in the list of runs.</p>`,
     count > 1 && html`<p>This redoes only one of the ${count} missed times, but its success ends the problem.</p>`,
+    name === 'stop' &&
+      countWaiting(job) > 0 &&
+      html`<p>${plural(countWaiting(job), 'waiting trigger')} will still run. To prevent that, use Withdraw triggers.</p>`,
+    name === 'withdraw' && isRunning(job) && html`<p><b>A run is in progress, and will be stopped.</b></p>`,
   ]
   const target = addressOf(key, name, reason, time)
   // Without a plugin, Fastify refuses the default encoding of forms.

@@ -7,7 +7,7 @@ import { keyCommand } from '../../display/shell.js'
 import { describeUndone, type UndoneRun, undoneRuns } from '../../display/undone.js'
 import type { JobRun, Replica } from '../../index.js'
 import { formatDuration } from '../../util/format-duration.js'
-import { ACTIONS } from '../actions.js'
+import { ACTIONS, offersReruns } from '../actions.js'
 import { assess, type Job, reasonsOf } from '../health.js'
 import { type Content, html, link } from '../html.js'
 import type { JobDetails } from '../snapshots.js'
@@ -56,7 +56,7 @@ function lastFailure(job: Job, wall: number): Content {
 
 function runTable(job: Job, { wall, settings }: ViewContext): Content {
   if (job.runs.length === 0) return html`<p class="muted">No run is recorded.</p>`
-  const offered = settings.hasButtons && !job.isUnverified ? undoneRuns(job) : []
+  const offered = settings.hasButtons && offersReruns(job) ? undoneRuns(job) : []
   const isOffered = (run: JobRun): run is UndoneRun => offered.some((each) => each === run)
   const row = (run: JobRun) => [
     [
@@ -108,7 +108,9 @@ function suggestions(job: Job, { settings: { commandArgs }, wall }: ViewContext)
   const general = Object.entries(ACTIONS)
     .filter(([name]) => name !== 'rerun')
     .filter(([name, { appliesTo }]) => appliesTo(job) && !specific.some(([, line]) => line === suggest(name)))
-    .map(([name]) => [`to ${name}`, suggest(name)] as const)
+    .map(
+      ([name]) => [`to ${name}`, name === 'withdraw' ? suggest('stop', '--cancel-triggers') : suggest(name)] as const,
+    )
   return commands([...specific.filter(isRerun), ...general, ...specific.filter((each) => !isRerun(each))])
 }
 

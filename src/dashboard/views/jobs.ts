@@ -2,7 +2,7 @@
 
 import { causeOf } from '../../display/cause.js'
 import { formatRunDuration, formatSchedule, zoneOf } from '../../display/job-fields.js'
-import { isAbandoned } from '../../display/job-reasons.js'
+import { countWaiting, isAbandoned } from '../../display/job-reasons.js'
 import { countReplicas } from '../../display/replica-counts.js'
 import { countUndone } from '../../display/undone.js'
 import type { UncheckedJob } from '../../jobs/survey.js'
@@ -61,6 +61,7 @@ function row(job: Job, { wall, now }: ViewContext): Content[] {
     [
       badge(tone, word),
       note(isRunning(job) ? group !== 'running' && 'running' : job.retry && 'will retry'),
+      note(countWaiting(job) > 0 && `${plural(countWaiting(job), 'trigger')} waiting`),
       note(job.replicas?.state === 'unknown' && 'replicas unknown'),
     ],
     outcomeStrip(job.recent ?? job.runs, zone),

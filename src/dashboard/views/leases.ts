@@ -69,7 +69,7 @@ function leaseTable(rows: readonly Content[][], all: readonly Entry[]): Content 
 }
 
 export function leasesView(listing: Listing<Entry> & Checked, { query }: ViewContext): View {
-  const { items, gap, problems } = listing
+  const { items, gap, problems, hasOtherClients } = listing
   const filter = { view: 'leases', q: query.get('q')?.trim() ?? '' }
   const found = groupPermits(items).filter(({ entries }) =>
     entries.some(({ key, label, waiters = [] }) => matches(filter.q, [key, label, ...waiters])),
@@ -83,6 +83,7 @@ export function leasesView(listing: Listing<Entry> & Checked, { query }: ViewCon
     items.length > 0
       ? empty('No lease matches', html`<a href="${link({ view: 'leases' })}">Show all leases</a>`)
       : !gap &&
+        !hasOtherClients &&
         problems.length === 0 &&
         empty('No key is held', 'A lease appears here for as long as a process holds it.')
   return {
@@ -90,6 +91,9 @@ export function leasesView(listing: Listing<Entry> & Checked, { query }: ViewCon
     content: [
       html`<div class="row spread"><h1>Leases</h1>${items.length > 0 && filterForm(filter)}</div>`,
       gapNotice(listing, 'lease'),
+      hasOtherClients &&
+        html`<p class="muted">Other clients of this database use session locks. If they have the same namespace, their
+          leases are missing here, and do not exclude those of the lease table.</p>`,
       found.length > 0 ? paged(found, query.get('page'), filter, render) : nothing,
     ],
   }

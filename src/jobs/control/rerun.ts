@@ -1,10 +1,11 @@
 /** Triggers a planned time again, unless that would repeat its work. */
 import { currentStatus } from '../history/current-status.js'
 import type { HistoryRecord } from '../history/record.js'
-import type { JobStatus } from '../history/status.js'
+import type { JobRun, JobStatus } from '../history/status.js'
 import type { Jobs } from '../jobs.js'
+import { readStatus } from '../queries.js'
 import type { SlotRecord } from '../slot-record.js'
-import { findStoreProblems, hidesLeases } from '../store-problems.js'
+import { findStoreProblems, hidesLease } from '../store-problems.js'
 import { type Control, EXPIRY_DELAY_MS, triggerSlot } from './format.js'
 import { triggerJob } from './operations.js'
 
@@ -31,10 +32,10 @@ class Refusal extends Error {
 
 /** Resolves with the obstacle if it has stored nothing. Of several callers at once, only one stores a trigger. */
 export async function rerunJob(jobs: Jobs, key: string, time: Date, by: string): Promise<RerunObstacle | undefined> {
-  const isBlind = hidesLeases(await findStoreProblems(jobs))
+  const dead = await findDeadRun(jobs, key, +time)
   try {
     await triggerJob(jobs, key, { plannedAt: time, by }, async (control) => {
-      const obstacle = await findObstacle(jobs, key, +time, control, isBlind)
+      const obstacle = await findObstacle(jobs, key, +time, control, dead)
       if (obstacle) throw new Refusal(obstacle)
     })
     return undefined
@@ -42,6 +43,15 @@ export async function rerunJob(jobs: Jobs, key: string, time: Date, by: string):
     if (error instanceof Refusal) return error.obstacle
     throw error
   }
+}
+
+const newestRunOf = (status: JobStatus | null, time: number): JobRun | undefined =>
+  status?.runs.find(({ slot }) => slot instanceof Date && +slot === time)
+
+/** Returns the time's run if it has no recorded end, and afterwards no client of any kind holds the job's key. */
+async function findDeadRun(jobs: Jobs, key: string, time: number): Promise<JobRun | undefined> {
+  const run = newestRunOf(await readStatus(jobs, key), time)
+  return run?.outcome === 'unknown' && !hidesLease(await findStoreProblems(jobs, [key]), key) ? run : undefined
 }
 
 /** An entry for several missed times has only the last as its slot, but a page may have named one before it. */
@@ -57,7 +67,7 @@ async function findObstacle(
   key: string,
   time: number,
   control: Control,
-  isBlind: boolean,
+  dead: JobRun | undefined,
 ): Promise<RerunObstacle | undefined> {
   // The slots go first. With an older history, a retry that has just begun would look neither pending nor running.
   const slots = await jobs.peekSlots(key)
@@ -66,14 +76,17 @@ async function findObstacle(
   if (!status) return 'unlisted'
   const obstacle = rerunObstacle(status, time)
   if (obstacle && !(obstacle === 'unlisted' && isEarlierMiss(record, status, slots, time))) return obstacle
-  // A trigger that has just expired may have started at the last moment.
+  // A trigger that has just expired may have started at the last moment. The status lists a withdrawn one that may.
   const mayStart = control.triggers.some(
     (each) =>
-      each.plannedAt === time && jobs.clock.wall() <= each.expiresAt + EXPIRY_DELAY_MS && !slots.has(triggerSlot(each)),
+      !each.withdrawn &&
+      each.plannedAt === time &&
+      jobs.clock.wall() <= each.expiresAt + EXPIRY_DELAY_MS &&
+      !slots.has(triggerSlot(each)),
   )
   if (mayStart || (Number(status.nextRunAt) === time && jobs.clock.wall() <= Number(status.overdueAt))) return 'queued'
-  const run = status.runs.find(({ slot }) => slot instanceof Date && +slot === time)
-  if (run?.outcome === 'unknown' && isBlind) return 'unverified'
+  const run = newestRunOf(status, time)
+  if (run?.outcome === 'unknown' && JSON.stringify(run) !== JSON.stringify(dead)) return 'unverified'
   // The entry of a start that failed stays until the next start has written its own.
   const mayBeStarting = run?.outcome === 'failed' && run.attempt === undefined
   return mayBeStarting && (await jobs.sideRecords.inspect(key)) ? 'running' : undefined

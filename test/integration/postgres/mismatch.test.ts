@@ -54,7 +54,7 @@ test('the search costs one statement, and never fails or waits on tables that it
   const searches: Promise<unknown>[] = []
   const query = (text: string, values: string[]) => {
     const reply = appPool.query(text, values)
-    if (text.includes('sharesKey')) searches.push(reply)
+    if (text.includes('sharedLocks')) searches.push(reply)
     return reply
   }
   const open = () => postgresTableStore({ query }, { schema: 'app' })

@@ -44,6 +44,31 @@ export async function stageIncidents() {
   }
 }
 
+/** Starts a run of a new schedule, which lasts until the result is disposed of. */
+export async function stageRun(leases, key: string, begin = (_lease) => {}) {
+  let finish: () => void
+  const finished = new Promise<void>((resolve) => (finish = resolve))
+  let hasBegun = false
+  const job = schedule(leases, key, RARELY, async (lease) => {
+    await begin(lease)
+    hasBegun = true
+    await finished
+  })
+  await until('it is registered', async () => !!(await leases.history(key)))
+  const { plannedAt } = await leases.triggerJob(key)
+  await until('it has begun', async () => hasBegun)
+  return {
+    plannedAt,
+    async [Symbol.asyncDispose]() {
+      finish()
+      await job.stop()
+    },
+  }
+}
+
+/** To a reader, a run that has released its lease looks like one that has died. */
+export const stageCrash = (leases, key: string) => stageRun(leases, key, (lease) => lease.release())
+
 /** Loads the page again until the store has answered, which can take long on a busy machine. */
 export async function settled(page) {
   await page.waitForLoadState()

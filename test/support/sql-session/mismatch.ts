@@ -1,7 +1,10 @@
 /** Clients of one SQL database that disagree on `locks`. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { fetchDashboard } from '../../../src/dashboard/index.js'
 import { createLeases, type Store } from '../../../src/index.js'
+import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
+import { stageCrash, stageRun } from '../dashboard/incidents.js'
 import { until } from '../waiting/until.js'
 
 const call = { signal: new AbortController().signal }
@@ -52,6 +55,37 @@ export function mismatchTests(session: () => Store, table: () => Store) {
     await lease.release()
     assert.equal(await warningsOf(session(), 'report', 'billing'), '')
     await holder.warnings()
+  })
+
+  test("a table client's dashboard doubts only the jobs whose own session lock is held", async () => {
+    const [app, rival, stranger] = [client(table(), 'jobs'), client(session(), 'jobs'), client(session(), 'other')]
+    await stranger.hold('crashed')
+    {
+      await using crashed = await stageCrash(app.leases, 'crashed')
+      const show = async (query = '') => {
+        const handler = fetchDashboard(app.leases, { authorize: () => 'ada' })
+        let page: string
+        await until('the page is read', async () => {
+          const response = await handler(new Request(`http://localhost/?${query}`))
+          page = await response.text()
+          return response.ok
+        })
+        return { banner: page.includes('store has a problem'), rerun: page.includes('planned-at') }
+      }
+      assert.equal((await show()).banner, false)
+      assert.deepEqual(await show('job=crashed'), { banner: false, rerun: true })
+
+      await using hidden = await stageRun(rival.leases, 'hidden')
+      // The store forgets the keys that it has used.
+      for (let index = 0; index < 40; index++) await app.leases.inspect(`key ${index}`)
+      await until('the list has a banner', async () => (await show()).banner)
+      assert.deepEqual(await show('job=hidden'), { banner: true, rerun: false })
+      assert.deepEqual(await show('job=crashed'), { banner: false, rerun: true })
+      const { rerun } = app.leases[OPERATOR_API]
+      assert.equal(await rerun('hidden', hidden.plannedAt, 'ada'), 'unverified')
+      assert.equal(await rerun('crashed', crashed.plannedAt, 'ada'), undefined)
+    }
+    for (const each of [app, rival, stranger]) await each.warnings()
   })
 
   test('table clients warn of live sessions, but not after a migration', async () => {

@@ -13,7 +13,14 @@ import { connect } from '../../../src/connect/index.js'
 import { nodeDashboard } from '../../../src/dashboard/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { CliFixture } from '../../support/cli/fixture.js'
-import { assertIncidentsAnswered, RARELY, settled, stageIncidents } from '../../support/dashboard/incidents.js'
+import {
+  assertIncidentsAnswered,
+  RARELY,
+  settled,
+  stageCrash,
+  stageIncidents,
+  stageRun,
+} from '../../support/dashboard/incidents.js'
 import { dailyAt, shiftedEnvironment } from '../../support/dashboard/shifted.js'
 import { launchBrowser } from '../../support/host/browser.js'
 import { ROOT } from '../../support/host/packaging.js'
@@ -200,7 +207,7 @@ test('each of three failed nights has a Rerun until it has succeeded, and "Run n
   const suggested = (text: string) => [...text.matchAll(/--planned-at (\S+)/g)].map(([, time]) => new Date(time))
 
   await confirm(page, 'Run now')
-  await shows(page, /Failed\s+AssertionError.*triggered by ada/s)
+  await shows(page, /Failed on .*triggered by ada/)
   const click = (await app.history('invoices')).runs[0].slot
   assert.equal(await page.textContent('button.primary'), `Rerun ${shown(nights[0])}`)
   assert.deepEqual(await offered(), [click, ...nights])
@@ -227,7 +234,13 @@ test('each of three failed nights has a Rerun until it has succeeded, and "Run n
   await page.click(`td button[aria-label="Rerun ${shown(nights[2])}"]`)
   await page.click('button:text-is("Confirm")')
   await shows(page, /invoices\s+OK.*2 times failed.*(?:Succeeded.*){2}/s)
-  assert.deepEqual([ran, await offered()], [[nights[0], nights[2]], [click, nights[1]]])
+  assert.deepEqual(
+    [ran, await offered()],
+    [
+      [nights[0], nights[2]],
+      [click, nights[1]],
+    ],
+  )
 })
 
 test("the main button reruns yesterday's failed time, and a stale page cannot repeat it", async (t) => {
@@ -251,6 +264,55 @@ test("the main button reruns yesterday's failed time, and a stale page cannot re
   assert.match(await stale.textContent('main'), /Nothing was changed.*has succeeded meanwhile/s)
   await photograph(stale, 'stale-rerun')
   assert.deepEqual([ran, (await today.history('invoices')).triggers], [[time], undefined])
+})
+
+test('a trigger is withdrawn, and a plain stop says that it would stay', async (t) => {
+  const { nights, options } = await failNights('withdraw', 1)
+  await using app = await connect(store, { ...QUIET, namespace: 'withdraw' })
+  const ran: Date[] = []
+  schedule(app, 'invoices', options, (_, { plannedAt }) => void ran.push(plannedAt))
+  const blocker = await app.acquire('invoices')
+  const url = await serve(t, nodeDashboard(app, { authorize: () => 'ada', refreshMs: 100 }))
+  const page = await open(t, `${url}?job=invoices`, { viewport: { width: 360, height: 700 } })
+  await confirm(page, 'Run now')
+  await shows(page, /Triggered by ada .* waiting for a host.*--cancel-triggers/s)
+  const other = await open(t, url)
+  await shows(other, /1 trigger waiting/)
+  await other.goto(`${url}?job=invoices&confirm=stop`)
+  await shows(other, /Stop run: .*1 waiting trigger will still run/s)
+  await page.click('button:text-is("Withdraw triggers")')
+  await photograph(page, 'withdraw')
+  await page.click('button:text-is("Confirm")')
+  await shows(page, /^(?!.*[Tt]riggered by).*Rerun/s)
+  await blocker.release()
+  await confirm(page, `Rerun ${shown(nights[0])}`)
+  await shows(page, /invoices\s+OK/)
+  assert.deepEqual(ran, nights)
+})
+
+test('a job that waits for a place says so, and withholds the all-clear', async (t) => {
+  const namespace = 'places'
+  const shift = { ms: -HOUR }
+  const environment = shiftedEnvironment(shift)
+  await using app = await connect(store, { ...QUIET, namespace, maxRunningJobs: 1, environment })
+  const { options } = dailyAt(-25 * 60_000)
+  const early = schedule(app, 'invoices', options, () => {})
+  await until('it is registered', async () => !!(await app.history('invoices')))
+  await early.stop()
+  shift.ms = 0
+  schedule(app, 'hung', RARELY, ({ signal }) => once(signal, 'abort'))
+  await until('it is registered', async () => !!(await app.history('hung')))
+  await app.triggerJob('hung')
+  await until('it hangs', async () => (await app.history('hung')).state === 'running')
+  schedule(app, 'invoices', options, () => {})
+  const page = await open(t, await serve(t, nodeDashboard(app, { refreshMs: 100 })))
+  const reason = 'waits for a place.*limit of 1 .*maxRunningJobs'
+  await shows(page, new RegExp(`1 job needs attention.*invoices.*${reason}.*Waiting`, 's'))
+  await photograph(page, 'no-place')
+  const { code, stdout } = await cli.run(['jobs', '--check', '--store', store, '--namespace', namespace])
+  assert.match(`${code} ${stdout}`, new RegExp(`^0 .*invoices +new \\(waiting\\).*invoices: .*${reason}`, 's'))
+  await app.stopJob('hung')
+  await shows(page, /^(?!.*waits for a place).*invoices\s+OK/s)
 })
 
 test('a full Redis is shown to a viewer who may only read, and a late start withholds the all-clear', async (t) => {
@@ -331,4 +393,29 @@ test('the banner names missing grants and a missing locks=table, and spares a ro
   const check = await cli.run(['jobs', '--check', '--store', urlOf('app', '')])
   assert.match(`${check.code} ${check.stderr}`, /^1 .*locks=table.*"export": .*may still be running/s)
   await app.stopJob('export')
+})
+
+test("a session lock gives a table store a banner, and removes a Rerun, only if it is a listed job's", async (t) => {
+  const server = await establishedPostgres()
+  const [table, session, other] = await Promise.all([
+    connect(`${server.url()}?locks=table`, QUIET),
+    connect(server.url(), QUIET),
+    connect(server.url(), { ...QUIET, namespace: 'other' }),
+  ])
+  t.after(() => Promise.all([table, session, other].map((leases) => leases.close())).finally(() => server.end()))
+  await using _foreign = await other.acquire('crashed')
+  await using _crash = await stageCrash(table, 'crashed')
+  const url = await serve(t, nodeDashboard(table, { authorize: () => 'ada', refreshMs: 100 }))
+  const [list, page] = [await open(t, url), await open(t, `${url}?job=crashed`)]
+  assert.doesNotMatch(await shows(list, /crashed.*Failed/s), /store has a problem/)
+  assert.doesNotMatch(await shows(page, /Rerun \d/), /store has a problem/)
+  const leases = await open(t, `${url}?view=leases`)
+  assert.doesNotMatch(await shows(leases, /session locks/), /store has a problem|No key is held/)
+  await photograph(leases, 'other-locks')
+  const history = await cli.run(['history', 'crashed', '--store', `${server.url()}?locks=table`])
+  assert.match(history.stdout, /to rerun/)
+
+  await using _hidden = await stageRun(session, 'hidden')
+  await shows(list, /The store has a problem.*crashed.*Failed.*hidden.*Unknown/s)
+  await shows(page, /Rerun \d/)
 })

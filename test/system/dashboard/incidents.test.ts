@@ -149,6 +149,39 @@ test('more keys of once() than the limit hide no job from the page, the filter o
   assert.match(await get('/metrics'), /_failed\{key="send-invoices"\} 1/)
 })
 
+test('a refresh does not read thousands of healthy keys one by one, and /metrics still has them', async (t) => {
+  const count = 2_000
+  await using app = await open(redisAt(redis.port), 'mails')
+  await app.once('mail:first', { slot: 'handled' }, () => {})
+  await app.once('mail:bounced', { slot: 'handled' }, () => assert.fail()).catch(() => {})
+  const [name] = await redis.send('KEYS', '*mails*first*history')
+  const pair = [String(name), String(await redis.send('GET', name))]
+  const copies = Array.from({ length: count }, (_, id) => pair.map((text) => text.replace('first', `${id}`)))
+  await redis.send('MSET', ...copies.flat())
+  const commands = async () => Number(/total_commands_processed:(\d+)/.exec(await redis.send('INFO', 'stats'))[1])
+  const before = await commands()
+  assert.match(textOf(await inApplication(app, { refreshMs: 60_000 })('/')), /1 job needs attention.*mail:0 OK/)
+  const cost = (await commands()) - before
+  t.diagnostic(`${cost} commands for ${count} keys`)
+  assert.ok(cost < 2 * count, String(cost))
+  const get = await standalone(t, ['--store', redisAt(redis.port), '--namespace', 'mails'], {}, '1m')
+  assert.match(await get('/metrics'), /_failed\{key="mail:1999"\} 0/)
+})
+
+test('no reader denies that a message is stored', async () => {
+  await using app = await open(TABLE, 'messages')
+  const fail = () => Promise.reject(new Error('no space'))
+  await app.once('recorded', { slot: 's', recordErrors: true }, fail).catch(() => {})
+  await app.once('overdue', { slot: 's', recordErrors: true, overdueAfterMs: 1_000 }, fail).catch(() => {})
+  await app.once('plain', { slot: 's' }, fail).catch(() => {})
+  await until('it is overdue', async () => (await app.history('overdue')).problem === 'overdue')
+  await app.close()
+  const target = ['--store', TABLE, '--namespace', 'messages']
+  const { stderr } = await cli.run(['jobs', '--check', ...target])
+  assert.deepEqual(stderr.match(/"\w+"(?=.*not stored)/g), ['"plain"'], stderr)
+  assert.doesNotMatch((await cli.run(['history', 'overdue', ...target])).stdout, /not stored/)
+})
+
 const shell = (line: string, env: object = { HOLDFAST_STORE: TABLE }) =>
   cli.spawn('sh', ['-c', `holdfast() { exec "$NODE" "$MAIN" "$@"; }; ${line}`], {
     env: { ...env, NODE: process.execPath, MAIN },

@@ -271,3 +271,17 @@ test('a paused job whose run may be alive elsewhere gets no rerun', async (t) =>
   assert.match(page, /Paused by ada.*may still be running.*holdfast resume/s)
   assert.doesNotMatch(page, /planned-at/)
 })
+
+test('no rerun is offered while a withdrawn trigger may still run', async (t) => {
+  const { leases, get } = await setUp(t, { authorize() {} })
+  const plannedAt = new Date('2026-03-01T02:00:00Z')
+  const job = { schedule: { cron: '0 2 * * *', timeZone: 'UTC' }, state: 'failed', problem: 'failed' }
+  const runs = [plannedAt, new Date('2026-02-28T02:00:00Z')].map((slot) => ({ slot, outcome: 'failed', attempt: 1 }))
+  const trigger = { id: 't', by: 'ada', plannedAt, expiresAt: plannedAt, withdrawn: true }
+  leases.history = async (key) => ({ ...job, key, runs, triggers: [{ ...trigger, mayStillRun: key }] })
+  for (const cause of ['starting', 'old-replica']) {
+    const page = await get({ job: cause })
+    assert.match(page, /was withdrawn, but may still/)
+    assert.doesNotMatch(page, /planned-at|Withdraw triggers/)
+  }
+})

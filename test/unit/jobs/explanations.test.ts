@@ -53,9 +53,16 @@ test('a failure says where its message is, also after a later success', async ()
   await using clock = testLeases()
   const { leases } = clock
   await assert.rejects(leases.once('k', { slot: 'a' }, () => Promise.reject(new Error('secret'))))
-  assert.match(explain(await leases.history('k'), 0), /failed \(Error\); error messages are not stored.*log.*onError/)
+  assert.match(
+    explain(await leases.history('k', { details: true }), 0),
+    /failed \(Error\); error messages are not stored.*log.*onError/,
+  )
+  assert.doesNotMatch(explain(await leases.history('k'), 0), /not stored/)
   await leases.once('k', { slot: 'b' }, () => {})
-  assert.match(formatHistory(await leases.history('k'), [], 0, null), /error messages are not stored/)
+  assert.match(
+    formatHistory(await leases.history('k', { details: true }), [], 0, null),
+    /error messages are not stored/,
+  )
 })
 
 test('a misplaced heartbeat and a missing count are named', async () => {
