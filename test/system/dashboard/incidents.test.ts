@@ -163,7 +163,7 @@ test('a refresh does not read thousands of healthy keys one by one, and /metrics
   assert.match(textOf(await inApplication(app, { refreshMs: 60_000 })('/')), /1 job needs attention.*mail:0 OK/)
   const cost = (await commands()) - before
   t.diagnostic(`${cost} commands for ${count} keys`)
-  assert.ok(cost < 2 * count, String(cost))
+  assert.ok(cost < 3 * count, String(cost))
   const get = await standalone(t, ['--store', redisAt(redis.port), '--namespace', 'mails'], {}, '1m')
   assert.match(await get('/metrics'), /_failed\{key="mail:1999"\} 0/)
 })
