@@ -48,8 +48,10 @@ export const listUndone = (job: JobStatus, runs: readonly UndoneRun[]): string =
 /** Counts the undone times, unless the job's problem already explains the only one. */
 export function countUndone(job: JobStatus): string | undefined {
   const { length } = undoneRuns(job)
-  if (length > 1) return `${length} times failed or were missed, and have not succeeded since`
-  return length === 1 && !timeToRerun(job) ? '1 time failed or was missed, and has not succeeded since' : undefined
+  if (length > 1) return `${length} planned times failed or were missed, and have not succeeded since`
+  return length === 1 && !timeToRerun(job)
+    ? '1 planned time failed or was missed, and has not succeeded since'
+    : undefined
 }
 
 export function describeUndone(job: JobStatus): string | undefined {

@@ -60,10 +60,10 @@ export async function jobs(parsed: Parsed): Promise<number> {
   for (const key of absent)
     say(`${JSON.stringify(key)}: the job is expected, but has no history ${describeTarget(target)}`)
   for (const { key } of unverified) say(`${JSON.stringify(key)}: ${UNVERIFIED}`)
-  for (const job of problems.filter((each) => !unverified.has(each)))
-    say(
-      `${JSON.stringify(job.key)}: ${explain(detailed.get(job) ?? job, wall)}; see ${suggestCommand(target, 'history', job.key)}`,
-    )
+  for (const job of problems.filter((each) => !unverified.has(each))) {
+    const why = explain(detailed.get(job) ?? job, wall)
+    say(`${JSON.stringify(job.key)}: ${why}; see ${suggestCommand(target, 'history', job.key)}`)
+  }
   return isCheck && (all.length === 0 || problems.length + absent.length > 0) ? EXIT.no : EXIT.ok
 }
 

@@ -50,7 +50,8 @@ export function confirmation(job: Job, { key, query }: ViewContext): Content {
     count > 1 && html`<p>This redoes only one of the ${count} missed times, but its success ends the problem.</p>`,
     name === 'stop' &&
       countWaiting(job) > 0 &&
-      html`<p>${plural(countWaiting(job), 'waiting trigger')} will still run. To prevent that, use Withdraw triggers.</p>`,
+      html`<p>${plural(countWaiting(job), 'waiting trigger')} will still run.
+        To prevent that, use Withdraw triggers.</p>`,
     name === 'withdraw' && isRunning(job) && html`<p><b>A run is in progress, and will be stopped.</b></p>`,
   ]
   const target = addressOf(key, name, reason, time)

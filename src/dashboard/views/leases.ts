@@ -83,17 +83,19 @@ export function leasesView(listing: Listing<Entry> & Checked, { query }: ViewCon
     items.length > 0
       ? empty('No lease matches', html`<a href="${link({ view: 'leases' })}">Show all leases</a>`)
       : !gap &&
-        !hasOtherClients &&
         problems.length === 0 &&
-        empty('No key is held', 'A lease appears here for as long as a process holds it.')
+        empty(
+          hasOtherClients ? 'No lease is visible' : 'No key is held',
+          'A lease appears here for as long as a process holds it.',
+        )
   return {
     title: 'Leases',
     content: [
       html`<div class="row spread"><h1>Leases</h1>${items.length > 0 && filterForm(filter)}</div>`,
       gapNotice(listing, 'lease'),
       hasOtherClients &&
-        html`<p class="muted">Other clients of this database use session locks. If they have the same namespace, their
-          leases are missing here, and do not exclude those of the lease table.</p>`,
+        html`<p class="muted">Other clients of this database use session locks. If they have the same namespace, they
+          may hold keys that are not listed here.</p>`,
       found.length > 0 ? paged(found, query.get('page'), filter, render) : nothing,
     ],
   }

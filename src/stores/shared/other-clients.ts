@@ -24,7 +24,7 @@ export type FindMismatches = (usage: Usage) => Promise<readonly Mismatch[]>
 
 const TWO_HOLDERS = 'They do not exclude this client, so a key can have two holders'
 
-/** `held` are the keys of `usage` whose session lock is held. `hasSessions` says that there are session clients at all. */
+/** `held` are the keys of `usage` whose session lock is held. `hasSessions` says that any session client lives. */
 export function describeSessionClients(
   locks: 'advisory locks' | 'named locks',
   { isExact }: Usage,

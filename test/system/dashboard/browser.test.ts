@@ -219,21 +219,21 @@ test('each of three failed nights has a Rerun until it has succeeded, and "Run n
   for (const night of nights.slice(1)) assert.ok(caution.includes(shown(night)), caution)
   await photograph(page, 'three-nights')
   await page.click('button:text-is("Confirm")')
-  await shows(page, /invoices\s+OK.*3 times failed or were missed/s)
+  await shows(page, /invoices\s+OK.*3 planned times failed or were missed/s)
   await photograph(page, 'two-nights-left')
   assert.deepEqual(await offered(), [click, ...nights.slice(1)])
   const text = await history()
-  assert.match(text, /^state +ok$.*^undone +3 times/ms)
+  assert.match(text, /^state +ok$.*^undone +3 planned times/ms)
   assert.deepEqual(suggested(text), [...nights.slice(1), click])
   const check = await cli.run(['jobs', '--check', '--store', store, '--namespace', 'nights'])
-  assert.match(`${check.code} ${check.stdout}`, /^0 .*invoices: 3 times failed or were missed/s)
+  assert.match(`${check.code} ${check.stdout}`, /^0 .*invoices: 3 planned times failed or were missed/s)
   const list = await open(t, url)
-  await shows(list, /3 times failed or were missed/)
+  await shows(list, /3 planned times failed or were missed/)
   await photograph(list, 'two-nights-list')
 
   await page.click(`td button[aria-label="Rerun ${shown(nights[2])}"]`)
   await page.click('button:text-is("Confirm")')
-  await shows(page, /invoices\s+OK.*2 times failed.*(?:Succeeded.*){2}/s)
+  await shows(page, /invoices\s+OK.*2 planned times failed.*(?:Succeeded.*){2}/s)
   assert.deepEqual(
     [ran, await offered()],
     [
