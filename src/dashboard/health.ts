@@ -1,7 +1,7 @@
 /** Decides how a job is presented. A job about which too little is known is never shown as healthy. */
-import { describeWaitForPlace, explain, explainReplicas, seemsDead, UNVERIFIED } from '../display/job-reasons.js'
+import { describeWaitForPlace, explain, explainReplicas, mayBeRunning, UNVERIFIED } from '../display/job-reasons.js'
 import type { JobStatus } from '../index.js'
-import { hidesLease, type StoreProblem } from '../jobs/store-problems.js'
+import type { StoreProblem } from '../jobs/store-problems.js'
 
 export interface Job extends JobStatus {
   /** The job is expected, but has no history. */
@@ -11,7 +11,7 @@ export interface Job extends JobStatus {
 }
 
 export const withDoubt = (job: Job, problems: readonly StoreProblem[]): Job =>
-  seemsDead(job) && hidesLease(problems, job.key) ? { ...job, isUnverified: true } : job
+  mayBeRunning(job, problems) ? { ...job, isUnverified: true } : job
 
 export type Tone = 'good' | 'bad' | 'warn' | 'busy' | 'idle'
 

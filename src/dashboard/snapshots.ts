@@ -4,7 +4,6 @@ import { keysToCheck, MAX_CHECKED_KEYS, seemsDead } from '../display/job-reasons
 import { findPermits } from '../display/permits.js'
 import { type Entry, groupSlots, inspectWithReaders, withoutRepeatedSlots } from '../display/read-write.js'
 import type { Holding, LeaseError, Leases } from '../index.js'
-import { digest } from '../jobs/slot-record.js'
 import type { StoreProblem } from '../jobs/store-problems.js'
 import type { Survey, UncheckedJob } from '../jobs/survey.js'
 import { systemEnvironment } from '../runtime/environment.js'
@@ -181,7 +180,7 @@ export class Snapshots {
    */
   async #narrow(general: readonly StoreProblem[], keys: readonly string[], dead: readonly Job[] = []) {
     if (!hidesAny(general) && dead.length === 0) return general
-    const name = `locks ${digest(JSON.stringify([keys, dead.map(({ runs }) => runs[0])]))}`
+    const name = `locks ${JSON.stringify([keys, dead.map(({ runs }) => runs[0]?.startedAt)])}`
     const { last } = await this.#share(name, () => operatorApiOf(this.#leases).storeProblems(keys)).get(
       PROBE_PATIENCE_MS,
     )

@@ -2,6 +2,7 @@
 import type { JobFailure } from '../jobs/archive/status.js'
 import type { JobPause } from '../jobs/control/status.js'
 import type { JobRun, JobStatus } from '../jobs/history/status.js'
+import { hidesLease, type StoreProblem } from '../jobs/store-problems.js'
 import { zoneOf } from './job-fields.js'
 import { fullTime } from './wall-time.js'
 
@@ -114,6 +115,10 @@ export const isOfCommand = ({ error }: JobFailure): boolean => COMMAND_ENDING.te
 /** Whether only the absence of its lease suggests that the job's last run has died. */
 export const seemsDead = ({ runs }: JobStatus): boolean =>
   runs.find(({ outcome }) => outcome !== 'missed')?.outcome === 'unknown'
+
+/** Whether such a run may hold a lease that this process cannot see. */
+export const mayBeRunning = (job: JobStatus, problems: readonly StoreProblem[]): boolean =>
+  seemsDead(job) && hidesLease(problems, job.key)
 
 export const MAX_CHECKED_KEYS = 1_000
 

@@ -1,9 +1,9 @@
 import { DEFAULTS } from '../../core/options.js'
-import { describePause, seemsDead, UNVERIFIED } from '../../display/job-reasons.js'
+import { describePause, mayBeRunning, UNVERIFIED } from '../../display/job-reasons.js'
 import { remedies } from '../../display/remedies.js'
 import { commandLine } from '../../display/shell.js'
 import { JOBS } from '../../jobs/shared.js'
-import { findStoreProblems, hidesLease } from '../../jobs/store-problems.js'
+import { findStoreProblems } from '../../jobs/store-problems.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { EXIT } from '../exit.js'
 import { describeHolding } from '../output/holdings.js'
@@ -44,7 +44,7 @@ async function report(key: string, target: Target, json: boolean): Promise<boole
   if (json) await print(`${JSON.stringify(job, null, 2)}\n`)
   else if (job) {
     const wall = systemEnvironment().clock.wall()
-    const isUnverified = hidesLease(problems, key) && seemsDead(job)
+    const isUnverified = mayBeRunning(job, problems)
     const more = [
       ['caution', isUnverified ? UNVERIFIED : undefined],
       ['lease', holding ? describeHolding(holding) : undefined],

@@ -1,11 +1,11 @@
 import { isatty } from 'node:tty'
-import { explain, keysToCheck, lacksMessage, seemsDead, UNVERIFIED } from '../../display/job-reasons.js'
+import { explain, keysToCheck, lacksMessage, mayBeRunning, UNVERIFIED } from '../../display/job-reasons.js'
 import type { LeaseError } from '../../errors.js'
 import { healthOf } from '../../jobs/history/events.js'
 import { type JobStatus, unreadableStatus } from '../../jobs/history/status.js'
 import { listJobs } from '../../jobs/queries.js'
 import { JOBS } from '../../jobs/shared.js'
-import { findStoreProblems, hidesLease } from '../../jobs/store-problems.js'
+import { findStoreProblems } from '../../jobs/store-problems.js'
 import type { Leases } from '../../leases.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import * as check from '../../util/validate.js'
@@ -88,7 +88,7 @@ async function addExpected(leases: Leases, found: JobStatus[], expected: Iterabl
 async function checkStore(leases: Leases, all: readonly JobStatus[]): Promise<Set<JobStatus>> {
   const problems = await findStoreProblems(leases[JOBS], keysToCheck(all))
   printStoreProblems(problems)
-  return new Set(all.filter((job) => seemsDead(job) && hidesLease(problems, job.key)))
+  return new Set(all.filter((job) => mayBeRunning(job, problems)))
 }
 
 /** Reads the details of some failed jobs. Those that cannot be read, or show a later run, are left out. */
