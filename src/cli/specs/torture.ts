@@ -102,6 +102,7 @@ export const TORTURE_FLAGS = {
   },
   label: { name: 'label', value: 'TEXT', help: 'name of this run in the output' },
   report: { name: 'report', value: 'FILE', choice: 'file', help: 'write an HTML report with a timeline' },
+  history: { name: 'history', value: 'FILE', choice: 'file', help: 'write each operation as a line of JSON' },
 } satisfies Flags
 
 export const TORTURE: CommandSpec = {

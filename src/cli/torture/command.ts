@@ -8,17 +8,18 @@ import type { Deployment } from '../../verification/torture/deployments/deployme
 import { existingDeployment } from '../../verification/torture/deployments/existing.js'
 import { launchDeployment } from '../../verification/torture/deployments/launch.js'
 import { defaultFaults, unavailableFaults } from '../../verification/torture/faults.js'
+import { Operations } from '../../verification/torture/operations.js'
 import { judge, type Summary } from '../../verification/torture/result.js'
 import { runTorture } from '../../verification/torture/run.js'
 import { shutDown } from '../../verification/torture/servers/process.js'
 import { CliError, EXIT, signalExitCode, usageError } from '../exit.js'
-import { flushMessages, print, say } from '../output/output.js'
+import { flushMessages, print } from '../output/output.js'
 import type { Parsed } from '../parser/args.js'
 import { TORTURE_WORKER_PROGRAM } from '../programs.js'
 import { type Options, parseOptions } from './options.js'
+import { checkOutputPaths, writeOutput } from './output-file.js'
 import { probeVersion } from './probe.js'
 import { Progress } from './progress.js'
-import { checkReportPath, writeReport } from './report/file.js'
 import { renderReport } from './report/html.js'
 import { formatSummary } from './summary.js'
 
@@ -31,7 +32,7 @@ export async function runCommand(parsed: Parsed): Promise<number> {
   if (systemEnvironment().host.isPrivate)
     throw usageError('holdfast torture needs a clock that processes share, which this runtime lacks; use Node.js')
   const options = parseOptions(parsed)
-  if (options.report !== undefined) checkReportPath(options.report)
+  checkOutputPaths(options.report, options.historyFile)
   const stop = new AbortController()
   const onSignal = (name: NodeJS.Signals) => stop.abort(signalExitCode(constants.signals[name]))
   for (const name of STOP_SIGNALS) process.on(name, onSignal)
@@ -42,14 +43,13 @@ export async function runCommand(parsed: Parsed): Promise<number> {
     for (const name of STOP_SIGNALS) process.off(name, onSignal)
   })
   if (!outcome) return stop.signal.reason
-  const { summary, history } = outcome
+  const { summary, history, operations } = outcome
   await flushMessages(FLUSH_TIMEOUT_MS)
   await print(options.json ? `${JSON.stringify(summary, null, 2)}\n` : formatSummary(summary))
-  if (options.report !== undefined) {
-    writeReport(options.report, renderReport(summary, history))
-    say(`wrote the report to ${JSON.stringify(options.report)}`)
-    await flushMessages(FLUSH_TIMEOUT_MS)
-  }
+  if (options.report !== undefined) writeOutput('report', options.report, renderReport(summary, history))
+  if (options.historyFile !== undefined && operations)
+    writeOutput('history', options.historyFile, operations.toLines(history))
+  await flushMessages(FLUSH_TIMEOUT_MS)
   return stop.signal.reason ?? EXIT_BY_VERDICT[summary.verdict]
 }
 
@@ -64,8 +64,10 @@ async function execute(options: Options, progress: Progress, signal: AbortSignal
   for (const fault of options.faults ?? [])
     if (unavailable[fault]) throw usageError(`cannot inject ${fault}: ${unavailable[fault]}; remove it from --faults`)
   progress.show('waiting for the first lease')
+  const operations = options.historyFile === undefined ? undefined : new Operations(deployment.ttlMs)
   const history = await runTorture({
     ...options,
+    operations,
     deployment,
     worker: { program: TORTURE_WORKER_PROGRAM },
     signal,
@@ -85,7 +87,7 @@ async function execute(options: Options, progress: Progress, signal: AbortSignal
     ...judge(history),
     skipped: options.faults ? {} : unavailable,
   }
-  return { summary, history }
+  return { summary, history, operations }
 }
 
 async function prepare({

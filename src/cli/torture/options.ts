@@ -62,6 +62,7 @@ export function parseOptions(parsed: Parsed) {
     workloads: isService ? undefined : named?.filter((name) => name !== 'service'),
     label: flags.label ?? null,
     report: flags.report,
+    historyFile: flags.history,
     json: has(parsed, 'json'),
   }
 }

@@ -4,6 +4,7 @@ import { systemEnvironment } from '../../runtime/environment.js'
 import type { Deployment } from './deployments/deployment.js'
 import { type CheckName, History, type Hold, workerName } from './history.js'
 import type { Workload } from './names.js'
+import type { Operations } from './operations.js'
 import { Resources } from './resources.js'
 import { maxBlockedMsFor } from './thread.js'
 import { delay, now } from './time.js'
@@ -26,6 +27,8 @@ export interface CoordinatorOptions {
   /** Makes the workers use the heartbeat thread. */
   readonly hasThread?: boolean
   readonly signal?: AbortSignal
+  /** Records the run for export. */
+  readonly operations?: Operations | undefined
   /** Called for each store error while no lease has been granted for longer than a fault explains. */
   onStall?(stalledMs: number, storeError: string): void
   /** Receives each event of a worker before it is recorded. */
@@ -48,11 +51,6 @@ export interface Holder {
 export interface Trap {
   holder?: Holder
   matches(hold: Hold): boolean
-}
-
-function endHold(hold: Hold, at: number, state: Hold['state']): void {
-  hold.until = Math.max(hold.from, Math.min(hold.until, at))
-  hold.state = state
 }
 
 export class Coordinator {
@@ -80,7 +78,7 @@ export class Coordinator {
 
   /** Starts a worker, or replaces a dead one. */
   async startWorker(index: number): Promise<void> {
-    const { deployment, worker, latencyMs, isService } = this.#options
+    const { deployment, worker, latencyMs, isService, operations } = this.#options
     const { ttlMs } = deployment
     const [jobPeriodMs, maxBlockedMs] = [this.history.job?.periodMs, this.history.maxBlockedMs ?? undefined]
     await this.workers[index]?.proxy.close()
@@ -95,6 +93,7 @@ export class Coordinator {
         isService,
         jobPeriodMs,
         maxBlockedMs,
+        reportsOutcomes: operations !== undefined,
         namespace: this.namespace,
         label: workerName(index),
       },
@@ -158,6 +157,12 @@ export class Coordinator {
     for (const worker of this.workers) worker.send({ type: 'close' })
   }
 
+  /** Makes the fenced resources accept the store's current tokens again. */
+  resetFences(): void {
+    for (const resources of this.resources.values()) resources.resetFence()
+    this.#options.operations?.reset(now())
+  }
+
   report(check: CheckName, message: string): void {
     this.history.anomalies.push({ check, at: now(), message })
   }
@@ -180,20 +185,20 @@ export class Coordinator {
 
   #onEvent(worker: WorkerProcess, event: WorkerEvent): void {
     this.#options.onEvent?.(worker.index, event)
+    this.#options.operations?.onEvent(worker.index, event)
     const holder = this.holders.get(worker)
     switch (event.type) {
       case 'acquired':
         this.#onAcquired(worker, event)
         break
       case 'renewed':
-        if (holder) holder.hold.until = event.deadline
+        if (holder) this.#renew(holder.hold, event.deadline)
         break
       case 'checked':
         if (holder) holder.isChecked = true
         break
       case 'write':
-        if (holder && !holder.hold.isShared)
-          this.history.writes.push(this.#resourcesOf(holder.hold).write(holder.hold, event.versions, now()))
+        if (holder && !holder.hold.isShared) this.#write(holder.hold, event)
         worker.send({ type: 'written' })
         break
       case 'ended':
@@ -223,6 +228,17 @@ export class Coordinator {
     }
   }
 
+  #renew(hold: Hold, deadline: number): void {
+    hold.until = deadline
+    this.#options.operations?.renewed(hold, now())
+  }
+
+  #write(hold: Hold, { versions, at }: Extract<WorkerEvent, { type: 'write' }>): void {
+    const write = this.#resourcesOf(hold).write(hold, versions, now())
+    this.history.writes.push(write)
+    this.#options.operations?.wrote(write, at)
+  }
+
   #onStoreError(message: string): void {
     const { holds, cycles, startedAt, job } = this.history
     const { ttlMs, sessionMs = 0 } = this.#options.deployment
@@ -241,6 +257,8 @@ export class Coordinator {
     this.history.holds.push(hold)
     this.history.storeError = null
     const versions = this.#resourcesOf(hold).read(hold)
+    this.#options.operations?.acquired(hold, true)
+    this.#options.operations?.read(hold, versions, now())
     const holder: Holder = {
       worker,
       hold,
@@ -263,7 +281,11 @@ export class Coordinator {
     const known = open?.get(id)
     const requestedAt = reported.from - this.#options.deployment.ttlMs
     const hold = Object.assign(known ?? { worker: worker.index, requestedAt }, reported)
+    const { operations } = this.#options
     if (!known) this.history.holds.push(hold)
+    if (!known) operations?.acquired(hold, false)
+    else if (hold.state === 'open') operations?.renewed(hold, now())
+    if (hold.state !== 'open') operations?.ended(hold)
     if (hold.state === 'open') open?.set(id, hold)
     else open?.delete(id)
   }
@@ -277,13 +299,19 @@ export class Coordinator {
   #endHold(worker: WorkerProcess, at: number, state: Hold['state']): void {
     const hold = this.holders.get(worker)?.hold
     this.holders.delete(worker)
-    if (hold) endHold(hold, at, state)
+    if (hold) this.#close(hold, at, state)
+  }
+
+  #close(hold: Hold, at: number, state: Hold['state']): void {
+    hold.until = Math.max(hold.from, Math.min(hold.until, at))
+    hold.state = state
+    this.#options.operations?.ended(hold)
   }
 
   #onExit(worker: WorkerProcess, status: number | string | null): void {
     // The time of a crash is unknown, so the hold must not count towards an overlap.
     this.#endHold(worker, worker.killedAt ?? 0, 'killed')
-    for (const hold of this.#otherHolds.get(worker)?.values() ?? []) endHold(hold, worker.killedAt ?? 0, 'killed')
+    for (const hold of this.#otherHolds.get(worker)?.values() ?? []) this.#close(hold, worker.killedAt ?? 0, 'killed')
     this.#otherHolds.delete(worker)
     if (worker.killedAt !== undefined || this.#options.signal?.aborted || (this.#isClosing && status === 0)) return
     this.#failure ??= new Error(`${workerName(worker.index)} exited unexpectedly (${status})`)

@@ -184,7 +184,7 @@ class Run {
 
   async #expectResumption({ fault, hold }: Cycle, waiver: Waiver): Promise<void> {
     await this.#expectGrant(`no worker acquired "${hold.key}" after ${fault}`, ({ key }) => key === hold.key)
-    if (waiver.checks.includes('fences')) for (const each of this.#coordinator.resources.values()) each.resetFence()
+    if (waiver.checks.includes('fences')) this.#coordinator.resetFences()
     waiver.until = now()
   }
 

@@ -9,9 +9,10 @@ import { systemEnvironment } from '../../../runtime/environment.js'
 import type { Store } from '../../../store.js'
 import { deferred } from '../../../util/async.js'
 import type { Workload } from '../names.js'
+import { now } from '../time.js'
 import { Replica } from './job.js'
 import { type LockClient, SEMAPHORE_LIMIT, type Section, type Side, type WorkerConfig } from './protocol.js'
-import { reportStoreError } from './serve.js'
+import { reportStoreError, send } from './serve.js'
 import { RETAIN_MS, serviceOf } from './service.js'
 
 const SLOT_MS = 250
@@ -61,6 +62,10 @@ export function holdfastClient(store: Store, config: WorkerConfig): LockClient {
   const leases = createLeases(store, { namespace, label, ttlMs, ...timeout, onWarning() {} })
   leases.observe((event) => {
     if ('error' in event && event.error) reportStoreError(event.error)
+    if (!config.reportsOutcomes) return
+    const { key } = event
+    if (event.type === 'at-risk') send({ type: 'renewal-failed', key, fence: event.fence, at: now() })
+    if (event.type === 'released') send({ type: 'released', key, outcome: event.outcome, at: now() })
   })
   const replica = jobPeriodMs ? new Replica(leases, jobPeriodMs) : undefined
   return {

@@ -18,6 +18,8 @@ export interface WorkerConfig {
   readonly jobPeriodMs?: number | undefined
   /** Selects the heartbeat thread. */
   readonly maxBlockedMs?: number | undefined
+  /** Makes the worker also report each failed renewal, and the outcome of each release. */
+  readonly reportsOutcomes?: boolean | undefined
 }
 
 /** Which lease the read-write workload asks for. */
@@ -90,9 +92,19 @@ export type WorkerEvent =
       readonly at: number
       readonly deadline: number
     }
+  /** These two surround each call of the workload, whether or not it acquires a lease. */
+  | { readonly type: 'calling'; readonly key: string; readonly at: number }
+  | { readonly type: 'returned'; readonly at: number; readonly hasFailed: boolean }
   | { readonly type: 'renewed'; readonly deadline: number }
+  | { readonly type: 'renewal-failed'; readonly key: string; readonly fence: bigint; readonly at: number }
+  | {
+      readonly type: 'released'
+      readonly key: string
+      readonly outcome: 'released' | 'lost' | 'unknown'
+      readonly at: number
+    }
   | { readonly type: 'checked' }
-  | { readonly type: 'write'; readonly versions: Versions }
+  | { readonly type: 'write'; readonly versions: Versions; readonly at: number }
   | { readonly type: 'ended'; readonly at: number; readonly lost: boolean }
   /** The current state of a lease that is held outside the critical section. */
   | { readonly type: 'held'; readonly id: number; readonly hold: Omit<Hold, 'worker' | 'requestedAt'> }

@@ -107,10 +107,14 @@ class Worker {
       this.#section = new CriticalSection(grant, deadline)
       return this.#section.run()
     }
+    // A schedule acquires its key by itself, at each planned time.
+    if (workload !== 'schedule') send({ type: 'calling', key: workload, at: now() })
     try {
       await this.#client.attempt(workload, section, signal, side)
+      send({ type: 'returned', at: now(), hasFailed: false })
       return this.#restMs
     } catch (error) {
+      send({ type: 'returned', at: now(), hasFailed: true })
       if (!signal.aborted || (error as Error).name !== 'AbortError') this.#report(error)
       return REST_AFTER_ERROR_MS
     }
@@ -151,7 +155,7 @@ class CriticalSection {
     if (this.#done.signal.aborted || this.#state === 'writing') return
     if (!this.#isValid() && this.#state === 'reading') return
     this.#state = 'writing'
-    send({ type: 'write', versions })
+    send({ type: 'write', versions, at: now() })
   }
 
   end(): void {
