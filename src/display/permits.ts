@@ -1,6 +1,7 @@
 /** Recognizes the leases that are permits of one semaphore. The first permit is the key itself. */
-import { hashedKey, MAX_PREFIX_BYTES, permitKey } from '../core/derived-keys.js'
+
 import type { Leases } from '../leases.js'
+import { hashedKey, MAX_PREFIX_BYTES, permitKey } from '../util/derived-keys.js'
 import type { Entry } from './read-write.js'
 
 const PERMIT_SUFFIX = /(?<=.)#holdfast-permit-[1-9]\d*$/s

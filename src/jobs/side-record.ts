@@ -1,7 +1,7 @@
 /** Names the records that are kept beside a job's slots, each under a key of its own. */
 
-import { hashedKey, MAX_PREFIX_BYTES } from '../core/derived-keys.js'
 import { LeaseError } from '../errors.js'
+import { hashedKey, MAX_PREFIX_BYTES } from '../util/derived-keys.js'
 
 export interface SideRecord {
   /** Its key in the store. */

@@ -1,5 +1,5 @@
 /** The keys and labels of read-write leases and of `acquireMany()`. They are a stored format, and must not change. */
-import { hashedKey, permitKey } from '../core/derived-keys.js'
+import { hashedKey, permitKey } from '../util/derived-keys.js'
 
 export { PASSING_READER } from '../util/reserved-names.js'
 

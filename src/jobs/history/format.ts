@@ -1,8 +1,8 @@
 /** The stored form of a job's history. See `docs/internals/formats.md`. */
 
-import { HASHED_PREFIX } from '../../core/derived-keys.js'
 import { LeaseError } from '../../errors.js'
 import type { Holding, RecordFilter } from '../../store.js'
+import { HASHED_PREFIX } from '../../util/derived-keys.js'
 import { forAudience } from '../../util/message-style.js'
 import { HISTORY_SUFFIX } from '../../util/reserved-names.js'
 import type { StoredTrigger } from '../control/format.js'

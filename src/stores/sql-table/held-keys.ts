@@ -1,7 +1,7 @@
-import { hashedKey, MAX_PREFIX_BYTES } from '../../core/derived-keys.js'
 import type { Clock } from '../../runtime/environment.js'
 import type { ClaimRef, Key } from '../../store.js'
 import { BoundedMap } from '../../util/bounded-map.js'
+import { hashedKey, MAX_PREFIX_BYTES } from '../../util/derived-keys.js'
 import { keyId } from '../shared/key-id.js'
 
 /** The endings of the keys under which a job keeps its history, and of the one that has its stops. */

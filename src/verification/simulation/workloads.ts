@@ -1,11 +1,11 @@
 /** What a simulated client does in one round of each workload. */
 
-import { permitKey } from '../../core/derived-keys.js'
 import type { Lease } from '../../core/lease.js'
 import { LeaseError } from '../../errors.js'
 import type { Leases } from '../../leases.js'
 import { sleep } from '../../runtime/environment.js'
 import type { StoreTuning } from '../../store.js'
+import { permitKey } from '../../util/derived-keys.js'
 import type { History } from './history.js'
 import type { Schedule } from './schedule.js'
 import type { WorkloadName } from './setting.js'

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
-import { permitKey } from '../../../src/core/derived-keys.js'
+import { permitKey } from '../../../src/util/derived-keys.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { checkReadWrite, checkSeveralPermits } from '../../support/checks/shared-lease-checks.js'
 import { sampledStores } from '../../support/host/sample.js'

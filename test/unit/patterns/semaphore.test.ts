@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { permitKey } from '../../../src/core/derived-keys.js'
 import { createLeases, type Leases, StoreUnavailableError, sleep } from '../../../src/index.js'
+import { permitKey } from '../../../src/util/derived-keys.js'
 import { onFixture, settling } from '../../support/core/fixture.js'
 
 const takeAll = (leases: Leases, limit: number) =>
