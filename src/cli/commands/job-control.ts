@@ -90,7 +90,8 @@ export async function stop(parsed: Parsed): Promise<number> {
     'retry-cancelled': [EXIT.ok, `${name} is not running; cancelled its pending retry`],
     'not-running': [
       withdrawn.length > 0 ? EXIT.ok : EXIT.no,
-      `${name} is not running (store: ${target.location})${triggers.length > 0 ? '' : `; to prevent later runs: ${pause}`}`,
+      `${name} is not running (store: ${target.location})` +
+        (triggers.length > 0 ? '' : `; to prevent later runs: ${pause}`),
     ],
     unsupported: [
       EXIT.no,

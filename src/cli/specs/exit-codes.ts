@@ -67,13 +67,15 @@ export const EXIT_CODES: readonly ExitCode[] = [
     code: `${EXIT.no}`,
     commands: ['trigger'],
     meaning:
-      'the job has no schedule, its hosts sleep too long or, with `--wait`, the run failed or the trigger expired or was withdrawn',
+      'the job has no schedule, its hosts sleep too long or, with `--wait`, ' +
+      'the run failed or the trigger expired or was withdrawn',
   },
   {
     code: `${EXIT.no}`,
     commands: ['stop'],
     meaning:
-      'the job is not running and no trigger was withdrawn, or its runner is older than 0.5.0 or has not recorded its start',
+      'the job is not running and no trigger was withdrawn, ' +
+      'or its runner is older than 0.5.0 or has not recorded its start',
   },
   { code: `${EXIT.no}`, commands: ['leader', 'show'], meaning: 'the key is not held' },
   {

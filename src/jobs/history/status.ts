@@ -52,7 +52,7 @@ export interface JobStatus {
   readonly state: 'ok' | 'running' | 'failed' | 'overdue' | 'new' | 'paused'
   /** With the state `paused`: by whom, why and until when. */
   readonly pause?: JobPause
-  /** The triggers that are waiting for a replica, if there are any. A withdrawn one is listed while it may still run. */
+  /** The triggers that are waiting for a replica, if any. A withdrawn one is listed while it may still run. */
   readonly triggers?: readonly JobTrigger[]
   /** Absent if the job is healthy or paused. Unlike `state`, it stays during the next run. Alert on this. */
   readonly problem?: JobProblem

@@ -60,8 +60,8 @@ export class Triggers {
   }
 
   /**
-   * Announces the start in the slot record, and then reads the mark. `stopJob()` writes the mark and then reads the slot
-   * record, so at least one of the two sees the other.
+   * Announces the start in the slot record, and then reads the mark. `stopJob()` writes the mark and then reads the
+   * slot record, so at least one of the two sees the other.
    */
   async #claim(trigger: StoredTrigger, lease: ActiveLease, slots: SlotRecord): Promise<void> {
     const value = slots.encode([triggerSlot(trigger), String(lease.fence)])

@@ -1,4 +1,7 @@
-/** Follows each trigger that this process has heard of until it starts, expires or is withdrawn, even if the store loses it. */
+/**
+ * Follows each trigger that this process has heard of until it starts, expires or is withdrawn, even if the store
+ * loses it.
+ */
 import { EXPIRY_DELAY_MS, type StoredTrigger, triggerSlot } from '../../control/format.js'
 import type { JobRun } from '../../history/status.js'
 import type { ScheduleContext } from '../context.js'
