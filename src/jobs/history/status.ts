@@ -17,7 +17,7 @@ import {
 import { wakeTimeOf } from '../idle-poll.js'
 import type { JobReplicas } from '../replicas/status.js'
 import { digest, type SlotRecord } from '../slot-record.js'
-import { confirmationOf, deadlineOf, isFromFuture, lateAfter, rivalOf } from './deadline.js'
+import { confirmationOf, deadlineOf, isFromFuture, lateAfter, longestRetryPauseMs, rivalOf } from './deadline.js'
 import { type Confirmation, type StoredRun, shorten, slotId } from './format.js'
 import type { JobRun, RunOutcome } from './job-run.js'
 import { type HistoryRecord, MAX_RUNS, MAX_SKEW_MS, timeOf } from './record.js'
@@ -206,6 +206,9 @@ function lateness(
   return { ...(wallMs > lateAt && { isLate: true }), ...(isQueued && { waitsForPlace: { maxRunningJobs: queued[1] } }) }
 }
 
+/** How long a retry may take to reach the history, once its pause is over. */
+const RETRY_START_MS = 5_000
+
 /** Returns the stop and the retry that have yet to happen. */
 function pendingOf(
   { runs, schedules }: HistoryRecord,
@@ -225,7 +228,9 @@ function pendingOf(
     trigger?.plannedAt === plannedAt && outcome === 'succeeded' && order > last.order
   const aliveAt = last.endedAt ?? last.aliveAt ?? last.startedAt ?? plannedAt
   const isCancelled = stopOf(control, last) || wasPaused(control, Math.min(aliveAt, wallMs), Number.POSITIVE_INFINITY)
-  const isGivenUp = wallMs > until || schedules[0]?.confirmed?.givenUp === plannedAt
+  // During a deploy, a replica that still has the earlier options may retry, and a Rerun would then repeat the work.
+  const isPastPause = wallMs > aliveAt + longestRetryPauseMs(last.attempt) + RETRY_START_MS
+  const isGivenUp = wallMs > until || (isPastPause && schedules[0]?.confirmed?.givenUp === plannedAt)
   if (isCancelled || isGivenUp || slots.has(plannedAt) || runs.some(isRerun)) return pending
   const retry = { plannedAt: new Date(plannedAt), attempt: last.attempt + 1, maxAttempts, until: new Date(until) }
   return { ...pending, retry }

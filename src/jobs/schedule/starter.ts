@@ -4,6 +4,7 @@ import type { ActiveLease } from '../../core/active-lease.js'
 import { backoff } from '../../util/backoff.js'
 import { within } from '../../util/within.js'
 import { controlRecord, wasPaused } from '../control/format.js'
+import { RETRY_BACKOFF } from '../history/deadline.js'
 import { historyRecord } from '../history/format.js'
 import { type SlotRun, slotText } from '../run/finish.js'
 import { type RunPlan, startRun } from '../run/start.js'
@@ -17,11 +18,8 @@ import { type Schedule, windowEnd } from './schedule.js'
 const HISTORY_PATIENCE_MS = 50
 /** A run that can be retried reports that it is alive four times in each catch-up window, within these limits. */
 const LIFE_REPORT = { perWindow: 4, minMs: 15_000, maxMs: 900_000 }
-const RETRY_BACKOFF = { baseMs: 2_000, capMs: 60_000 }
 /** The replica that failed draws its pause from this share at the top of the range, the others at the bottom. */
 const RETRY_SHARE = 0.2
-
-export const longestRetryPauseMs = (attempt: number): number => backoff(attempt - 1, 1, RETRY_BACKOFF)
 
 /** The `readAhead` of the lease that is passed to `begin`. */
 export const recordsToRead = (key: string): string[] => [controlRecord(key).name, historyRecord(key).name]

@@ -1,6 +1,7 @@
 /** A schedule is stopped and replaced while its job hangs or awaits a retry, at a round trip of 60 ms. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
 import { createFleet, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const DUE = Date.parse('2030-01-01T02:00Z')
@@ -54,5 +55,22 @@ test('a retry that happens causes no alert, whether the new schedule starts it o
     start(fleet.replica(), { ...NIGHTLY, cron }, work)
     await fleet.env.advance(5 * MINUTE)
     assert.deepEqual([await fleet.outcomes(), alerts], [['succeeded', 'failed', 'failed'], []], cron)
+  }
+})
+
+test('during a deploy, Rerun does not repeat a retry that a remaining replica is about to start', async () => {
+  for (const edit of [{ cron: '0 14 * * *' }, { retries: 0 }]) {
+    const { fleet, start, replica } = setUp()
+    const work = (_lease, { attempt, triggered }) => assert.ok(triggered || attempt === 7)
+    start(replica, { ...NIGHTLY, retries: 8 }, work)
+    await fleet.until(DUE + SECOND)
+    while (fleet.starts.length < 6) await fleet.env.advance(SECOND)
+    start(fleet.replica(), { ...NIGHTLY, ...edit }, work)
+    const operator = fleet.replica().leases[OPERATOR_API]
+    await fleet.env.advance(5 * SECOND)
+    assert.equal((await fleet.history()).retry?.attempt, 7)
+    assert.equal(await fleet.env.runUntil(operator.rerun('job', new Date(DUE), 'operator')), 'queued')
+    await fleet.env.advance(5 * MINUTE)
+    assert.deepEqual([fleet.starts.length, (await fleet.outcomes())[0]], [7, 'succeeded'])
   }
 })
