@@ -45,16 +45,36 @@ export const listUndone = (job: JobStatus, runs: readonly UndoneRun[]): string =
     .map(({ slot, count = 1 }) => fullTime(+slot, zoneOf(job)) + (count > 1 ? ` (the last of ${count} missed)` : ''))
     .join(', ')
 
-/** Counts the undone times, unless the job's problem already explains the only one. */
-export function countUndone(job: JobStatus): string | undefined {
-  const { length } = undoneRuns(job)
-  if (length > 1) return `${length} planned times failed or were missed, and have not succeeded since`
-  return length === 1 && !timeToRerun(job)
-    ? '1 planned time failed or was missed, and has not succeeded since'
-    : undefined
+/** An entry for several missed times names only the last. Returns how many before it no trigger has made up for. */
+function countEarlierMisses({ runs }: JobStatus, entry: JobRun): number {
+  if (!entry.count || entry.count === 1) return 0
+  const index = runs.indexOf(entry)
+  const after = Number(runs.slice(index + 1).find(({ trigger }) => !trigger)?.slot ?? Number.NEGATIVE_INFINITY)
+  // A time whose rerun has failed counts through its own entry.
+  const rerun = runs
+    .slice(0, index)
+    .flatMap(({ trigger, slot }) => (trigger ? Number(slot) : []))
+    .filter((time) => after < time && time < Number(entry.slot))
+  return Math.max(entry.count - 1 - new Set(rerun).size, 0)
 }
 
+/** Counts the undone times, unless the job's problem already explains the only entry that has any. */
+export function countUndone(job: JobStatus): string | undefined {
+  const undone = undoneRuns(job)
+  if (undone.length === 1 && timeToRerun(job) && unlistedMisses(job, undone).length === 0) return undefined
+  const count = job.runs.reduce((sum, run) => sum + countEarlierMisses(job, run), undone.length)
+  if (count > 1) return `${count} planned times failed or were missed, and have not succeeded since`
+  return count === 1 ? '1 planned time failed or was missed, and has not succeeded since' : undefined
+}
+
+/** Describes the missed times that remain of the entries whose last time has been rerun. */
+const unlistedMisses = (job: JobStatus, undone: readonly UndoneRun[]): string[] =>
+  job.runs.filter(isUndone).flatMap((run) => {
+    const count = undone.includes(run) ? 0 : countEarlierMisses(job, run)
+    return count > 0 ? `${count} missed before ${fullTime(+run.slot, zoneOf(job))}` : []
+  })
+
 export function describeUndone(job: JobStatus): string | undefined {
-  const count = countUndone(job)
-  return count && `${count}: ${listUndone(job, undoneRuns(job))}`
+  const [count, undone] = [countUndone(job), undoneRuns(job)]
+  return count && `${count}: ${[listUndone(job, undone) || [], unlistedMisses(job, undone)].flat().join(', ')}`
 }
