@@ -61,8 +61,8 @@ const TIME_FIELD = new RegExp(`^(?:[\\d*?,/#+LW~-]|${NAMED}(?![a-z]))+$`, 'i')
 /** These forms are always a sixth field, even if a program has the name. */
 const SIXTH_FIELD = /^(?:[\d*?][\d*,/#L-]*|(?:sun|mon|tue|wed|thu|fri|sat)(?:[,-](?:sun|mon|tue|wed|thu|fri|sat))+)$/i
 const INTERVAL = /^(@every)[ \t]+((?:pt?)?\d[\w.]*)(?:[ \t]+(.*))?$/is
-const SECOND_DURATION = /^(?=\d)(?:[\d.]+(?:ms|[smhd]|(?:sec|second|min|minute|hr|hour|day)s?))*\d*(?:\s|$)/i
-const DAY = '(?:(?:sun|mon|tues|wednes|thurs|fri|satur)day|sun|mon|tue|wed|thu|fri|sat)(?!\\d)'
+const SECOND_DURATION = /^(?=\d)(?:[\d.]+(?:ms|[smhdw]|(?:sec|second|min|minute|hr|hour|day|week)s?))*\d*(?:\s|$)/i
+const DAY = '(?:(?:sun|mon|tues|wednes|thurs|fri|satur)day|sun|mon|tues?|weds?|thu(?:rs?)?|fri|sat)(?!\\d)'
 /** Every valid day of the week, and the invalid ones that resemble it, such as `FRI#6`. */
 const WEEKDAY_FIELD = new RegExp(`^\\+?(?:[\\d*?]|${DAY})(?:[\\d*?,/#L-]|${DAY})*$`, 'i')
 const SHORT_DAY = /^(?:sun|mon|tue|wed|thu|fri|sat)$/i
@@ -235,11 +235,12 @@ class Parser {
     const { isSystem, user, isProgram } = this.#options
     const [, , , fourth, , sixth = '', next] = words
     if (SIXTH_FIELD.test(sixth)) return 6
-    const isPath = /^[a-z]+\//.test(sixth)
-    if (!WEEKDAY_FIELD.test(sixth) || isPath) return 5
-    if (isSystem ? sixth === user : !SHORT_DAY.test(sixth) && isProgram?.(sixth, this.#variables)) return 5
     // Quartz writes ? for the day of the month. With five fields, it would be the month.
-    if (fourth === '?' || (isSystem && next === user) || !/^[a-z]+$/i.test(sixth)) return 6
+    const isQuartz = fourth === '?'
+    const isPath = !isQuartz && /^[a-z]+\//.test(sixth)
+    if (!(WEEKDAY_FIELD.test(sixth) || (isQuartz && sixth === 'L')) || isPath) return 5
+    if (isSystem ? sixth === user : !SHORT_DAY.test(sixth) && isProgram?.(sixth, this.#variables)) return 5
+    if (isQuartz || (isSystem && next === user) || !/^[a-z]+$/i.test(sixth)) return 6
     if (isSystem || next === undefined) return 5
     throw new Error(`"${sixth}" could be a sixth time field or a program. Write the day's number, or the path`)
   }

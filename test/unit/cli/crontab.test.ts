@@ -240,6 +240,12 @@ test('a program whose name resembles a day stays a program', () => {
     assert.equal(parse(`0 3 * * * ${command}`, false, { isProgram }).entries[0].script, command)
 })
 
+test('a day or a duration that holdfast cannot read is not taken for the program', () => {
+  const days = ['? * L', '? * TUES', '? * MON-THUR', '? * mon/2', '* * THURS', '* * WEDS,FRI']
+  for (const times of [...days.map((day) => `0 15 10 ${day}`), '@every 1d 1w'])
+    assert.throws(() => parse(`${times} report`), /line 1: /, times)
+})
+
 test('the correction that a refusal suggests is accepted', () => {
   for (const [wrong, advice, ...corrected] of [
     ['0 15 10 ? * 6#3', /Write names/, '0 15 10 ? * FRI#3'],
