@@ -91,7 +91,8 @@ export async function playJob(seed: number, { code = undefined, explain = curren
     endings.push('slow', 'slow', 'slow')
     if (takes('rerun', seed % 10 === 9)) operations.push('rerun', 'rerun', ...(only ? [] : ['run now']))
   }
-  if (takes('withdraw', seed % 6 === 3 && seed % 10 !== 9)) operations.push('withdraw', 'withdraw')
+  if (takes('withdraw', seed % 6 === 3 && seed % 10 !== 9))
+    operations.push('withdraw', 'withdraw', ...(only ? [] : ['withdraw', 'withdraw']))
   const failureRate = pick(recovers || options.skipWhileRunning ? [0.5, 1] : [0.2, 0.5, 1])
   const truth = {
     from: now(),
