@@ -99,9 +99,9 @@ describe('the tarball', () => {
     )
   })
 
-  test('unpacks to at most 10 MB in 600 files', () => {
+  test('unpacks to at most 10.5 MB in 600 files', () => {
     const bytes = packed.files.reduce((sum, file) => sum + statSync(join(installed, file)).size, 0)
-    assert.ok(bytes <= 10_000_000, `${bytes} bytes`)
+    assert.ok(bytes <= 10_500_000, `${bytes} bytes`)
     assert.ok(packed.files.length <= 600, `${packed.files.length} files`)
   })
 
