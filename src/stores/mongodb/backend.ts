@@ -8,7 +8,7 @@ import { finishWithin } from '../../util/within.js'
 import type { CasRead } from '../cas/backend.js'
 import { CATCH_UP, type LaggingBackend } from '../cas/entries.js'
 import { keyHash, sha256 } from '../shared/key-hash.js'
-import { findProblems, hasTtlIndex, indexAdvice, ON_SECONDARY, TTL_INDEX } from './checks.js'
+import { findProblems, findTtlIndex, indexAdvice, ON_SECONDARY, TTL_INDEX } from './checks.js'
 import { CollectionGuard } from './collection.js'
 import { Commands } from './commands.js'
 import { type ClusterTime, isOnSecondary, type MongodbDatabase } from './driver.js'
@@ -97,7 +97,7 @@ export function mongodbBackend(
     } catch (error) {
       const isRefused = isPermanent(error) || CODES.indexConflict.includes(codeOf(error) as number)
       if (!isRefused) indexing = undefined
-      if (!isRefused || (await hasTtlIndex(commands, collection, signal).catch(() => false))) return
+      if (!isRefused || (await findTtlIndex(commands, collection, signal).catch(() => {})) === 'present') return
       warnings.warn(
         'HOLDFAST_PRUNE_FAILED',
         `The server refused to create a TTL index for ${location}, so unused entries may accumulate. ` +

@@ -1,5 +1,6 @@
 /** The findings of `probe()` and `holdfast doctor`. They change nothing on the server. */
 import { setMaxListeners } from 'node:events'
+import { isDeepStrictEqual } from 'node:util'
 import type { Finding } from '../../store.js'
 import { errorMessage } from '../../util/error-message.js'
 import { judgeCollection } from './collection.js'
@@ -14,6 +15,7 @@ export const ON_SECONDARY =
   'remove directConnection'
 
 interface Index {
+  readonly name: string
   readonly key: object
   readonly expireAfterSeconds?: number
 }
@@ -38,9 +40,17 @@ interface Login {
 export const indexAdvice = (collection: string): string =>
   `run db.getCollection(${JSON.stringify(collection)}).createIndex({ deleteAfter: 1 }, { expireAfterSeconds: 0 })`
 
-export async function hasTtlIndex(commands: Commands, collection: string, signal: AbortSignal): Promise<boolean> {
+/** `blocked` means that another index has its name or its key, so that the store cannot create it. */
+export async function findTtlIndex(
+  commands: Commands,
+  collection: string,
+  signal: AbortSignal,
+): Promise<'present' | 'absent' | 'blocked'> {
   const { cursor } = await commands.send<{ cursor: { firstBatch: Index[] } }>({ listIndexes: collection }, signal)
-  return cursor.firstBatch.some((index) => 'deleteAfter' in index.key && index.expireAfterSeconds !== undefined)
+  const indexes = cursor.firstBatch
+  if (indexes.some((index) => 'deleteAfter' in index.key && index.expireAfterSeconds !== undefined)) return 'present'
+  const isInTheWay = ({ name, key }: Index) => name === TTL_INDEX.name || isDeepStrictEqual(key, TTL_INDEX.key)
+  return indexes.some(isInTheWay) ? 'blocked' : 'absent'
 }
 
 /**
@@ -86,12 +96,12 @@ export async function findProblems(
   setMaxListeners(0, signal)
   const database = db.databaseName
   const greeting = commands.send<Hello>({ hello: 1 }, signal)
-  const [hello, otherProduct, login, isIndexed, verdict] = await Promise.all([
+  const [hello, otherProduct, login, index, verdict] = await Promise.all([
     greeting,
     describeOtherProduct(db, commands, greeting, signal),
     // The strict Stable API does not have this command.
     commands.send<Login>({ connectionStatus: 1, showPrivileges: true }, signal).catch(() => undefined),
-    hasTtlIndex(commands, collection, signal).catch((error) =>
+    findTtlIndex(commands, collection, signal).catch((error) =>
       codeOf(error) === CODES.noCollection ? 'new' : 'unknown',
     ),
     judgeCollection(commands, database, collection, signal),
@@ -114,11 +124,11 @@ export async function findProblems(
       `the user may not ${missing.join(' or ')} in ${database}.${collection}, so it cannot hold leases; ` +
         'grant the readWrite role',
     )
-  if (isIndexed === false || (isIndexed === 'new' && lacks('createIndex')))
-    add(
-      'warning',
-      `${database}.${collection} has no TTL index, so unused entries accumulate; ${indexAdvice(collection)}`,
-    )
+  const noIndex = `${database}.${collection} has no TTL index`
+  if (index === 'blocked' || ((index === 'absent' || index === 'new') && lacks('createIndex')))
+    add('warning', `${noIndex}, so unused entries accumulate; ${indexAdvice(collection)}`)
+  // The first write creates the collection before the index. If the server refuses the index, the store warns.
+  else if (index === 'absent') add('info', `${noIndex} yet; the store creates it when it first writes a new key`)
   if (hello.secondary) add('warning', ON_SECONDARY)
   if (hello.arbiters?.length)
     add(

@@ -97,6 +97,21 @@ describe('the collection', () => {
     assert.deepEqual(next.warnings, [])
   })
 
+  test('does not warn of an index that another replica is about to create', async (t) => {
+    const collection = await root.db().createCollection('young')
+    const { leases, warnings } = await open(t, url('app', '&holdfast-collection=young'))
+    await leases.check()
+    await until('the index exists', async () => (await collection.indexes()).at(-1)?.expireAfterSeconds === 0)
+    assert.deepEqual(warnings, [])
+  })
+
+  test('warns if another index is in the way of the TTL index', async (t) => {
+    await root.db().collection('blocked').createIndex({ deleteAfter: 1 })
+    const { leases } = await open(t, url('app', '&holdfast-collection=blocked'))
+    const { findings } = await leases.check()
+    assert.equal(findings.find(({ message }) => /no TTL index/.test(message))?.level, 'warning')
+  })
+
   test('is listed completely, beyond one page', async (t) => {
     const { leases } = await open(t, url('app', '&holdfast-collection=many'))
     await using _lease = await leases.acquire('last')
