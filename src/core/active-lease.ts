@@ -238,10 +238,13 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     return this.#options.observers instanceof PartObservers
   }
 
-  /** Whether the release is up to the caller, as after `acquire()`, or follows the work. Unset once it has begun. */
+  /**
+   * Whether the release is up to the caller, as after `acquire()`, or follows the work. A caller that has taken the
+   * signal counts as work, because it may be cleaning up. Unset once the release has begun.
+   */
   get awaitsReleaseBy(): 'caller' | 'work' | undefined {
     if (this.#release) return undefined
-    return this.#keepAlive ? 'work' : 'caller'
+    return this.#keepAlive || this.isSignalUsed ? 'work' : 'caller'
   }
 
   get key(): string {

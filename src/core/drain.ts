@@ -57,7 +57,9 @@ const QUIET_MS = { caller: 1_000, work: 5_000 }
 const MAX_NAMED_KEYS = 5
 const REMEDIES = {
   caller: 'Call release() on every lease that you acquire, or use run(), which does that for you.',
-  work: 'Make the work return when lease.signal aborts, and do not await close() inside it.',
+  work:
+    'Make the work return when lease.signal aborts, and do not await close() inside it. ' +
+    'If the lease came from acquire(), also call release().',
 }
 
 /** Warns if the aborted leases are not released soon. Returns a function that ends the watch. */

@@ -134,7 +134,7 @@ export class CompositeLease implements RunnableLease {
 
   get awaitsReleaseBy(): ActiveLease['awaitsReleaseBy'] {
     if (this.#release) return undefined
-    return this.#origin.keepAlive ? 'work' : 'caller'
+    return this.#origin.keepAlive || this.#aborter.hasRealSignal ? 'work' : 'caller'
   }
 
   get unconfirmed(): UnconfirmedRelease | null {

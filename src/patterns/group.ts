@@ -152,6 +152,7 @@ function createGroup(
   const jobs = uses.flatMap(({ lease }) => (lease.job ? lease : []))
   const noticeStop = () => jobs.find((lease) => lease.noticeStop())?.noticeStop()
   let unwatchedJobs = jobs
+  let isWatched = false
   const release = () => {
     const released = releaseAll()
     ended ??= uses[0]?.lease
@@ -165,6 +166,9 @@ function createGroup(
       checkExpiry()
       for (const { signal } of unwatchedJobs) subscriptions.push(follow(signal))
       unwatchedJobs = []
+      // Tells `close()` that the holder will notice the abort.
+      if (!isWatched) for (const { lease } of uses) if (lease.awaitsReleaseBy === 'caller') void lease.signal
+      isWatched = true
       return lost.signal
     },
     get held() {

@@ -55,3 +55,19 @@ test('a long drain, and work that cleans up after the abort, stay quiet', async 
   await end()
   assert.deepEqual(warnings, [])
 })
+
+for (const [name, take] of Object.entries({
+  acquire: (leases) => leases.acquire('k'),
+  acquireAll: (leases) => leases.acquireAll(['k', 'l']),
+  'a permit': (leases) => leases.semaphore('k', { limit: 1 }).acquire(),
+  'a writer': (leases) => leases.readWrite('k').write.acquire(),
+}))
+  test(`after ${name}, a holder that watches its signal has as long to clean up as work has`, async () => {
+    const { leases, runUntil, advance, warnings, end } = setup()
+    const { signal } = await runUntil(take(leases))
+    void leases.close()
+    await advance(4_000)
+    assert.deepEqual([signal.aborted, warnings], [true, []])
+    await end()
+    assert.match(warnings.join('\n'), /^HOLDFAST_CLOSE_WAITING .*"k.*release\(\).*$/)
+  })
