@@ -247,7 +247,11 @@ export const START_MS = 20_000
 
 export async function eventually(what: string, check: () => boolean, withinMs = START_MS, everyMs = 10): Promise<void> {
   const until = performance.now() + withinMs
-  while (!check()) {
+  for (;;) {
+    const result: unknown = check()
+    // A promise is truthy, so the wait would end at once.
+    if (result instanceof Promise) throw new TypeError(`use until() to wait until ${what}, because the check is async`)
+    if (result) return
     if (performance.now() > until) throw new Error(`timed out after ${withinMs} ms waiting until ${what}`)
     await delay(everyMs)
   }
