@@ -12,6 +12,13 @@ export interface TrialClaim extends Claim {
   readonly skipsGrace?: boolean
 }
 
+/**
+ * Begins the owner token of a trial that skips the grace period, and of no other lease. A store must keep nothing of
+ * such a trial from which it would later conclude that the grace period has ended. Unlike a field, the token is part of
+ * every request, including those that a quorum adds.
+ */
+export const GRACE_TRIAL_OWNER = 'trial.'
+
 export const skipsGrace = (claim: Partial<TrialClaim>): boolean => claim.skipsGrace === true
 
 export interface QuorumProbe extends Probe {

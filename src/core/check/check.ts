@@ -102,15 +102,16 @@ async function repeat(
   progress: Progress,
 ): Promise<CheckResult> {
   const { environment, namespace, label, waitForStore } = host.settings
-  const { ttlMs, lockDelayMs, extraTtlMs, fenceFloor, life } = host.options.resolve('try').options
+  const { ttlMs, lockDelayMs, extraTtlMs, fenceFloor, life, callTimeoutMs } = host.options.resolve('try').options
   const endsAt = environment.clock.now() + limitMs
   for (let round = 0, uncertain = 0; ; round++) {
     // No plain key is mapped to a name with this suffix, and Kubernetes prunes its Lease.
     const key = { namespace, name: `trial-${environment.random.id().slice(0, 16)}#holdfast-check` }
     const terms = { key, ttlMs, lockDelayMs: lockDelayMs + extraTtlMs, fenceFloor, label, life }
     const timeoutMs = Math.min(CALL_TIMEOUT_MS * 2 ** round, Math.max(limitMs, CALL_TIMEOUT_MS))
+    const examination = { store, environment, terms, timeoutMs, leaseCallTimeoutMs: callTimeoutMs, signal }
     try {
-      return await examine(host, { store, environment, terms, timeoutMs, signal }, endsAt, progress)
+      return await examine(host, examination, endsAt, progress)
     } catch (error) {
       const { cause = error, code } = error as { cause?: unknown; code?: string }
       const mayPass =
@@ -146,7 +147,8 @@ async function examine(
   progress.isUsable = true
   // The rest can only warn, so a member that hangs must not use up the time limit.
   const leftMs = endsAt - environment.clock.now()
-  const brief = { ...examination, timeoutMs: Math.max(Math.min(MEMBER_TIMEOUT_MS, leftMs / 3), 1) }
+  const timeoutMs = Math.max(Math.min(MEMBER_TIMEOUT_MS, leftMs / 3), 1)
+  const brief = { ...examination, timeoutMs, leaseCallTimeoutMs: undefined }
   const found = await Promise.all([findingsWithMembers(brief, probe), trial.findings, checkPlainKeys(brief)])
   if (examination.signal.aborted) throw examination.signal.reason
   const grace = trial.kind === 'not-ready' ? trial : undefined

@@ -9,13 +9,15 @@ import type { Environment } from '../../runtime/environment.js'
 import type { AcquireOutcome, Cancellation, Claim, ClaimRef, Finding, Probe, Store } from '../../store.js'
 import { CallContext, unlessAborted } from '../../util/cancellation.js'
 import { explainTimeout } from '../../util/timeout-error.js'
-import type { TrialClaim } from '../../util/trial.js'
+import { GRACE_TRIAL_OWNER, type TrialClaim } from '../../util/trial.js'
 import { within } from '../../util/within.js'
 import { describeRestartGrace, lateResponseError, notReadyError, unavailableError } from '../messages.js'
 import { CallTimeoutError, effectOf, invalidResponseError, isValidGrant } from '../store-errors.js'
 
 /** How long a trial that has already failed waits for its release. The lease expires otherwise. */
 const CLEANUP_MS = 1_000
+/** A slow renewal is repeated, because this process may only have been busy. */
+const MAX_RENEWALS = 3
 
 export interface Examination {
   readonly store: Store
@@ -24,6 +26,8 @@ export interface Examination {
   readonly terms: Pick<Claim, 'key' | 'ttlMs' | 'lockDelayMs' | 'fenceFloor' | 'label' | 'life'>
   /** The timeout of each call. */
   readonly timeoutMs: number
+  /** The timeout of the calls of an ordinary lease. A store that is slower causes a finding. */
+  readonly leaseCallTimeoutMs?: number | undefined
   readonly signal: Cancellation
 }
 
@@ -71,19 +75,26 @@ export async function runTrial(examination: Examination): Promise<Trial> {
 
 type NotReady = Extract<AcquireOutcome, { kind: 'not-ready' }>
 
+/** Keeps the usual length, on which a custom store may rely. */
+function newOwner({ random }: Environment, skipsGrace = false): string {
+  const id = random.id()
+  return skipsGrace ? GRACE_TRIAL_OWNER + id.slice(GRACE_TRIAL_OWNER.length) : id
+}
+
 /** Acquires, renews and releases the trial lease. Each step can need a privilege of its own. */
 async function tryLease(
   examination: Examination,
   skipsGrace: boolean,
   findings: Finding[],
 ): Promise<NotReady | undefined> {
-  const { store, environment, terms } = examination
-  const owner = environment.random.id()
+  const { store, environment, terms, leaseCallTimeoutMs } = examination
+  const owner = newOwner(environment, skipsGrace)
   const claim: TrialClaim = { ...terms, owner, minHoldMs: 0, queue: false, ...(skipsGrace && { skipsGrace }) }
   const { key, ttlMs, lockDelayMs, fenceFloor } = claim
-  const startedAt = environment.clock.now()
+  let extendedAt = environment.clock.now()
+  const mayHaveExpired = () => environment.clock.now() - extendedAt >= ttlMs
   const lost = (reason: string) =>
-    environment.clock.now() - startedAt >= ttlMs
+    mayHaveExpired()
       ? lateResponseError()
       : new Error(`the store lost it at once (${reason}); check that every request reaches the same server`)
   let step = 'acquire'
@@ -94,13 +105,22 @@ async function tryLease(
     if (outcome?.kind !== 'granted' || !isValidGrant(outcome)) throw invalidResponseError(step, outcome)
     step = 'renew'
     const held = { key, owner, ttlMs, lockDelayMs, fenceFloor, fence: outcome.fence }
-    const renewal = await ask(examination, (call) => store.renew(held, call))
-    if (renewal?.kind !== 'renewed')
-      throw renewal?.kind === 'lost' ? lost(renewal.reason) : invalidResponseError(step, renewal)
+    let fastestMs = Number.POSITIVE_INFINITY
+    const isSlow = () => fastestMs > (leaseCallTimeoutMs ?? Number.MAX_VALUE)
+    for (let count = 0; count < MAX_RENEWALS && isSlow(); count++) {
+      const sentAt = environment.clock.now()
+      const renewal = await ask(examination, (call) => store.renew(held, call))
+      if (renewal?.kind !== 'renewed')
+        throw renewal?.kind === 'lost' ? lost(renewal.reason) : invalidResponseError(step, renewal)
+      extendedAt = sentAt
+      fastestMs = Math.min(fastestMs, environment.clock.now() - sentAt)
+    }
+    if (isSlow()) findings.push(slowFinding(examination, fastestMs))
     findings.push(...(await tryQueue(examination, claim)))
     step = 'release'
     const release = await ask(examination, (call) => store.release({ key, owner }, call))
-    if (release?.kind !== 'released')
+    // The trial lease has no heartbeat, so a short one can expire while the wait queue is tried.
+    if (release?.kind !== 'released' && !(release?.kind === 'absent' && mayHaveExpired()))
       throw release?.kind === 'absent' ? lost('missing') : invalidResponseError(step, release)
     return undefined
   } catch (error) {
@@ -109,14 +129,21 @@ async function tryLease(
   }
 }
 
+const slowFinding = ({ store, leaseCallTimeoutMs }: Examination, tookMs: number): Finding => ({
+  level: 'warning',
+  message:
+    `${store.location ?? store.name}: a renewal takes at least ${Math.ceil(tookMs)} ms, but a lease waits only ` +
+    `${leaseCallTimeoutMs} ms for each response, so leases can fail. Raise ttlMs, and callTimeoutMs if you set it`,
+})
+
 /**
  * Joins the wait queue of the held trial lease, which can need further privileges. A failure is only a warning, because
  * an application may never wait. Session stores need none, and their waiters can take a connection each.
  */
-async function tryQueue(examination: Examination, held: Claim): Promise<Finding[]> {
+async function tryQueue(examination: Examination, held: TrialClaim): Promise<Finding[]> {
   const { store, environment } = examination
   if (store.traits.order !== 'fifo' || store.traits.expiry === 'session') return []
-  const waiter = { ...held, owner: environment.random.id(), queue: true }
+  const waiter = { ...held, owner: newOwner(environment, held.skipsGrace), queue: true }
   try {
     await acquire(examination, waiter)
     return []

@@ -1,5 +1,5 @@
 /** Tries each member of a quorum separately, because a working majority hides the failures of the others. */
-import type { CallOptions, Finding, Store } from '../../store.js'
+import type { CallOptions, Finding, Probe, Store } from '../../store.js'
 import { LazyAbortController } from '../../util/cancellation.js'
 import { NO_VOTE, type QuorumProbe } from '../../util/trial.js'
 import { unavailableError } from '../messages.js'
@@ -14,18 +14,18 @@ export async function findingsWithMembers(examination: Examination, probe: Quoru
   const timer = environment.clock.timer(timeoutMs, stop, { afterIo: true })
   examination.signal.addEventListener('abort', stop)
   if (examination.signal.aborted) stop()
-  // A slow member may not have executed the release of the quorum's own trial yet.
-  const key = { ...terms.key, name: `member-${terms.key.name}` }
   const findings = await Promise.all(
-    probe.members.map(({ location, isUnknown }, index) =>
-      tryMember(
-        { ...examination, store: memberOf(store, index, location), terms: { ...terms, key }, signal },
-        isUnknown,
-      ),
-    ),
+    probe.members.map(({ location, isUnknown }, index) => {
+      // A slow member may not have executed the release of the quorum's own trial yet. And if a wrapper drops
+      // `memberIndex`, every trial goes to the whole quorum.
+      const key = { ...terms.key, name: `member-${index}-${terms.key.name}` }
+      const member = memberOf(store, index, location)
+      return tryMember({ ...examination, store: member, terms: { ...terms, key }, signal }, isUnknown, probe)
+    }),
   )
   timer.cancel()
   examination.signal.removeEventListener('abort', stop)
+  if (!findings.every((found) => found !== undefined)) return probe.findings
   // The quorum's probe waits only for a majority, so it can take a distant member for a failed one.
   return [...probe.findings.filter(({ message }) => !message.endsWith(NO_VOTE)), ...findings.flat()]
 }
@@ -46,9 +46,13 @@ function memberOf(quorum: Store, memberIndex: number, location: string): Store {
 
 const noVote = ({ message }: Error): Finding => ({ level: 'warning', message: message + NO_VOTE })
 
-async function tryMember(examination: Examination, isUnknown: boolean): Promise<Finding[]> {
+const listMembers = ({ members }: QuorumProbe): string | undefined => members?.map(({ location }) => location).join()
+
+/** Returns `undefined` if a wrapper has dropped `memberIndex`, so that the quorum has answered instead. */
+async function tryMember(examination: Examination, isUnknown: boolean, quorum: Probe): Promise<Finding[] | undefined> {
   try {
     const probe = await probeStore(examination)
+    if (listMembers(probe) === listMembers(quorum)) return undefined
     // The quorum's own probes are too brief to check the records.
     const missed = probe.findings.filter(({ topic }) => isUnknown || topic === 'records')
     const findings = missed.map(

@@ -4,6 +4,7 @@ import { after, describe, test } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
 import { createLeases } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
+import { DURABLE_ARGS } from '../../../src/verification/torture/servers/redis.js'
 import { redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
 import { sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
 import { establishedServers } from '../../support/redis/quorum.js'
@@ -129,6 +130,19 @@ describe('one server', () => {
     assert.deepEqual([reader.warned(/plain key/), await fresh.send('KEYS', 'lock:*')], [[], []])
   })
 })
+
+for (const [name, count] of Object.entries({ 'one server': 1, 'a quorum': 3 }))
+  test(`${name} with durable data: a check does not let a restart end the grace period`, async (t) => {
+    const servers = await Promise.all(Array.from({ length: count }, () => redisServer({ args: DURABLE_ARGS })))
+    t.after(() => Promise.all(servers.map((server) => server.end())))
+    const urls = servers.map((server) => `${server.url()}?max-ttl=10m`)
+    // A renewal with a floor writes the fence counter too.
+    for (const options of [{}, { fenceFloor: 2n ** 60n }, { heartbeat: 'thread' } as const])
+      assert.deepEqual((await check(urls, options)).warned(/./), ['HOLDFAST_RESTART_GRACE'])
+    await Promise.all(servers.map((server) => server.kill().then(() => server.start())))
+    await using leases = await connect(urls, { ...PATIENT, onWarning() {} })
+    await assert.rejects(leases.tryAcquire('k', { heartbeat: false }), { code: 'ERR_LEASE_NOT_READY' })
+  })
 
 describe('a quorum', () => {
   const urls = members.map((server) => server.url())

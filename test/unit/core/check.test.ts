@@ -149,6 +149,38 @@ describe('a store that fails', () => {
 })
 
 describe('time', () => {
+  test('a store that is always slower than the call timeout is a warning, and one slow response is not', async () => {
+    const slow = (times: number) => (inner, clock) => {
+      const delayed = (name: string) => async (ref, call) => {
+        if (times-- > 0) await sleep(clock, 600, { signal: call.signal })
+        return inner[name](ref, call)
+      }
+      return { acquire: delayed('acquire'), renew: delayed('renew') }
+    }
+    const { env, leases, check, warnings } = custom(slow(Number.POSITIVE_INFINITY), { callTimeoutMs: 500 })
+    await check()
+    assert.match(warnings.map(({ message }) => message).join('\n'), /^custom: .* 600 ms.* only 500 ms.*Raise ttlMs.*$/)
+    await assert.rejects(env.runUntil(leases.tryAcquire('k')), { code: UNAVAILABLE })
+    assert.deepEqual(await custom(slow(2), { callTimeoutMs: 500 }).check(), PASSED)
+  })
+
+  test('a TTL that is enough for leases is enough for the trial, which takes more steps', async () => {
+    const slow = (inner, clock, name) => async (ref, call) => {
+      await sleep(clock, 450)
+      return inner[name](ref, call)
+    }
+    const { env, leases, check } = custom(
+      (inner, clock) => ({
+        traits: { ...inner.traits, order: 'fifo' },
+        acquire: slow(inner, clock, 'acquire'),
+        release: slow(inner, clock, 'release'),
+      }),
+      { ttlMs: 1_200, callTimeoutMs: 500 },
+    )
+    await env.runUntil(leases.run('k', () => sleep(env.clock, 5_000)))
+    assert.deepEqual(await check(), PASSED)
+  })
+
   test('a server that is still loading its data is waited for', async () => {
     const loading = new StoreError('the server is still loading its data; retry later', 'none')
     const { check } = custom((inner, clock) => {
@@ -256,15 +288,28 @@ describe('warnings', () => {
 })
 
 describe('a wrapped quorum', () => {
-  function quorum() {
+  function quorum(wrap = (store) => observedStore(store, () => {})) {
     const env = virtualEnvironment('quorum')
     const members = [1, 2, 3].map(() => faultyStore(memoryServer({ environment: env }).connect(), { clock: env.clock }))
-    const store = observedStore(quorumStore(members, { environment: env, allowLocalMembers: true }), () => {})
+    const store = wrap(quorumStore(members, { environment: env, allowLocalMembers: true }))
     const leases = createLeases(store, { environment: env, onWarning() {} })
     const withoutVote = async (options?) =>
       (await env.runUntil(leases.check(options))).findings.filter(({ message }) => /no vote/.test(message))
     return { members, withoutVote }
   }
+
+  for (const method of ['probe', 'acquire'])
+    test(`a wrapper that replaces the options of ${method} neither invents nor hides a missing vote`, async () => {
+      const wrap = (store) => ({
+        ...store,
+        acquire: (claim, { signal }) => store.acquire(claim, { signal }),
+        ...(method === 'probe' && { probe: ({ signal }) => store.probe({ signal }) }),
+      })
+      assert.deepEqual(await quorum(wrap).withoutVote(), [])
+      const { members, withoutVote } = quorum(wrap)
+      members[0].fail('none', 'probe')
+      assert.equal((await withoutVote()).length, 1)
+    })
 
   for (const step of ['probe', 'acquire', 'renew', 'release'] as const)
     test(`a member whose ${step} fails or hangs is one warning, even after it has worked`, async () => {

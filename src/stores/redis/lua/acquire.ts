@@ -63,7 +63,7 @@ ${WAIT_QUEUE}
 local parsed, is_late, px, entry_ttl, label, floor, suffix, granted
 
 -- Raises the counter before any lease is written, so that a failure cannot lead to a token being issued twice.
-local function allocate_fence(at_least)
+local function allocate_fence(owner, at_least)
   if not counter then
     counter, shared_fence = read_counter(), now
     if not greater(now, counter) then
@@ -75,7 +75,7 @@ local function allocate_fence(at_least)
   if greater(fence, counter) then
     -- Floors usually increase, so the last one covers the rest of the batch.
     local raised = all_free and greater(fences[n], fence) and fences[n] or fence
-    run('c', 'SET', KEYS[#KEYS], raised)
+    write_counter(owner, raised)
     counter = raised
   end
   return fence
@@ -84,7 +84,7 @@ end
 -- Returns the reply, or false if an earlier request of the batch has taken the key.
 local function grant(i)
   if fences[i] ~= floor then
-    local fence = allocate_fence(fences[i])
+    local fence = allocate_fence(owners[i], fences[i])
     floor, suffix, granted = fences[i], ' ' .. fence .. ' h ' .. now .. ' ' .. label, 'g ' .. fence
   end
   return run('f', 'SET', KEYS[i], 'hf1 ' .. owners[i] .. suffix, 'NX', 'PX', px) and granted

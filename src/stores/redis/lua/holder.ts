@@ -28,7 +28,7 @@ local function handle(i)
   local px, floor = string.match(parameters[i], '^(%d+) (%d+)$')
   require_holder(i)
   if run('f', 'PTTL', KEYS[i]) < tonumber(px) then run('f', 'PEXPIRE', KEYS[i], px) end
-  if floor ~= '0' and greater(floor, read_counter()) then run('c', 'SET', KEYS[#KEYS], floor) end
+  if floor ~= '0' and greater(floor, read_counter()) then write_counter(owners[i], floor) end
   return 'y'
 end
 `
@@ -40,7 +40,7 @@ ${REQUIRE_HOLDER}
 local function handle(i)
   local px, floor, new_owner, label = string.match(parameters[i], '^(%d+) (%d+) (%S+) (.*)$')
   local since, held_label, holder = require_holder(i, new_owner)
-  if floor ~= '0' and greater(floor, read_counter()) then run('c', 'SET', KEYS[#KEYS], floor) end
+  if floor ~= '0' and greater(floor, read_counter()) then write_counter(owners[i], floor) end
   local value = table.concat({ 'hf1', new_owner, fences[i], 'h', since, label == '-' and held_label or label }, ' ')
   local left = holder == new_owner and run('f', 'PTTL', KEYS[i]) or 0
   run('f', 'SET', KEYS[i], value, 'PX', math.max(left, tonumber(px)))
