@@ -1,4 +1,8 @@
 import type { LossReason } from './store.js'
+import { displayText } from './util/display-text.js'
+
+/** A message quotes keys, labels and server text, and ends up in logs. The error's other fields keep the raw text. */
+const forLog = (message: string): string => (typeof message === 'string' ? displayText(message) : message)
 
 const ordinaryHasInstance = Function.prototype[Symbol.hasInstance]
 
@@ -44,7 +48,7 @@ export class LeaseError extends Error {
   }
   readonly code: string
   constructor(code: string, message: string, options?: ErrorOptions) {
-    super(message, options)
+    super(forLog(message), options)
     this.name = new.target.name
     this.code = code
   }
@@ -254,7 +258,7 @@ export class StoreError extends Error {
     effect: 'none' | 'unknown' | 'released',
     options: ErrorOptions & { readonly errors?: readonly unknown[] } = {},
   ) {
-    super(message, options)
+    super(forLog(message), options)
     this.name = 'StoreError'
     this.effect = effect
     this.errors = options.errors ?? []

@@ -52,7 +52,7 @@ function parseKubernetesUrl(url: string): KubernetesDescription {
   const { endpoints, credentials, path, parameters: given } = splitUrl(url, 443)
   if (credentials) throw invalidUrl(url, 'credentials are not allowed; use ?token-file=PATH or ?kubeconfig=PATH')
   const namespace = endpoints[0]?.host ?? ''
-  if (path !== '' || /^[^?]*\/\/[^?]*[:,]/.test(url) || (namespace !== '' && !NAMESPACE_NAME.test(namespace)))
+  if (path !== '' || /^[^/?]*\/\/[^?]*[:,]/.test(url) || (namespace !== '' && !NAMESPACE_NAME.test(namespace)))
     throw invalidUrl(url, 'only a lowercase namespace may follow the //; to set the address, use ?server=host:port')
   const parameters = readParameters<KubernetesParameters>(url, given, PARAMETERS)
   const { kubeconfig, context, server, caFile } = parameters

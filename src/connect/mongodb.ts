@@ -7,7 +7,7 @@ export type { MongodbDescription }
 export const mongodbAdapter: StoreAdapter<MongodbDescription> = {
   schemes: { mongodb: (url) => parseMongodbUrl(url, false), 'mongodb+srv': (url) => parseMongodbUrl(url, true) },
   parameters: PARAMETERS,
-  endsWithName: /^mongodb.*[?&]holdfast-collection=[^&]*$/i,
+  endsWithName: /^mongodb.*[?&]holdfast-collection=(?:(?!\?holdfast-collection=)[^&])*$/i,
   mistakes: [[/^mongo:/i, 'for MongoDB write mongodb://']],
   restartGrace: false,
   usesDriver: true,

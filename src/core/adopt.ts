@@ -3,6 +3,7 @@ import { LeaseLostError } from '../errors.js'
 import type { CallOptions, LossReason, RenewOutcome } from '../store.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import { deferred } from '../util/async.js'
+import { quoteInput } from '../util/redact.js'
 import * as check from '../util/validate.js'
 import { ActiveLease } from './active-lease.js'
 import { Owner } from './attempt.js'
@@ -96,7 +97,7 @@ function resolveRequest(
   for (const name of ['namespace', 'lockDelayMs'] as const) {
     if (options[name] === original[name]) continue
     throw new RangeError(
-      `cannot adopt ${JSON.stringify(detached.key.name)}: it was acquired with ${name} ` +
+      `cannot adopt ${quoteInput(detached.key.name)}: it was acquired with ${name} ` +
         `${JSON.stringify(original[name])}, but this Leases instance uses ${JSON.stringify(options[name])}`,
     )
   }

@@ -1,6 +1,7 @@
 import type { AsyncResource } from 'node:async_hooks'
 import { channel } from 'node:diagnostics_channel'
 import type { LossReason } from '../store.js'
+import { displayText } from '../util/display-text.js'
 import { errorMessage } from '../util/error-message.js'
 
 interface EventBase {
@@ -112,4 +113,5 @@ export function notify<E>(observers: ReadonlySet<(event: E) => void>, event: E):
   }
 }
 
-const warn = (error: unknown): void => process.emitWarning(`a holdfast observer threw: ${errorMessage(error)}`)
+const warn = (error: unknown): void =>
+  process.emitWarning(`a holdfast observer threw: ${displayText(errorMessage(error))}`)

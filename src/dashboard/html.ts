@@ -1,5 +1,5 @@
 /** Templates in which every value is text, unless a template has produced it. */
-import { displayText } from '../display/text.js'
+import { displayText } from '../util/display-text.js'
 
 class Markup {
   readonly source: string

@@ -1,5 +1,5 @@
+import { escapeControls, UNPRINTABLE } from '../util/controls.js'
 import { redactValue } from '../util/redact.js'
-import { escapeControls, UNPRINTABLE } from './controls.js'
 
 /** Quotes a word so that it is safe to display and to paste into a shell. A password in it is masked. */
 export function shellWord(value: string): string {
@@ -38,5 +38,10 @@ export function commandLine(command: string, flags: readonly string[], operands:
   return ['holdfast', command, ...flags.map(flagWord), ...operands.map(shellWord)].join(' ')
 }
 
-export const keyCommand = (command: string, key: string, flags: readonly string[]): string =>
-  commandLine(command, flags, key.startsWith('-') ? ['--', key] : [key])
+/** Builds a command line for one key. It never names another key, as a masked word would, or one that ends at a NUL. */
+export function keyCommand(command: string, key: string, flags: readonly string[]): string {
+  if ([key, ...flags].some((word) => word.includes('\0'))) return '# use the library because a shell cannot pass a NUL'
+  // In the finished line, the key follows a space.
+  if (redactValue(` ${key}`) !== ` ${key}`) return commandLine(command, flags, ['YOUR_KEY'])
+  return commandLine(command, flags, key.startsWith('-') ? ['--', key] : [key])
+}

@@ -8,6 +8,7 @@ import { EXCLUSIVE_RUNNER, type LeaseUse, type WorkRunner } from '../core/reentr
 import { attachReleaseError, callWork } from '../core/run.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import { onAbort } from '../util/cancellation.js'
+import { quoteInput } from '../util/redact.js'
 import * as check from '../util/validate.js'
 import { canonicalOrder, GroupAcquisition } from './group-acquisition.js'
 
@@ -106,8 +107,8 @@ function refuseSharedPlainKey(host: PatternHost, keys: readonly string[]): void 
     if (plainKey === undefined) continue
     if (seen.has(plainKey))
       throw new RangeError(
-        `cannot hold ${JSON.stringify(seen.get(plainKey))} and ${JSON.stringify(key)} together, because both have ` +
-          `the plain key ${JSON.stringify(plainKey)}`,
+        `cannot hold ${quoteInput(seen.get(plainKey) ?? '')} and ${quoteInput(key)} together, because both have ` +
+          `the plain key ${quoteInput(plainKey)}`,
       )
     seen.set(plainKey, key)
   }

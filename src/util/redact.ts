@@ -1,3 +1,5 @@
+import { escapeJson } from './controls.js'
+
 /**
  * Masks the credentials and parameters of a store URL. It accepts malformed URLs, since error messages quote them.
  * Everything up to the last `@` is masked, because a password may contain `/`, `@` and `:`. Without an `@`, the
@@ -48,9 +50,20 @@ function maskCredentials(value: string): string {
   return found === null ? value : value.replace(found, '://***@')
 }
 
+/** `://user:`, but not a host and its port, nor credentials that are masked already. */
+const USER = /:\/\/(?!\*\*\*@)[^/:[]*:(?!(?:\d{1,5}|port)[/,?]|\/\/)/
+
+/** Records hold shortened names. The cut may have removed the `@`, so the password may reach as far as the `…`. */
+function maskShortened(word: string): string {
+  const end = word.lastIndexOf('…')
+  const start = end === -1 ? -1 : word.slice(0, end).search(USER)
+  return start === -1 ? word : `${word.slice(0, start)}://***${word.slice(end)}`
+}
+
+const maskWord = (word: string): string => (word.includes('://') ? maskCredentials(maskShortened(word)) : word)
+
 /** Masks the passwords of the URLs in any text. Unlike {@link redactUrl}, it leaves everything else as it is. */
-export const redactText = (text: string): string =>
-  text.replace(/\S+/g, maskCredentials).replace(PASSWORD_PARAMETER, '$1***')
+export const redactText = (text: string): string => text.replace(/\S+/g, maskWord).replace(PASSWORD_PARAMETER, '$1***')
 
 /** Like {@link redactText}, for a single value, in which a password may contain spaces. */
 export const redactValue = (value: string): string => redactText(maskCredentials(value))
@@ -62,4 +75,4 @@ export const shorten = (text: string): string =>
   text.length > MAX_SHOWN_LENGTH ? `${text.slice(0, MAX_SHOWN_LENGTH).toWellFormed()}…` : text
 
 /** Quotes invalid input for a message. */
-export const quoteInput = (value: string): string => JSON.stringify(shorten(redactValue(value)))
+export const quoteInput = (value: string): string => escapeJson(JSON.stringify(shorten(redactValue(value))))

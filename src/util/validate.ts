@@ -5,12 +5,13 @@
 
 import { forAudience, optionMs, optionName } from './message-style.js'
 import { nearest } from './nearest.js'
+import { quoteInput } from './redact.js'
 import { describeClient } from './wrong-argument.js'
 
 export const describeValue = (value: unknown): string => {
   // A connection string that was passed by mistake can contain a password.
   if (typeof value === 'string' && /:\/\/|password=/i.test(value)) return 'a connection string'
-  if (typeof value === 'string') return JSON.stringify(value.length > 40 ? `${value.slice(0, 40)}…` : value)
+  if (typeof value === 'string') return quoteInput(value.length > 40 ? `${value.slice(0, 40)}…` : value)
   if (typeof value === 'bigint') return `${value}n`
   if (value instanceof Promise) return 'a promise'
   return typeof value === 'object' && value !== null ? `an ${Array.isArray(value) ? 'array' : 'object'}` : String(value)
@@ -39,7 +40,7 @@ export function knownOptions(
   for (const name of Object.keys(options)) {
     if (names.includes(name)) continue
     const hint = hintFor?.(name, names) ?? listOptions(name, names)
-    throw new TypeError(`${caller}: unknown option ${JSON.stringify(name)}. ${hint}`)
+    throw new TypeError(`${caller}: unknown option ${quoteInput(name)}. ${hint}`)
   }
 }
 

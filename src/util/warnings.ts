@@ -1,4 +1,5 @@
 import type { LeaseWarning, Store, WarningListener } from '../store.js'
+import { displayText } from './display-text.js'
 import type { ShortForm } from './short-form.js'
 
 /**
@@ -10,6 +11,12 @@ export type Warn = (code: string, message: string, cause?: string | ShortForm, m
 const idOf = (code: string, cause: string | ShortForm): string =>
   typeof cause === 'string' ? `${code} ${cause}` : cause.cause
 
+/** Only the warning of a schedule has several lines, because it quotes stacks. */
+function createWarning(code: string, text: string): LeaseWarning {
+  const lines = code === 'HOLDFAST_SCHEDULE_ERROR' ? text.split('\n') : [text]
+  return { name: 'HoldfastWarning', code, message: lines.map(displayText).join('\n') }
+}
+
 /** A store's side of {@link Store.onWarning}: reports each cause once, and replays it to later listeners. */
 export class StoreWarnings {
   readonly #reported = new Map<string, LeaseWarning>()
@@ -18,7 +25,7 @@ export class StoreWarnings {
   readonly warn: Warn = (code, message, cause = '') => {
     const id = idOf(code, cause)
     if (this.#reported.has(id)) return
-    const warning: LeaseWarning = { name: 'HoldfastWarning', code, message }
+    const warning = createWarning(code, message)
     this.#reported.set(id, warning)
     for (const listener of [...this.#listeners]) notify(listener, warning)
   }
@@ -43,7 +50,7 @@ export function createWarn(store: Store, listener: WarningListener = emitProcess
     const id = idOf(code, cause)
     if (causes.has(id)) return
     if (!mayRepeat) causes.add(id)
-    notify(listener, { name: 'HoldfastWarning', code, message })
+    notify(listener, createWarning(code, message))
   }
 }
 

@@ -1,7 +1,7 @@
-import { escapeControls } from '../../display/controls.js'
 import { type Entry, groupSlots } from '../../display/read-write.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { Holding } from '../../store.js'
+import { escapeControls } from '../../util/controls.js'
 import { EXIT, usageError } from '../exit.js'
 import { describeLockKind } from '../output/guarantees.js'
 import { formatHoldingTable, holdingIdentity, holdingToJson } from '../output/holdings.js'

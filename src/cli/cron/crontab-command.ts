@@ -41,7 +41,7 @@ export interface Supervision {
 export function commandWarnings(command: string, { leftovers, capturesOutput }: Supervision, shell = ''): string[] {
   const { script, input } = splitInput(command)
   const unquoted = script.replace(/\\.|'[^']*'|"(?:\\.|[^"\\])*"|`[^`]*`/gs, '_')
-  const isOpen = /["'`]|[({][^)}]*$/.test(unquoted)
+  const isOpen = /["'`]|[({][^(){}]*$/.test(unquoted)
   const warnings: string[] = []
   if (input !== '' && (isOpen || script.endsWith('+') || (/\s\S+$/.test(script) && /^\S/.test(input))))
     warnings.push(
@@ -69,7 +69,7 @@ function backgroundWarnings(unquoted: string, shell: string): string[] {
         'Write >FILE 2>&1',
     )
   // With an argument, `wait` returns the exit code of the work.
-  if (/&(?!>)(?!.*\bwait\s+["$_-])/s.test(code))
+  if (/&(?!>)/.test(code.replace(/^.*\bwait\s+["$_-]/s, '')))
     warnings.push(
       'the exit code of a command before & is lost, so the run succeeds even if it fails. ' +
         'Remove or quote the &, or set leftovers=leave',

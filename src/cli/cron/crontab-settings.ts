@@ -125,7 +125,7 @@ const nameIn = (word: string): string => /^-*([\w-]*)/.exec(word)?.[1]?.toLowerC
 
 /** Returns the setting that a word such as `chdri=/srv` seems to assign. */
 function assignedSetting(word: string): string | null {
-  const name = /^["'(]?-*([\w-]+)=/.exec(word)?.[1]?.toLowerCase()
+  const name = /^["'(]?-*(\w[\w-]*)=/.exec(word)?.[1]?.toLowerCase()
   return name === undefined ? null : (nearest(name, NAMES) ?? NAMES.find((each) => name.startsWith(each)) ?? null)
 }
 

@@ -11,7 +11,7 @@ const digest = (text: string): Buffer => createHash('sha256').update(text).diges
 function readPassword(path: string): string {
   let password: string
   try {
-    password = readFileSync(path, 'utf8').replace(/^\ufeff|[\r\n]+$/g, '')
+    password = readFileSync(path, 'utf8').replace(/^\ufeff|(?<![\r\n])[\r\n]+$/g, '')
   } catch (cause) {
     const { code } = cause as NodeJS.ErrnoException
     throw usageError(`cannot read ${path} (${code}); --password-file must name a file with the password`, { cause })

@@ -5,8 +5,8 @@
  */
 import { constants, fstatSync, openSync, readFileSync, write } from 'node:fs'
 import { Writable } from 'node:stream'
-import { escapeJson } from '../../display/controls.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
+import { escapeJson } from '../../util/controls.js'
 import { CliError, EXIT } from '../exit.js'
 import { printable } from './printable.js'
 

@@ -1,6 +1,6 @@
 /** Makes text safe to display: no passwords, and no characters that could corrupt a terminal or forge a line. */
 
-import { escapeControls } from '../../display/controls.js'
+import { escapeControls } from '../../util/controls.js'
 import { findCredentials, redactText } from '../../util/redact.js'
 
 /** The credentials in the arguments, as typed and as messages quote them. `redactText` misses those with spaces. */

@@ -1,6 +1,6 @@
 import { close, constants, open, write } from 'node:fs'
-import { escapeJson } from '../../display/controls.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
+import { escapeJson } from '../../util/controls.js'
 import { usageError } from '../exit.js'
 import { describeOpenError } from '../output/file-errors.js'
 import { say } from '../output/output.js'

@@ -140,7 +140,7 @@ async function examine(
     throw error instanceof StoreUnsafeError ? error : unavailableError(store, 'be checked', error)
   })
   const unsafe = unsafeFindings(probe).map(({ message }) => message)
-  if (unsafe.length > 0) throw new StoreUnsafeError(unsafe.join('\n'))
+  if (unsafe.length > 0) throw new StoreUnsafeError(unsafe.join('; '))
   const startedAt = environment.clock.now()
   const trial = await runTrial(examination)
   if (trial.kind !== 'granted' && (trial.kind !== 'not-ready' || !trial.graceWarning)) throw trial.error

@@ -1,3 +1,4 @@
+import { quoteInput } from '../../util/redact.js'
 import { waitToRetry } from '../retry.js'
 import type { Objects } from './objects.js'
 
@@ -43,7 +44,7 @@ export function gcsObjects(bucket: GcsBucketLike): Objects {
           // A 404 here only says that this generation is gone: a concurrent write may have replaced it.
           if (codeOf(error) !== 404) throw error
           if (!(await waitToRetry(attempt))) {
-            throw new Error(`could not read ${JSON.stringify(name)}: it was replaced during all ${attempt} attempts`, {
+            throw new Error(`could not read ${quoteInput(name)}: it was replaced during all ${attempt} attempts`, {
               cause: error,
             })
           }

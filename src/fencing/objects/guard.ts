@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto'
 import { LeaseError, LeaseLostError } from '../../errors.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
+import { quoteInput } from '../../util/redact.js'
 import {
   assertAccepted,
   checkName,
@@ -216,7 +217,7 @@ const isOverwritten = (sent: Pointer, current: Pointer, replaced: readonly strin
 /** Not a LeaseError, which would mean that nothing was written: an attempt whose reply was lost may have succeeded. */
 function tooManyConflicts(action: string, name: string, attempts: number): Error {
   return new Error(
-    `could not ${action} ${JSON.stringify(name)}: all ${attempts} attempts ended in a conflict; ` +
+    `could not ${action} ${quoteInput(name)}: all ${attempts} attempts ended in a conflict; ` +
       'check for concurrent writers, and for a lock or retention policy on the object',
   )
 }

@@ -2,6 +2,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { errorMessage } from '../../util/error-message.js'
+import { quoteInput } from '../../util/redact.js'
 import * as check from '../../util/validate.js'
 import {
   checkName,
@@ -176,7 +177,7 @@ export function pooledGuard<Client>(
     const outer = enclosingWrites.getStore() ?? []
     if (outer.some((each) => each.pool === pool && each.resourceId === resourceId))
       throw new Error(
-        `a nested write to ${JSON.stringify(presented.resource)} would deadlock; ` +
+        `a nested write to ${quoteInput(presented.resource)} would deadlock; ` +
           'use the client passed to the outer write',
       )
     const session = await adapter.connect()

@@ -1,4 +1,5 @@
 /** Detects a `checkFence` call whose statements run outside a transaction. */
+import { quoteInput } from '../../util/redact.js'
 import { TRANSACTION_START } from './fence-table.js'
 import { extractRows } from './results.js'
 import { type Run, type SqlDialect, sql, toStatement } from './statement.js'
@@ -19,7 +20,7 @@ export async function warnOutsideTransaction(
   if (!(await hasCommitted(dialect, run, raised)) || reported.has(String(run))) return
   reported.add(String(run))
   process.emitWarning(
-    `checkFence ran outside a transaction, so a former holder can still write to ${JSON.stringify(resource)} ` +
+    `checkFence ran outside a transaction, so a former holder can still write to ${quoteInput(resource)} ` +
       "after the check. Make run use the transaction of your writes, not the pool or the ORM's root client",
     { type: 'HoldfastWarning', code: 'HOLDFAST_NO_TRANSACTION' },
   )

@@ -1,3 +1,5 @@
+import { displayText } from '../../util/display-text.js'
+
 export type KeyLabel = ((key: string) => string) | undefined
 
 /** Returns the `key` label. A failing `keyLabel` function must not lose the sample or break the scrape. */
@@ -6,7 +8,7 @@ export function keyLabels(key: string, keyLabel: KeyLabel): Record<string, strin
   try {
     return { key: String(keyLabel(key)) }
   } catch (error) {
-    process.emitWarning(`keyLabel threw, so a lease is counted under an empty key: ${String(error)}`)
+    process.emitWarning(`keyLabel threw, so a lease is counted under an empty key: ${displayText(String(error))}`)
     return { key: '' }
   }
 }

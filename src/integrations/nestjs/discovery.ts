@@ -1,4 +1,5 @@
 /** Finds the methods with `@DistributedCron` in an application's providers and controllers. */
+import { quoteInput } from '../../util/redact.js'
 import { DECLARATION, type Declaration } from './decorators.js'
 import { logger, type ModuleRef, metadata, type ProviderRef } from './framework.js'
 
@@ -23,7 +24,7 @@ export function findJobs(modules: readonly ModuleRef[]): JobMethod[] {
       if (disabled || isAlias || !canRun(job, provider)) continue
       if (other)
         throw new TypeError(
-          `${other.title} and ${job.title} are both the job ${JSON.stringify(name)}; give each its own name, ` +
+          `${other.title} and ${job.title} are both the job ${quoteInput(name)}; give each its own name, ` +
             'overriding the method if it is inherited, and list each provider in one module only',
         )
       jobs.set(name, job)

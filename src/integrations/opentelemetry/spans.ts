@@ -1,6 +1,7 @@
 import type { HoldTrace, LeaseTracer, WaitTrace } from '../../core/tracing.js'
 import { LeaseError } from '../../errors.js'
 import type { Key } from '../../store.js'
+import { displayText } from '../../util/display-text.js'
 import { errorMessage } from '../../util/error-message.js'
 import { type Api, type Attributes, SCOPE, type Span, type Tracer } from './api.js'
 
@@ -68,7 +69,7 @@ function guarded<A extends unknown[], R>(hook: (...args: A) => R): (...args: A) 
     try {
       return hook(...args)
     } catch (error) {
-      process.emitWarning(`the OpenTelemetry tracer threw: ${errorMessage(error)}`)
+      process.emitWarning(`the OpenTelemetry tracer threw: ${displayText(errorMessage(error))}`)
       return undefined
     }
   }

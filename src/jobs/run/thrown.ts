@@ -3,6 +3,7 @@ import { inspect } from 'node:util'
 
 const MAX_FRAMES = 5
 const MAX_FIELDS = 20
+const SEARCHED_LENGTH = 200
 const SECRET_NAME = /pass|pwd|secret|token|key|auth|cookie|credential|session|signature|header/i
 
 /** Includes the causes, because a message such as `fetch failed` says little. */
@@ -40,14 +41,25 @@ function fieldsOf(value: unknown, depth: number): unknown {
   )
 }
 
+/** Returns the position of a message in a stack, or -1. A search for all of a long message can take quadratic time. */
+export function findMessage(stack: string, message: string): number {
+  const start = stack.indexOf(message.slice(0, SEARCHED_LENGTH))
+  return stack.startsWith(message, start) ? start : -1
+}
+
 /** Returns the first frames of an error's stack, one on each line. */
 export function framesOf(error: unknown): string | undefined {
   try {
     const { stack, message } = Object(error) as Partial<Error>
     if (typeof stack !== 'string') return undefined
     // A message can quote the frames of another error.
-    const frames = stack.replace(message || '', '').match(/(?<=^ +)at .+/gm)
-    return frames?.slice(0, MAX_FRAMES).join('\n')
+    const text = String(message || '')
+    const start = findMessage(stack, text)
+    const frames = stack.slice(start < 0 ? 0 : start + text.length).match(/^ +at .+/gm)
+    return frames
+      ?.slice(0, MAX_FRAMES)
+      .map((frame) => frame.trimStart())
+      .join('\n')
   } catch {
     return undefined
   }

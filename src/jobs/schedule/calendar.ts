@@ -2,6 +2,7 @@
 import { Cron, type CronPattern } from 'croner'
 import { BoundedMap } from '../../util/bounded-map.js'
 import { optionName } from '../../util/message-style.js'
+import { quoteInput } from '../../util/redact.js'
 import * as check from '../../util/validate.js'
 import { dateFormatOf } from '../run/slot-plan.js'
 import { CRONER_OPTIONS, isInterval, otherMeaning, readInterval, splitZone, toCronerPattern } from './expression.js'
@@ -138,9 +139,11 @@ function newCroner(expression: string, timezone: string): Cron {
 }
 
 function checkNamedZone(zone: string, option: unknown): void {
-  const subject = `the cron expression names the zone ${JSON.stringify(zone)}`
+  const subject = `the cron expression names the zone ${quoteInput(zone)}`
   if (option !== undefined && option !== zone)
-    throw new RangeError(`${subject}, but ${optionName('timeZone')} is ${JSON.stringify(option)}; remove one of them`)
+    throw new RangeError(
+      `${subject}, but ${optionName('timeZone')} is ${quoteInput(String(option))}; remove one of them`,
+    )
   try {
     dateFormatOf(zone)
   } catch {

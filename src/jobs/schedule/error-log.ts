@@ -2,6 +2,7 @@
 
 import { BoundedMap } from '../../util/bounded-map.js'
 import { errorMessage } from '../../util/error-message.js'
+import { findMessage } from '../run/thrown.js'
 import type { SharedJobs } from '../shared.js'
 
 /** An identical error is logged at most this often. */
@@ -34,9 +35,13 @@ function describe(error: unknown, depth = 0): string {
   try {
     const { stack, cause, errors } = Object(error) as Partial<AggregateError>
     const message = messageOf(error)
-    const own = typeof stack !== 'string' ? message : stack.includes(message) ? stack : `${message}\n${stack}`
+    const own = typeof stack !== 'string' ? message : findMessage(stack, message) >= 0 ? stack : `${message}\n${stack}`
     const causes = depth < MAX_DEPTH ? [cause ?? [], errors ?? []].flat().slice(0, MAX_CAUSES) : []
-    return [own, ...causes.map((each) => describe(each, depth + 1))].join('\nCaused by: ')
+    // Every further line is indented, so that a message cannot pass for another entry of the log.
+    return [
+      own.replace(/\r?\n */g, (start) => start.replace('\r', '').padEnd(3)),
+      ...causes.map((each) => describe(each, depth + 1)),
+    ].join('\nCaused by: ')
   } catch {
     return 'a value that cannot be printed'
   }

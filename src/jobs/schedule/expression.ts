@@ -1,7 +1,9 @@
 /** Reads a cron expression, and rewrites it in the form for which Croner computes the intended times. */
 import { Cron, CronPattern } from 'croner'
+import { displayText } from '../../util/display-text.js'
 import { formatExactDuration, readDuration } from '../../util/duration-syntax.js'
 import { errorMessage } from '../../util/error-message.js'
+import { quoteInput } from '../../util/redact.js'
 import { DAY_MS, MAX_RETAIN_MS } from '../slot-record.js'
 
 export const CRONER_OPTIONS = { mode: '5-or-6-parts', fixedTimeRule: 'no-wildcard' } as const
@@ -40,7 +42,7 @@ function fieldsOf(cron: string): string[] {
 /** @throws {RangeError} if the expression is invalid. */
 export function toCronerPattern(cron: string): string {
   const invalid = (reason: string) =>
-    new RangeError(`the cron expression ${JSON.stringify(cron)} is invalid: ${reason}`)
+    new RangeError(`the cron expression ${quoteInput(cron)} is invalid: ${displayText(reason)}`)
   const advice = adviceOnForeignForm(cron.toLowerCase())
   if (advice) throw invalid(advice)
   const given = fieldsOf(cron)
@@ -90,7 +92,7 @@ export function readInterval(given: string): { cron: string; everyMs: number } {
   if (everyMs > 0 && everyMs % 1_000 === 0 && everyMs <= MAX_INTERVAL_DAYS * DAY_MS)
     return { cron: parts ? given : `@every ${formatExactDuration(everyMs)}`, everyMs }
   throw new RangeError(
-    `the interval ${JSON.stringify(given)} is invalid: write a duration with the units s, m, h, d or w, ` +
+    `the interval ${quoteInput(given)} is invalid: write a duration with the units s, m, h, d or w, ` +
       `as in "@every 45m" or "@every 1h30m". It must be whole seconds, from 1 second to ${MAX_INTERVAL_DAYS} days`,
   )
 }

@@ -2,6 +2,7 @@
 
 import type { Holding, Key } from '../../store.js'
 import { markPermanent } from '../../util/permanent-error.js'
+import { quoteInput } from '../../util/redact.js'
 import { keyHash as hashKey } from '../shared/key-hash.js'
 import type { CasEntry, CasFilter, CasWrite } from './backend.js'
 
@@ -111,7 +112,7 @@ function parse({ value = '' }: CasEntry<unknown>): State {
     typeof stored?.v === 'number' && stored.v > FORMAT
       ? `has format ${stored.v}, which needs a newer release of holdfast`
       : 'is damaged or was not written by holdfast'
-  throw markPermanent(new Error(`an entry ${problem}: ${JSON.stringify(String(value).slice(0, 120))}`))
+  throw markPermanent(new Error(`an entry ${problem}: ${quoteInput(String(value))}`))
 }
 
 export function encode(key: Key, state: State, id: string, nowMs: number, marginMs: number): CasWrite {

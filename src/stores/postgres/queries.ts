@@ -7,6 +7,7 @@
  */
 
 import { StoreError } from '../../errors.js'
+import { quoteInput } from '../../util/redact.js'
 import { FenceTableLockedError } from '../sql-session/backend.js'
 import type { Expression, Statement } from '../sql-session/driver.js'
 import {
@@ -148,7 +149,7 @@ function endSharedSession(session: Executor): Error {
 
 const invalidResponseError = (location: string, reply: string): StoreError =>
   new StoreError(
-    `${location}: invalid response ${JSON.stringify(reply.slice(0, 60))}; check that the server is PostgreSQL`,
+    `${location}: invalid response ${quoteInput(reply)}; check that the server is PostgreSQL`,
     'unknown',
   )
 

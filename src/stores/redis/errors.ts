@@ -3,6 +3,7 @@
 import { StoreError } from '../../errors.js'
 import { errorMessage } from '../../util/error-message.js'
 import { forAudience } from '../../util/message-style.js'
+import { redactText } from '../../util/redact.js'
 import { markSilence, silenceOf } from '../../util/timeout-error.js'
 import { escapeGlob } from './keys.js'
 import { shardsObstacle } from './obstacles.js'
@@ -28,7 +29,7 @@ export function replyToList(reply: unknown): readonly unknown[] {
 
 /** Creates the error for a malformed reply. The command may or may not have been executed. */
 export function invalidResponseError(reply: unknown): StoreError {
-  const shown = typeof reply === 'string' ? JSON.stringify(reply.slice(0, 60)) : typeof reply
+  const shown = typeof reply === 'string' ? JSON.stringify(redactText(reply).slice(0, 60)) : typeof reply
   return new StoreError(
     `invalid response from the server (${shown}). Check that it is Redis and that no proxy alters replies`,
     'unknown',

@@ -36,7 +36,11 @@ export function describeCertificateError(error: unknown, settings = TLS_SETTINGS
   }
   if (/^certificate (has expired|is not yet valid)/.test(message))
     return `the server ${message}; renew it, or correct this host's clock`
-  if (!/self.signed certificate|unable to (get|verify) [a-z ]*certificate|^certificate signature failure/.test(message))
+  if (
+    !/self.signed certificate|unable to (get|verify) [a-z ]{0,40}certificate|^certificate signature failure/.test(
+      message,
+    )
+  )
     return describeRefusedCertificate(error)
   // Node.js may append advice of its own.
   if (howToTrust) return `the server certificate is not trusted (${message.split(';')[0]}); ${howToTrust}`

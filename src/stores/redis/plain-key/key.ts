@@ -5,6 +5,7 @@ import type { CallOptions, Key } from '../../../store.js'
 import { cancellationOf } from '../../../util/cancellation.js'
 import { errorMessage } from '../../../util/error-message.js'
 import { markPermanent } from '../../../util/permanent-error.js'
+import { quoteInput } from '../../../util/redact.js'
 import { describeValue } from '../../../util/validate.js'
 import type { Batcher } from '../batcher.js'
 import { serverErrorCode } from '../errors.js'
@@ -47,7 +48,7 @@ export function plainKeyName({ plainKey, prefix }: Settings, key: Key): string |
     if (typeof name !== 'string' || name === '' || !name.isWellFormed())
       throw new TypeError(`it must return a Redis key or undefined, but returned ${describeValue(name)}`)
     if (name.startsWith(prefix) && OWN_KEY.test(name.slice(prefix.length)))
-      throw new RangeError(`${JSON.stringify(name)} is one of the store's own keys; use a different prefix`)
+      throw new RangeError(`${quoteInput(name)} is one of the store's own keys; use a different prefix`)
     return name
   } catch (cause) {
     const message = `plainKey failed for ${JSON.stringify(key.name)}: ${errorMessage(cause)}`
