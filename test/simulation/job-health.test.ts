@@ -128,6 +128,12 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     ['withdraw'],
     cron('alerts/expiries', 'if (trigger.withdrawn)', 'if (false)'),
   ],
+  [
+    'withdrawn but listed',
+    'the status keeps every withdrawn trigger',
+    ['withdraw'],
+    history('current-status', '.filter(({ mayStillRun }) => mayStillRun)', '.slice()'),
+  ],
   ['no alert', 'only the runner reports', ['crash later'], cron('job', 'this.#alerts?.examine(record)', '{}')],
   ['needless alert', 'every replica reports', ['throw'], cron('alerts/reporter', '.flatMap(parse)', '.slice(0, 0)'), 3],
   ['stalled', 'a schedule waits for work that hangs', ['hang'], cron('index', 'if (lease.lost)', 'if (false)')],

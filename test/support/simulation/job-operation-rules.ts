@@ -67,7 +67,11 @@ export function* withdrawalRules({ triggers, triggered, calls, checks, losses },
     if (triggered.some(isOwn)) yield `withdrawn but run: the trigger of ${time(from)}`
     if (calls.some((call) => isOwn(call) && call.at > withdrawnAt))
       yield `withdrawn but reported: the trigger of ${time(from)}`
-    if (checks.some(({ at, job }) => at > withdrawnAt && [job?.runs ?? [], job?.triggers ?? []].flat().some(isOwn)))
+    const listed = checks.flatMap(({ at, job }) =>
+      at > withdrawnAt ? [job?.runs ?? [], job?.triggers ?? []].flat().filter(isOwn) : [],
+    )
+    // A replica that has not polled yet announces a start before it reads the mark, and one check can fall in between.
+    if (listed.length > 1 || listed.some(({ mayStillRun }) => mayStillRun !== 'starting'))
       yield `withdrawn but listed: the trigger of ${time(from)}`
   }
 }
