@@ -67,11 +67,11 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
       tcp_user_timeout: ms,
       tcp_keepalives_idle: Math.ceil(ms / 1_000),
       tcp_keepalives_interval: 1,
-      tcp_keepalives_count: 3,
     }
     const text = Object.entries(parameters).map(([name, value]) => `set_config('${name}', '${value}', false)`)
     if (label !== undefined) text.push(setName(`'${encodeName(label)}'`))
-    return { text: `${setup} select ${text.join(', ')}` }
+    // Pgpool-II may send a lone `select` to a standby, which would leave the primary with the previous timeout.
+    return { text: `${setup} set tcp_keepalives_count = 3; select ${text.join(', ')}` }
   },
 })
 

@@ -227,3 +227,23 @@ describe('a standby', () => {
     await pool.end()
   })
 })
+
+test('the idle timeout reaches the primary through a proxy that sends each lone select to a standby', async (t) => {
+  // Pgpool-II with write_function_list does not know that set_config() changes the session.
+  const isBalanced = (text: string) => /^\s*select set_config[^;]*$/.test(text)
+  const clients: pg.Client[] = []
+  class Routed extends pg.Client {
+    override query(...args: unknown[]): never {
+      const text = typeof args[0] === 'string' ? args[0] : (args[0] as pg.QueryConfig).text
+      const sent = isBalanced(text) ? [{ ...Object(args[0]), text: "select ''" }, ...args.slice(1)] : args
+      return Reflect.apply(super.query, this, sent) as never
+    }
+  }
+  const connect = () => clients[clients.push(new Routed(fixture.server.config)) - 1]
+  const leases = createLeases(postgresStore(connect, TRUST_RESTART))
+  t.after(() => leases.close())
+  await leases.inspect('routed')
+  await using _lease = await leases.acquire('routed', { ttlMs: 50_000 })
+  const { rows } = await clients[0].query('show idle_session_timeout')
+  assert.deepEqual(rows, [{ idle_session_timeout: '52s' }])
+})
