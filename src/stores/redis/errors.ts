@@ -120,7 +120,8 @@ export function describeDisconnect(error: unknown, hasReplied: boolean): string 
   if (hasReplied || !/^(?:read|write) E|closed/.test(message)) return message
   return (
     `connection closed before the first reply (${message}). ` +
-    'Check the port, the TLS settings, any client certificate, and the maxclients limit of the server'
+    'A proxy that accepts only some commands, such as twemproxy, does this; connect to Redis directly. ' +
+    'Otherwise check the port, the TLS settings, any client certificate, and the maxclients limit of the server'
   )
 }
 

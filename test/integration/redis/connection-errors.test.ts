@@ -122,7 +122,8 @@ describe('authentication failures', async () => {
 })
 
 const HTTP = 'HTTP/1.1 400 Bad Request\r\nContent-Length: 15\r\nConnection: close\r\n\r\n400 Bad Request'
-const CLOSED_EARLY = /could not acquire "k": connection closed before the first reply \(.+\).*TLS.*maxclients/
+const CLOSED_EARLY =
+  /could not acquire "k": connection closed before the first reply \(.+\).*twemproxy.*TLS.*maxclients/
 const NOT_REDIS =
   /could not acquire "k": (invalid response: .*not a Redis server|connection closed before the first reply)/
 const NO_RESPONSE = /could not acquire "k": timed out: (no response|could not connect and authenticate) within 2000? ms/
