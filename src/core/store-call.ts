@@ -1,7 +1,9 @@
 /** Store calls other than acquiring, renewing and releasing. */
-import { StoreUnsafeError } from '../errors.js'
+
+import { LeaseError, StoreUnsafeError } from '../errors.js'
 import { sleep } from '../runtime/environment.js'
 import { CallContext } from '../util/cancellation.js'
+import { isDamagedRecord } from '../util/damaged-record.js'
 import type { Dispatcher, StoreRequest } from './dispatcher.js'
 import { unavailableError } from './messages.js'
 import { slowStartAdvice } from './wake-up.js'
@@ -21,7 +23,7 @@ export interface StoreCall<T> {
 
 /**
  * Calls the store and resolves with its response. A response that arrives after the timeout is ignored.
- * @throws StoreUnavailableError or StoreUnsafeError.
+ * @throws StoreUnavailableError, StoreUnsafeError or `ERR_LEASE_BAD_RECORD`.
  */
 export async function callStore<T>(dispatcher: Dispatcher, call: StoreCall<T>): Promise<T> {
   for (let retries = call.retries ?? 0; ; retries--) {
@@ -29,6 +31,10 @@ export async function callStore<T>(dispatcher: Dispatcher, call: StoreCall<T>): 
       return await callOnce(dispatcher, call)
     } catch (error) {
       if (error instanceof StoreUnsafeError) throw error
+      if (isDamagedRecord(error)) {
+        const { message } = unavailableError(dispatcher.store, call.action, error)
+        throw new LeaseError('ERR_LEASE_BAD_RECORD', message, { cause: error })
+      }
       if (retries > 0) await sleep(dispatcher.clock, RETRY_DELAY_MS, { keepAlive: true })
       if (retries > 0 && call.mayRetry?.() !== false) continue
       throw unavailableError(dispatcher.store, call.action, error, slowStartAdvice(dispatcher, error, false))

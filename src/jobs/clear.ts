@@ -73,7 +73,7 @@ export async function clearHistory(
 /** Of a quorum's values, the longest knows of the most alerts. One that it lacks could only be reported again. */
 const shortenAlerts = (jobs: Jobs, key: string, retainMs: number): Promise<boolean> =>
   shorten(jobs, alertRecord(key), (values) => ({
-    value: values.toSorted((a, b) => b.length - a.length)[0] ?? '{}',
+    value: values.toSorted((a, b) => b.length - a.length)[0] ?? '{"alerts":1,"reported":[]}',
     retainMs,
   }))
 

@@ -8,7 +8,7 @@ import { ITEMS_PER_TURN, Steps } from '../util/steps.js'
 import * as check from '../util/validate.js'
 import { type Archive, NO_ARCHIVE } from './archive/format.js'
 import { currentStatus } from './history/current-status.js'
-import { HISTORY_SUFFIX, historyFilter, ownerOf, tryParse } from './history/format.js'
+import { HISTORY_SUFFIX, historyFilter, isStandIn, ownerOf, tryParse } from './history/format.js'
 import { HistoryRecord } from './history/record.js'
 import { type JobStatus, unreadableStatus } from './history/status.js'
 import type { Jobs } from './jobs.js'
@@ -52,7 +52,14 @@ const archiveFor = (jobs: Jobs, key: string, level: DetailLevel): Promise<Archiv
 export async function readReplicas(jobs: Jobs): Promise<Replica[]> {
   jobs.host.assertOpen()
   jobs.assertSupported('replicas()')
-  return listReplicas(await jobs.sideRecords.forCaller(readReplicaList(jobs.sideRecords, jobs.clock.wall())))
+  const list = await jobs.sideRecords.forCaller(readReplicaList(jobs.sideRecords, jobs.clock.wall()))
+  if (list.damage)
+    jobs.host.settings.warn(
+      'HOLDFAST_HISTORY',
+      `The list of replicas may be incomplete: ${list.damage.message}`,
+      'list',
+    )
+  return listReplicas(list)
 }
 
 /** Makes no further request once `signal` has aborted. */
@@ -83,7 +90,9 @@ async function statusWith(
   const status = await currentStatus(jobs, record, slots, control, signal, readable)
   if (!status || !list) return status
   const replicas = record.schedules.length > 0 && replicasOf(list instanceof Error ? [] : list, record)
-  const error = [archive, replicas && list].find((each) => each instanceof Error)
+  // A damaged record may stay for years, so it is reported only where it could change the answer.
+  const listError = list instanceof Error ? list : replicas && replicas.state !== 'present' && list.damage
+  const error = [archive, replicas && listError].find((each) => each instanceof Error)
   return { ...status, ...(replicas && { replicas }), ...(error && { detailsError: error.message }) }
 }
 
@@ -118,7 +127,8 @@ export async function* statusesOf(
   const replicaList = keys.length > 0 ? replicaListFor(jobs, level) : undefined
   await replicaList
   const recordsOf = async (key: string): Promise<[HistoryRecord, SlotRecord]> => {
-    const record = new HistoryRecord(key, byKey.get(key) ?? [])
+    const values = byKey.get(key) ?? []
+    const record = values.some(isStandIn) ? await jobs.peek(key) : new HistoryRecord(key, values)
     return [record, record.isEmpty ? new SlotRecord(key, []) : await jobs.peekSlots(key)]
   }
   const archiveOf = (key: string) =>

@@ -2,6 +2,7 @@
 
 import { LeaseError } from '../errors.js'
 import { hashedKey, MAX_PREFIX_BYTES } from '../util/derived-keys.js'
+import { hasLaterVersion } from './shapes.js'
 
 export interface SideRecord {
   /** Its key in the store. */
@@ -35,14 +36,13 @@ export function latestValue<T extends { readonly order: number }>(
   { kind, isValid, skipsDamaged }: Format<T>,
 ): T | undefined {
   const parse = (value: string): T[] => {
-    let isNewer = false
     try {
       const { [kind]: version, ...stored } = JSON.parse(value)
-      isNewer = version > 1
       if (version === 1 && Number.isSafeInteger(stored.order) && isValid(stored)) return [stored]
     } catch {
       // The value is not JSON or has the wrong shape.
     }
+    const isNewer = hasLaterVersion(value, kind)
     if (skipsDamaged && !isNewer) return []
     const cause = isNewer ? 'a newer version of holdfast wrote the record' : 'the record is damaged'
     throw new LeaseError('ERR_LEASE_BAD_RECORD', `cannot read ${title}: ${cause}`)

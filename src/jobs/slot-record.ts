@@ -1,6 +1,19 @@
 /** The record in which `once()` remembers slots. See `docs/internals/formats.md`. */
+
 import { createHash } from 'node:crypto'
 import { LeaseError } from '../errors.js'
+import {
+  type Check,
+  hasLaterVersion,
+  isInteger,
+  isNumber,
+  isText,
+  listOf,
+  nullable,
+  objectOf,
+  optional,
+  tupleOf,
+} from './shapes.js'
 
 /** A name, or a time in milliseconds since the Unix epoch. */
 export type Slot = string | number
@@ -52,7 +65,7 @@ export class SlotRecord {
     this.#key = key
     for (const value of values) {
       const { floor, times, names, retainMs = 0, promised = [], intent } = parse(key, value)
-      if (Array.isArray(intent)) this.#intents.push(intent)
+      if (intent) this.#intents.push(intent)
       for (const each of promised) this.#starts.set(each[0], each)
       this.retainMs = Math.max(this.retainMs, retainMs)
       if (floor !== null) this.#floor = Math.max(this.#floor, floor)
@@ -164,21 +177,30 @@ const idOf = (slot: Slot): Slot => (typeof slot === 'string' ? digest(slot) : sl
 
 /** Treating an unreadable record as empty could repeat a slot, so it is an error. */
 function parse(key: string, value: string): StoredRecord {
-  let cause = 'it is damaged; delete it from the store or use another key'
   try {
     const stored = JSON.parse(value) as StoredRecord
-    if (stored.v > VERSION) cause = 'a newer version of holdfast wrote it; upgrade this process'
-    else if (isValid(stored)) return stored
+    if (isValid(stored)) return stored
   } catch {
-    // The value is not JSON or has the wrong shape.
+    // The value is not JSON.
   }
+  const cause = hasLaterVersion(value, 'v')
+    ? 'a newer version of holdfast wrote it; upgrade this process'
+    : 'it is damaged; delete it from the store or use another key'
   throw new LeaseError('ERR_LEASE_BAD_RECORD', `cannot read the record of slots for ${JSON.stringify(key)}: ${cause}`)
 }
 
-const isValid = ({ v, floor, times, names, retainMs = 0, promised = [] }: StoredRecord): boolean =>
-  promised.every(([, fence, at = 0]) => typeof fence === 'string' && Number.isSafeInteger(at)) &&
-  v === VERSION &&
-  Number.isFinite(retainMs) &&
-  (floor === null || Number.isSafeInteger(floor)) &&
-  times.every(Number.isSafeInteger) &&
-  names.every(([name, order]) => typeof name === 'string' && Number.isSafeInteger(order))
+const isDigest: Check = (value) => isText(value) && /^[\w-]{22}$/.test(value as string)
+
+const isValid = objectOf(
+  {
+    v: (version) => version === VERSION,
+    floor: nullable(isInteger),
+    times: listOf(isInteger),
+    names: listOf(tupleOf(isDigest, isInteger)),
+  },
+  {
+    retainMs: isNumber,
+    promised: listOf(tupleOf((id) => isDigest(id) || isInteger(id), isText, optional(isInteger))),
+    intent: tupleOf(isText, isText),
+  },
+)

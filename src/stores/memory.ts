@@ -27,7 +27,7 @@ import * as check from '../util/validate.js'
 import { keyId } from './shared/key-id.js'
 import { closedError } from './shared/outcomes.js'
 import { keysToRead, type OutcomeWithRecords, serveReadsFromGrants } from './shared/read-ahead.js'
-import { matchesName } from './shared/record-listing.js'
+import { listedValues, matchesName } from './shared/record-listing.js'
 
 export interface MemoryOptions {
   /** Provides the clock that expires leases. Default: the system environment. */
@@ -206,7 +206,7 @@ class LeaseTable {
     const values: string[] = []
     await new Steps(call, this.#clock).forEach(this.#records.values(), ({ key, value, expiresAt }) => {
       const isMatch = key.namespace === filter.namespace && matchesName(key.name, filter)
-      if (isMatch && value.startsWith(filter.valuePrefix) && expiresAt > this.#clock.now()) values.push(value)
+      if (isMatch && expiresAt > this.#clock.now()) values.push(...listedValues(key.name, [value], filter))
     })
     return values
   }

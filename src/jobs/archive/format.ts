@@ -1,7 +1,9 @@
 /** The record that keeps what leaves a job's history. See `docs/internals/formats.md`. */
+
 import { redactText } from '../../util/redact.js'
-import { MAX_VALUE_LENGTH, OUTCOMES, type StoredRun } from '../history/format.js'
+import { isRun, MAX_VALUE_LENGTH, OUTCOMES, type StoredRun } from '../history/format.js'
 import type { HistoryRecord } from '../history/record.js'
+import { type Check, isInteger, isNumber, isText, isTime, listOf, nullable, objectOf, tupleOf } from '../shapes.js'
 import { latestValue, type SideRecord, sideRecord, stringify } from '../side-record.js'
 
 export const MAX_RECENT_RUNS = 100
@@ -31,13 +33,15 @@ export const NO_ARCHIVE: Archive = { order: 0, runs: [] }
 
 export const archiveRecord = (key: string): SideRecord => sideRecord(key, '#holdfast-archive', 'earlier runs')
 
-const isValid = ({ runs, failure, message }: Archive): boolean =>
-  runs.every((run) => run.length === 4 && !!OUTCOMES[run[1]] && run.every((each) => Number.isFinite(each ?? 0))) &&
-  (!failure || (Number.isFinite(failure.order) && OUTCOMES.includes(failure.outcome))) &&
-  (!message || (typeof message.text === 'string' && typeof (message.stack ?? '') === 'string'))
+const isOutcome: Check = (index) => isInteger(index) && (index as number) in OUTCOMES
+
+const isValid = objectOf(
+  { runs: listOf(tupleOf(isNumber, isOutcome, nullable(isNumber), nullable(isNumber))) },
+  { failure: isRun, message: objectOf({ text: isText }, { stack: isText, fence: isText, startedAt: isTime }) },
+)
 
 export const parseArchive = (key: string, values: readonly string[], skipsDamaged = false): Archive =>
-  latestValue(archiveRecord(key), values, { kind: 'archive', isValid, skipsDamaged }) ?? NO_ARCHIVE
+  latestValue<Archive>(archiveRecord(key), values, { kind: 'archive', isValid, skipsDamaged }) ?? NO_ARCHIVE
 
 /** Drops old runs until the value fits. */
 export function encodeArchive(archive: Archive): string {

@@ -1,5 +1,7 @@
 /** The record that holds a job's pauses and triggers. See `docs/internals/formats.md`. */
+
 import { LeaseError } from '../../errors.js'
+import { hasLaterVersion, isText, isTime, listOf, objectOf } from '../shapes.js'
 import { type SideRecord, sideRecord, stringify } from '../side-record.js'
 
 const VERSION = 1
@@ -106,31 +108,33 @@ export function stopOf(
 
 export const encodeControl = (control: Control): string => stringify({ control: VERSION, ...control })
 
-export const isFromNewerVersion = (value: string): boolean => Number(/^\{"control":(\d+)/.exec(value)?.[1]) > VERSION
+export const isFromNewerVersion = (value: string): boolean => hasLaterVersion(value, 'control')
 
 /** Returns `null` if the value is damaged or has another version. */
 export function tryParse(value: string): Control | null {
   try {
-    const { control, order, pauses, triggers, stop } = JSON.parse(value) as Control & { readonly control: number }
-    const areTimes = (...times: number[]) => times.every((time) => Math.abs(time) <= 8.64e15 && Number.isInteger(time))
-    const isValid =
-      control === VERSION &&
-      areTimes(order) &&
-      (!stop || (areTimes(stop.at, stop.startedAt) && areText(stop.by, stop.fence))) &&
-      pauses.every(
-        ({ id, by, from, until = 0, resumedAt = 0 }) => areTimes(from, until, resumedAt) && areText(id, by),
-      ) &&
-      triggers.every(
-        ({ id, by, plannedAt, expiresAt, withdrawn = 0 }) =>
-          areTimes(plannedAt, expiresAt, withdrawn) && areText(id, by),
-      )
+    const stored = JSON.parse(value) as Control & { readonly control: number }
+    const { control, order, pauses, triggers, stop } = stored
+    // A reader would prefer `NO_CONTROL` to a value with a lower order.
+    const isValid = control === VERSION && hasShape(stored) && (order > 0 || pauses.length + triggers.length === 0)
     return isValid ? { order, pauses, triggers, ...(stop && { stop }) } : null
   } catch {
     return null
   }
 }
 
-const areText = (...values: unknown[]): boolean => values.every((value) => typeof value === 'string')
+const isPause = objectOf(
+  { id: isText, by: isText, from: isTime },
+  { reason: isText, until: isTime, repeatedAt: isTime, resumedAt: isTime },
+)
+const isTrigger = objectOf(
+  { id: isText, by: isText, plannedAt: isTime, expiresAt: isTime },
+  { at: isTime, withdrawn: isTime },
+)
+const hasShape = objectOf(
+  { order: isTime, pauses: listOf(isPause), triggers: listOf(isTrigger) },
+  { stop: objectOf({ by: isText, fence: isText, at: isTime, startedAt: isTime }, { plannedAt: isTime }) },
+)
 
 /** A quorum has a value for each member, of which the latest counts. */
 export function parseControl(key: string, values: readonly string[]): Control {

@@ -2,10 +2,22 @@
 
 import { LeaseError } from '../../errors.js'
 import type { Holding, RecordFilter } from '../../store.js'
+import type { StandInFilter } from '../../util/damaged-record.js'
 import { HASHED_PREFIX } from '../../util/derived-keys.js'
 import { forAudience } from '../../util/message-style.js'
 import { HISTORY_SUFFIX } from '../../util/reserved-names.js'
 import type { StoredTrigger } from '../control/format.js'
+import {
+  type Check,
+  hasLaterVersion,
+  isNumber,
+  isText,
+  isTime,
+  listOf,
+  nullable,
+  objectOf,
+  tupleOf,
+} from '../shapes.js'
 import { type SideRecord, sideRecord } from '../side-record.js'
 import { digest, type Slot } from '../slot-record.js'
 
@@ -126,11 +138,17 @@ export const isHistoryLease = ({ key, label }: Holding): boolean =>
 /** How the value begins in every version. */
 export const VALUE_PREFIX = '{"history":'
 
+const STAND_IN = `${VALUE_PREFIX}0,"key":"*"}`
+
+/** Returns whether a listing has given this in place of a value that is too damaged to show its key. */
+export const isStandIn = (value: string): boolean => value.startsWith(STAND_IN.slice(0, -'*"}'.length))
+
 /** Selects the histories of the jobs whose keys start with `prefix`. The name of a long key's record is a hash. */
-export const historyFilter = (namespace: string, prefix: string): RecordFilter => ({
+export const historyFilter = (namespace: string, prefix: string): RecordFilter & StandInFilter => ({
   namespace,
   nameIncludes: HISTORY_SUFFIX,
   valuePrefix: VALUE_PREFIX,
+  standIn: STAND_IN,
   ...(prefix !== '' && {
     namePrefixes: [prefix, HASHED_PREFIX],
     valueField: { marker: '"key":"', prefix: encodeURIComponent(prefix) },
@@ -162,7 +180,7 @@ export const slotId = (run: Pick<StoredRun, 'slot' | 'digest'>): Slot =>
 
 const CLEAR = { library: 'clearHistory()', cli: 'holdfast history --clear' }
 
-export const isFromNewerVersion = (value: string): boolean => Number(/^\{"history":(\d+)/.exec(value)?.[1]) > VERSION
+export const isFromNewerVersion = (value: string): boolean => hasLaterVersion(value, 'history')
 
 /** Returns `null` if the value is damaged or has another version. */
 export function tryParse(value: string): StoredHistory | null {
@@ -184,18 +202,59 @@ export function parse(key: string, value: string): StoredHistory {
   throw new LeaseError('ERR_LEASE_BAD_RECORD', `cannot read the history of ${JSON.stringify(key)}: ${cause}`)
 }
 
-const areNumbers = (...values: unknown[]): boolean => values.every(Number.isFinite)
+const isPair = tupleOf(isNumber, isNumber)
+const isOrder: Check = (order) => isTime(order) && (order as number) > 0
 
-const isValid = ({ history, key, retainMs, cleared, floor, success, plan, ...lists }: StoredHistory): boolean =>
-  history === VERSION &&
-  decodeURIComponent(key.toString()) !== '' &&
-  areNumbers(retainMs, cleared, floor) &&
-  (!success || areNumbers(success.order, success.at)) &&
-  (!plan || areNumbers(plan.order, plan.everyMs ?? 0, plan.overdueAfterMs ?? 0, plan.since ?? 0)) &&
-  lists.schedules.every((each) => areNumbers(each.order, each.since, each.next, each.due, each.laterDue)) &&
-  lists.schedules.every(({ confirmed }) => !confirmed || areNumbers(confirmed.at, confirmed.since, confirmed.by)) &&
-  lists.attempts.every(([plannedAt, count]) => areNumbers(plannedAt, count)) &&
-  lists.runs.every(
-    ({ order, attempt, slot, outcome }) =>
-      areNumbers(order, attempt, typeof slot === 'string' ? 0 : slot) && OUTCOMES.includes(outcome),
-  )
+export const isRun = objectOf(
+  {
+    order: isOrder,
+    attempt: isNumber,
+    slot: (slot) => isText(slot) || isNumber(slot),
+    outcome: (outcome) => OUTCOMES.includes(outcome as StoredRun['outcome']),
+  },
+  {
+    ...{ digest: isText, label: isText, fence: isText, stoppedBy: isText, error: isText, holder: isText },
+    ...{ revised: isTime, startedAt: isTime, endedAt: isTime, aliveAt: isTime },
+    ...{ count: isNumber, first: isNumber, previous: isNumber },
+    retry: tupleOf(isNumber, nullable(isNumber)),
+    trigger: objectOf({ id: isText, by: isText, plannedAt: isTime }),
+  },
+)
+
+const isConfirmation = objectOf(
+  { at: isTime, since: isTime, by: isNumber },
+  { idlePollMs: isNumber, jitterMs: isNumber, queued: isPair, givenUp: isNumber },
+)
+
+/** A schedule that has no further time stores a `next` that is beyond any date. */
+const isRegistration = objectOf(
+  {
+    order: isOrder,
+    cron: isText,
+    timeZone: isText,
+    since: isNumber,
+    next: isNumber,
+    due: isNumber,
+    laterDue: isNumber,
+  },
+  { through: isNumber, confirmed: isConfirmation },
+)
+
+const hasShape = objectOf(
+  {
+    ...{ namespace: isText, key: isText, retainMs: isNumber, cleared: isTime, floor: isNumber },
+    ...{ schedules: listOf(isRegistration), attempts: listOf(isPair), runs: listOf(isRun) },
+  },
+  {
+    archived: isTime,
+    success: objectOf({ order: isOrder, at: isTime }),
+    plan: objectOf({ order: isOrder }, { everyMs: isTime, timeZone: isText, overdueAfterMs: isTime, since: isTime }),
+  },
+)
+
+/** Writers leave out what was cleared, so such an entry means that one of the two numbers is wrong. */
+const isValid = (stored: StoredHistory): boolean =>
+  hasShape(stored) &&
+  stored.history === VERSION &&
+  decodeURIComponent(stored.key) !== '' &&
+  [...stored.runs, ...stored.schedules].every(({ order }) => order > stored.cleared)

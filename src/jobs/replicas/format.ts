@@ -2,7 +2,9 @@
  * The records in which replicas report. They are numbered and reused, so that their number is bounded, readers need no
  * listing, and replicas do not wait for each other. See `docs/internals/formats.md`.
  */
+
 import { createHash } from 'node:crypto'
+import { isInteger, isText, isTime, objectOf } from '../shapes.js'
 import { latestValue, type SideRecord } from '../side-record.js'
 
 /** A replica tries one place in each block until it finds a free one. The block of size N has places N to 2N - 1. */
@@ -33,14 +35,15 @@ export const replicaRecord = (place: number): SideRecord => ({
   title: 'the record of a replica',
 })
 
-const isValid = ({ id, label, version, keys, state, startedAt, at, until, jobCount }: StoredReplica): boolean =>
-  [id, label, version, keys].every((text) => typeof text === 'string') &&
-  [startedAt, at, until, jobCount].every(Number.isSafeInteger) &&
-  ['alive', 'asleep', 'stopped'].includes(state)
+const isValid = objectOf({
+  ...{ id: isText, label: isText, version: isText, keys: isText },
+  ...{ startedAt: isTime, at: isTime, until: isInteger, jobCount: isInteger },
+  state: (state) => ['alive', 'asleep', 'stopped'].includes(state as string),
+})
 
-/** A damaged record counts as empty, because a live replica soon replaces it. */
+/** Returns nothing for a damaged record, so that a replica can replace it. */
 export const parseReplica = (place: number, values: readonly string[]): StoredReplica | undefined =>
-  latestValue(replicaRecord(place), values, { kind: 'replica', isValid, skipsDamaged: true })
+  latestValue<StoredReplica>(replicaRecord(place), values, { kind: 'replica', isValid, skipsDamaged: true })
 
 export function hashesOf(key: string): number[] {
   const digest = createHash('sha512').update(key).digest()

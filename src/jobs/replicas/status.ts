@@ -1,4 +1,5 @@
 /** Reads the replicas of a namespace, and finds those of a job. */
+import type { LeaseError } from '../../errors.js'
 import { confirmationOf } from '../history/deadline.js'
 import type { Confirmation } from '../history/format.js'
 import type { HistoryRecord } from '../history/record.js'
@@ -35,7 +36,10 @@ export type ReplicaList = readonly {
   readonly until: number
   readonly filter: Uint8Array
   readonly withdraws: boolean
-}[]
+}[] & {
+  /** Set if a record is damaged, so that the list may lack a replica. */
+  readonly damage?: Error | undefined
+}
 
 /** The smallest blocks are read even if they are empty, in case the store has lost some records. */
 const MIN_BLOCK_READ = 8
@@ -47,7 +51,17 @@ const FIRST_REPORT_MS = 5_000
 export const isPresent = ({ state }: Replica): boolean => state === 'alive' || state === 'asleep'
 
 export async function readReplicaList(sideRecords: SideRecords, wallMs: number): Promise<ReplicaList> {
-  const read = async (place: number) => parseReplica(place, await sideRecords.peek(replicaRecord(place))) ?? []
+  let damage: Error | undefined
+  const read = async (place: number) => {
+    const values = await sideRecords.peek(replicaRecord(place)).catch((error: LeaseError) => {
+      if (error.code !== 'ERR_LEASE_BAD_RECORD') throw error
+      damage = error
+      return ['']
+    })
+    const stored = parseReplica(place, values)
+    if (!stored && values.length > 0) damage ??= new Error(`the record ${replicaRecord(place).name} is damaged`)
+    return stored ?? []
+  }
   const found: StoredReplica[] = []
   for (const size of BLOCK_SIZES) {
     const block = (await Promise.all(Array.from({ length: size }, (_, index) => read(size + index)))).flat()
@@ -56,13 +70,14 @@ export async function readReplicaList(sideRecords: SideRecords, wallMs: number):
   }
   // A replica that has moved can have two records.
   const latest = new Map(found.sort((a, b) => a.order - b.order).map((each) => [each.id, each]))
-  return [...latest.values()].map((stored) => {
+  const list: ReplicaList = [...latest.values()].map((stored) => {
     const { id, label, version, until, jobCount } = stored
     const state = stored.state !== 'stopped' && wallMs > until ? 'silent' : stored.state
     const times = { startedAt: new Date(stored.startedAt), lastContactAt: new Date(stored.at) }
     const filter = Buffer.from(stored.keys, 'base64')
     return { replica: { id, label, version, state, ...times, jobCount }, until, filter, withdraws: !!stored.withdraws }
   })
+  return Object.assign(list, { damage })
 }
 
 /** Puts those that are present first, and leaves out those that had been gone for a day when another last reported. */
@@ -81,6 +96,7 @@ export function replicasOf(all: ReplicaList, { key, schedules, runs }: HistoryRe
   const since = Math.min(...list.map(({ startedAt }) => +startedAt))
   const until = Math.max(...own.map((each) => each.until)) + SKEW_MS
   const mayHaveOthers =
+    all.damage !== undefined ||
     schedules.some(({ confirmed }) => !confirmed || confirmed.at > until) ||
     runs.some(({ startedAt = 0, stoppable }) => !stoppable && startedAt > since) ||
     all.some(({ replica, filter }) => filter.length === 0 && isPresent(replica))

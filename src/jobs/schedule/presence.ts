@@ -5,6 +5,7 @@
 
 import { FailureStreak, isStoreFailure } from '../../core/failure-streak.js'
 import { MAX_MS } from '../../core/options.js'
+import type { LeaseError } from '../../errors.js'
 import type { Cancellation } from '../../store.js'
 import { PACKAGE_VERSION } from '../../util/package-version.js'
 import { within } from '../../util/within.js'
@@ -144,7 +145,13 @@ export class Presence {
   async #writeIf(place: number, report: Report, isFree: (other?: StoredReplica) => boolean): Promise<boolean> {
     const { companions, host } = this.#jobs
     // In an outage a read fails at once, whereas an acquisition would keep trying and delay a shutdown.
-    await companions.peek(replicaRecord(place))
+    try {
+      await companions.peek(replicaRecord(place))
+    } catch (error) {
+      // The store does not overwrite another program's data.
+      if ((error as LeaseError).code === 'ERR_LEASE_BAD_RECORD') return false
+      throw error
+    }
     const locked = await companions.acquire(replicaRecord(place), host.options.resolve('try').options)
     try {
       const stored = parseReplica(place, await locked.read())

@@ -1,6 +1,7 @@
 /** The stored value, as described in `docs/internals/stores/cas.md`. Times are on the server's clock. */
 
 import type { Holding, Key } from '../../store.js'
+import { markDamaged } from '../../util/damaged-record.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { quoteInput } from '../../util/redact.js'
 import { keyHash as hashKey } from '../shared/key-hash.js'
@@ -112,7 +113,7 @@ function parse({ value = '' }: CasEntry<unknown>): State {
     typeof stored?.v === 'number' && stored.v > FORMAT
       ? `has format ${stored.v}, which needs a newer release of holdfast`
       : 'is damaged or was not written by holdfast'
-  throw markPermanent(new Error(`an entry ${problem}: ${quoteInput(String(value))}`))
+  throw markDamaged(markPermanent(new Error(`an entry ${problem}: ${quoteInput(String(value))}`)))
 }
 
 export function encode(key: Key, state: State, id: string, nowMs: number, marginMs: number): CasWrite {

@@ -10,6 +10,7 @@ import type {
   Holding,
   Key,
   LossReason,
+  RecordFilter,
   ReleaseOptions,
   ReleaseOutcome,
   RenewOutcome,
@@ -21,6 +22,7 @@ import type {
 import { deferred } from '../../util/async.js'
 import { BoundedMap } from '../../util/bounded-map.js'
 import { unlessAborted } from '../../util/cancellation.js'
+import { isDamagedRecord, markDamaged, type StandInFilter } from '../../util/damaged-record.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { Steps } from '../../util/steps.js'
 import { sha256 } from '../shared/key-hash.js'
@@ -28,7 +30,7 @@ import { keyId } from '../shared/key-id.js'
 import { EXPIRING_TRAITS } from '../shared/options.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
 import { serveReadsFromGrants } from '../shared/read-ahead.js'
-import { matchesName } from '../shared/record-listing.js'
+import { listedValues, matchesName } from '../shared/record-listing.js'
 import type { CasBackend } from './backend.js'
 import { type Decide, Entries } from './entries.js'
 import { filterFor, micros, type Snapshot, type State, type StoredLease, toHolding } from './entry.js'
@@ -289,12 +291,14 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
         }
       yield* await new Steps(call, environment.clock).sort(holdings, ({ key }) => key)
     },
-    async *listRecords(filter, call) {
-      const { namespace, namePrefixes = [''], valuePrefix } = filter
-      const text = `"record":{"value":${JSON.stringify(valuePrefix).slice(0, -1)}`
+    async *listRecords(filter: RecordFilter & StandInFilter, call) {
+      const { namespace, namePrefixes = [''], nameIncludes, valuePrefix, standIn } = filter
+      const text = standIn
+        ? JSON.stringify(nameIncludes).slice(1)
+        : `"record":{"value":${JSON.stringify(valuePrefix).slice(0, -1)}`
       for await (const page of entries.pages(namespace, call, filterFor(namespace, namePrefixes, text)))
         for (const [{ name }, { state }] of page)
-          if (matchesName(name, filter) && state.record?.value.startsWith(valuePrefix)) yield state.record.value
+          if (matchesName(name, filter)) yield* listedValues(name, valuesOf(state), filter)
     },
   }
   const valuesOf = ({ record }: State) => (record ? [record.value] : [])
@@ -317,7 +321,11 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
       return toHolding(key, snapshot, marginMs)
     },
     ...(backend.list && listing),
-    peekRecord: async (key, call) => valuesOf((await entries.read(key, call)).state),
+    peekRecord: (key, call) =>
+      entries.read(key, call).then(
+        ({ state }) => valuesOf(state),
+        (error) => Promise.reject(isDamagedRecord(error?.cause) ? markDamaged(error) : error),
+      ),
     async readRecord(held, call) {
       const { state } = await entries.read(held.key, call)
       return lossOf(state, held.fence, held.owner) ?? { kind: 'read', values: valuesOf(state) }

@@ -2,6 +2,7 @@
 
 import { StoreError, StoreUnsafeError } from '../../errors.js'
 import type { AcquireOutcome } from '../../store.js'
+import { isDamagedRecord, markDamaged } from '../../util/damaged-record.js'
 import { errorMessage, stripLocation } from '../../util/error-message.js'
 import { isPermanent, markPermanent } from '../../util/permanent-error.js'
 import { shortFormOf, shortMessage, withShortForm } from '../../util/short-form.js'
@@ -255,6 +256,8 @@ export function noMajorityError(
   if (unsafe.filter(isPermanent).length > spare)
     return markPermanent(withShortForm(new StoreUnsafeError(message), short))
   if (unsafe.length > spare) return withShortForm(new StoreUnsafeError(message), short)
+  if (reports.filter(([, result]) => isDamagedRecord(result)).length > spare)
+    return markDamaged(new StoreError(message, effect ?? 'unknown', { errors }))
   const isIndeterminate = reports.some(([, result]) => result instanceof Error && mayHaveTakenEffect(result))
   return withShortForm(new StoreError(message, effect ?? (isIndeterminate ? 'unknown' : 'none'), { errors }), short)
 }

@@ -1,7 +1,9 @@
 /** Lists leases and records, on one server or on a Cluster. */
+
 import type { CallOptions, Holding, Key, RecordFilter } from '../../store.js'
+import type { StandInFilter } from '../../util/damaged-record.js'
 import { Steps } from '../../util/steps.js'
-import { MAX_RECORD_READS, matchesName, readEach } from '../shared/record-listing.js'
+import { MAX_RECORD_READS, matchesName, readEach, readMatching } from '../shared/record-listing.js'
 import { replyToList, replyToText } from './errors.js'
 import type { KeySearch } from './keys.js'
 import { ForeignDataError } from './protocol.js'
@@ -48,11 +50,11 @@ export async function* readHoldings(
 }
 
 /**
- * Yields the values that match the filter, skipping keys that contain other data. `peekAll` reads a page in one
- * request, or resolves with nothing if the server refuses that.
+ * Yields the values that match the filter. `peekAll` reads a page in one request, or resolves with nothing if the
+ * server refuses that or a key contains other data.
  */
 export async function* readRecords(
-  filter: RecordFilter,
+  filter: RecordFilter & StandInFilter,
   call: CallOptions,
   findNames: FindNames,
   peek: (key: Key) => Promise<readonly string[]>,
@@ -62,13 +64,14 @@ export async function* readRecords(
   // A pattern has no alternatives, and a scan for each prefix would take that many times as long.
   const search = { kind: 'record', namespace: filter.namespace, text: filter.nameIncludes } as const
   await findNames(search, (name) => matchesName(name, filter) && names.add(name))
-  const keys = Array.from(names, (name) => ({ namespace: filter.namespace, name }))
-  const peekEach = async (page: readonly Key[]) =>
-    (await Promise.all(page.map((key) => peek(key).catch(skipForeignData)))).flatMap((values) => values ?? [])
-  for (let at = 0; at < keys.length; at += MAX_RECORD_READS) {
-    const page = keys.slice(at, at + MAX_RECORD_READS)
-    const values = (await peekAll?.(page)) ?? (await peekEach(page))
+  const all = [...names]
+  for (let at = 0; at < all.length; at += MAX_RECORD_READS) {
+    const page = all.slice(at, at + MAX_RECORD_READS)
+    const values = await peekAll?.(page.map((name) => ({ namespace: filter.namespace, name })))
     call.reportProgress?.()
-    yield* values.filter((value) => value.startsWith(filter.valuePrefix))
+    const matching = values?.filter((value) => value.startsWith(filter.valuePrefix))
+    // Only separate reads show which name a damaged value has.
+    if (matching && (!filter.standIn || matching.length === values?.length)) yield* matching
+    else yield* readMatching(page, filter, call, peek)
   }
 }

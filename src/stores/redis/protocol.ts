@@ -1,4 +1,5 @@
 /** Encodes the arguments of the scripts in `lua/` and decodes their replies. */
+
 import { StoreError } from '../../errors.js'
 import type {
   AcquireOutcome,
@@ -10,6 +11,7 @@ import type {
   ReadRecordOutcome,
   WriteRecordOutcome,
 } from '../../store.js'
+import { markDamaged } from '../../util/damaged-record.js'
 import { queueEntryTtl } from '../shared/options.js'
 import { invalidResponseError } from './errors.js'
 import { decodeLabel, encodeLabel, encodeOwner, type KeySpace } from './keys.js'
@@ -254,9 +256,12 @@ export function unusableReplyError(reply: UnusableReply, path: string, keys: Key
     lease: [keys.prefixes.lease + path, 'lease'],
     queue: [keys.prefixes.queue + path, 'wait queue'],
   }[reply.foreignKey]
-  return new ForeignDataError(
-    `${location}: key ${JSON.stringify(key)} does not contain a valid ${expected} and was left unchanged. ` +
-      'Another program or holdfast version may have written it. Use a different prefix, or delete the key',
+  const isRecord = reply.foreignKey === 'record'
+  const error = new ForeignDataError(
+    `${location}: key ${JSON.stringify(key)} ${isRecord ? 'is damaged: it ' : ''}does not contain a valid ` +
+      `${expected} and was left unchanged. Another program or holdfast version may have written it. ` +
+      'Use a different prefix, or delete the key',
     'none',
   )
+  return isRecord ? markDamaged(error) : error
 }

@@ -191,7 +191,10 @@ export class RedisStore implements Store {
     return this.#withConnection(call, (connection, signal) =>
       unlessAborted(connection.request(command, DEFAULT_STALL_MS), signal),
     ).then(
-      (reply) => replyToList(reply).flatMap((each) => decodeRecord(replyToText(each)) ?? []),
+      (reply) => {
+        const values = replyToList(reply).map((each) => decodeRecord(replyToText(each)))
+        return values.every((value) => value !== undefined) ? values : undefined
+      },
       (error) => (serverErrorCode(error) ? undefined : Promise.reject(error)),
     )
   }

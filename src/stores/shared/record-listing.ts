@@ -1,5 +1,7 @@
 /** The part of a listing that is common to the stores that find names first and then read their values. */
+
 import type { CallOptions, Key, RecordFilter } from '../../store.js'
+import { isDamagedRecord, type StandInFilter } from '../../util/damaged-record.js'
 
 /** The most values that are read at once. Lease requests on the same connection wait for at most 2 MB of them. */
 export const MAX_RECORD_READS = 256
@@ -21,13 +23,27 @@ export async function* readEach<T>(
   }
 }
 
+/** Returns what a listing shows of a record whose name matches the filter. */
+export const listedValues = (
+  name: string,
+  values: readonly string[],
+  { nameIncludes, valuePrefix, standIn }: RecordFilter & StandInFilter,
+): string[] =>
+  values.flatMap((value) => {
+    if (value.startsWith(valuePrefix)) return value
+    if (!standIn || !name.endsWith(nameIncludes)) return []
+    return standIn.replace('*', encodeURIComponent(name.slice(0, -nameIncludes.length).toWellFormed()))
+  })
+
 /** Yields the values that match the filter, given the names that match it. */
 export async function* readMatching(
   names: readonly string[],
-  { namespace, valuePrefix }: RecordFilter,
+  filter: RecordFilter & StandInFilter,
   call: CallOptions,
-  peek: (key: Key) => Promise<readonly string[] | null>,
+  peek: (key: Key) => Promise<readonly string[]>,
 ): AsyncGenerator<string> {
-  for await (const values of readEach(names, MAX_RECORD_READS, call, (name) => peek({ namespace, name })))
-    for (const value of values) if (value.startsWith(valuePrefix)) yield value
+  const onError = (error: unknown) => (isDamagedRecord(error) ? (filter.standIn ? [''] : []) : Promise.reject(error))
+  const read = async (name: string) =>
+    listedValues(name, await peek({ namespace: filter.namespace, name }).catch(onError), filter)
+  for await (const values of readEach(names, MAX_RECORD_READS, call, read)) yield* values
 }

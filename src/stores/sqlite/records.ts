@@ -1,6 +1,8 @@
 /** The records that holders leave for later holders. The first write creates their table. */
+
 import type { Environment } from '../../runtime/environment.js'
 import type { Key, KeyRecord, RecordFilter } from '../../store.js'
+import { listedValues } from '../shared/record-listing.js'
 import type { RecordPage } from '../shared/record-table.js'
 import type { Connection, Statement, Value } from './driver.js'
 import { CREATE_RECORDS } from './schema.js'
@@ -23,10 +25,10 @@ const NEXT_PAGE = `SELECT hex(name) ${FROM_NAME} ORDER BY name LIMIT 1 OFFSET ${
  * the same statement, and so from the same snapshot.
  */
 const PAGE =
-  'SELECT value, NULL AS next FROM holdfast_records WHERE rowid IN (SELECT id FROM ' +
+  'SELECT name, value, NULL AS next FROM holdfast_records WHERE rowid IN (SELECT id FROM ' +
   `(SELECT rowid AS id, name ${FROM_NAME} ORDER BY name LIMIT ${PAGE_ROWS}) ` +
   'WHERE instr(name, ?) = 1 AND instr(name, ?)) ' +
-  `AND instr(value, ?) = 1 AND NOT (${EXPIRED}) UNION ALL SELECT NULL, (${NEXT_PAGE})`
+  `AND NOT (${EXPIRED}) UNION ALL SELECT NULL, NULL, (${NEXT_PAGE})`
 const PUT =
   'INSERT OR REPLACE INTO holdfast_records (namespace, name, value, wall_expires, clock, expires) ' +
   'VALUES (?, ?, ?, ?, ?, ?)'
@@ -56,20 +58,23 @@ export class Records {
   }
 
   /** Returns the matching values among the names that start at `from`, and where the next page starts, if any. */
-  page({ namespace, nameIncludes, valuePrefix }: RecordFilter, namePrefix: string, from: string): RecordPage {
+  page(filter: RecordFilter, namePrefix: string, from: string): RecordPage {
+    const { namespace, nameIncludes } = filter
     if (!this.#prepare(TABLE_EXISTS).get()) return NO_RECORDS
     const rows = this.#prepare(PAGE).all(
       namespace,
       from,
       namePrefix,
       nameIncludes,
-      valuePrefix,
       ...this.#timesAfter(0),
       namespace,
       from,
-    ) as { value: string | null; next: string | null }[]
+    ) as { name: string; value: string | null; next: string | null }[]
     const next = rows.find((row) => row.next !== null)?.next
-    return { values: rows.flatMap(({ value }) => value ?? []), next: next ? Buffer.from(next, 'hex').toString() : null }
+    const values = rows.flatMap(({ name, value }) =>
+      value === null ? [] : listedValues(name, [String(value)], filter),
+    )
+    return { values, next: next ? Buffer.from(next, 'hex').toString() : null }
   }
 
   /** Replaces the key's record and deletes some expired ones. Must be called in a write transaction. */

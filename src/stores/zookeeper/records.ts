@@ -7,6 +7,7 @@ import { StoreError } from '../../errors.js'
 import type { Environment } from '../../runtime/environment.js'
 import type { CallOptions, Key, KeyRecord, RecordFilter } from '../../store.js'
 import { cancellationOf, unlessAborted } from '../../util/cancellation.js'
+import { markDamaged } from '../../util/damaged-record.js'
 import { Steps } from '../../util/steps.js'
 import { pauseAfterConflict } from '../shared/conflict-retry.js'
 import { matchesName } from '../shared/record-listing.js'
@@ -34,9 +35,6 @@ interface StoredRecord {
 
 const unexpired = (records: readonly StoredRecord[], now: number): string[] =>
   records.filter(({ expiresAt }) => expiresAt > now).map(({ value }) => value)
-
-/** A znode contains data that no store wrote. */
-export class ForeignRecordError extends StoreError {}
 
 export class Records {
   /** The pruning that is in progress. It never rejects. */
@@ -201,9 +199,8 @@ export class Records {
       const [, retainMs, value = ''] = /^(\S+) (.*)$/s.exec(node.data.toString()) ?? []
       const expiresAt = node.stat.ctimeMs + Number(retainMs)
       if (Number.isNaN(expiresAt))
-        throw new ForeignRecordError(
-          `zookeeper: ${path} is not a record; find out what wrote it, then delete it`,
-          'none',
+        throw markDamaged(
+          new StoreError(`zookeeper: ${path} is damaged; find out what wrote it, then delete it`, 'none'),
         )
       records.push({ path, value, expiresAt })
     }

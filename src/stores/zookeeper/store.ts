@@ -36,7 +36,7 @@ import { DisconnectedError, toStoreError } from './client/errors.js'
 import { getChildren } from './client/messages.js'
 import { decodeData } from './keys.js'
 import { ROOT_ZNODE, type Settings, TTL_ADVICE, traitsOf } from './options.js'
-import { ForeignRecordError, Records } from './records.js'
+import { Records } from './records.js'
 import { probe } from './server-info.js'
 import { Tree } from './tree.js'
 import type { QueueEntry } from './wait-queue.js'
@@ -116,9 +116,7 @@ export class ZookeeperStore implements Store {
 
   async *listRecords(filter: RecordFilter, call: CallOptions): AsyncGenerator<string> {
     const names = await this.#withSession(call, () => this.#records.findNames(filter, call))
-    yield* readMatching(names, filter, call, (key) =>
-      this.peekRecord(key, call).catch((error) => (error instanceof ForeignRecordError ? null : Promise.reject(error))),
-    )
+    yield* readMatching(names, filter, call, (key) => this.peekRecord(key, call))
   }
 
   async release(ref: ClaimRef, call: CallOptions): Promise<ReleaseOutcome> {

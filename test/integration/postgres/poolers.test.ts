@@ -63,6 +63,26 @@ describe('a pooler', () => {
     await (await waiting).release()
   })
 
+  test('the idle timeout reaches the primary through a proxy that sends each lone select to a standby', async (t) => {
+    // Pgpool-II with write_function_list does not know that set_config() changes the session.
+    const isBalanced = (text: string) => /^\s*select set_config[^;]*$/.test(text)
+    const clients: pg.Client[] = []
+    class Routed extends pg.Client {
+      override query(...args: unknown[]): never {
+        const text = typeof args[0] === 'string' ? args[0] : (args[0] as pg.QueryConfig).text
+        const sent = isBalanced(text) ? [{ ...Object(args[0]), text: "select ''" }, ...args.slice(1)] : args
+        return Reflect.apply(super.query, this, sent) as never
+      }
+    }
+    const connect = () => clients[clients.push(new Routed(fixture.server.config)) - 1]
+    const leases = createLeases(postgresStore(connect, TRUST_RESTART))
+    t.after(() => leases.close())
+    await leases.inspect('routed')
+    await using _lease = await leases.acquire('routed', { ttlMs: 20_000 })
+    const { rows } = await clients[0].query('show idle_session_timeout')
+    assert.deepEqual(rows, [{ idle_session_timeout: '21400ms' }])
+  })
+
   const NOT_SESSION = { code: 'ERR_LEASE_UNSAFE', message: /not in session mode.*postgresTableStore/ }
 
   test('transaction mode declared as session: a second client on the same backend is refused', async (t) => {
@@ -170,12 +190,12 @@ describe('the connect function', () => {
     for (const wrong of [
       undefined,
       null,
-      'postgres://h',
       new pg.Pool(),
       fixture.server.client(),
       Object.assign(() => {}, { begin: 1, unsafe: 1 }),
     ])
       assert.throws(() => postgresStore(wrong as never), /^TypeError: postgresStore: connect must be a function/)
+    assert.throws(() => postgresStore('postgres://h' as never), /^TypeError: postgresStore does not take a URL/)
   })
 })
 
@@ -226,24 +246,4 @@ describe('a standby', () => {
     await postgresGuard(pool).advance({ key: 'k', fence })
     await pool.end()
   })
-})
-
-test('the idle timeout reaches the primary through a proxy that sends each lone select to a standby', async (t) => {
-  // Pgpool-II with write_function_list does not know that set_config() changes the session.
-  const isBalanced = (text: string) => /^\s*select set_config[^;]*$/.test(text)
-  const clients: pg.Client[] = []
-  class Routed extends pg.Client {
-    override query(...args: unknown[]): never {
-      const text = typeof args[0] === 'string' ? args[0] : (args[0] as pg.QueryConfig).text
-      const sent = isBalanced(text) ? [{ ...Object(args[0]), text: "select ''" }, ...args.slice(1)] : args
-      return Reflect.apply(super.query, this, sent) as never
-    }
-  }
-  const connect = () => clients[clients.push(new Routed(fixture.server.config)) - 1]
-  const leases = createLeases(postgresStore(connect, TRUST_RESTART))
-  t.after(() => leases.close())
-  await leases.inspect('routed')
-  await using _lease = await leases.acquire('routed', { ttlMs: 20_000 })
-  const { rows } = await clients[0].query('show idle_session_timeout')
-  assert.deepEqual(rows, [{ idle_session_timeout: '21400ms' }])
 })

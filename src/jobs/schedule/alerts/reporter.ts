@@ -10,6 +10,7 @@ import { backoff } from '../../../util/backoff.js'
 import { within } from '../../../util/within.js'
 import { triggerSlot } from '../../control/format.js'
 import type { AlertDelivery } from '../../history/events.js'
+import { hasLaterVersion, isInteger, isText, listOf, objectOf, tupleOf } from '../../shapes.js'
 import { alertRecord } from '../../side-record.js'
 import type { LockedRecord } from '../../side-records.js'
 import { MAX_RETAIN_MS } from '../../slot-record.js'
@@ -81,10 +82,16 @@ export class Reporter {
     let isRead = false
     try {
       locked = await this.#lock()
-      for (const stored of (await locked.read()).flatMap(parse)) this.#learn(stored)
+      for (const value of await locked.read()) {
+        const stored = parse(value)
+        if (stored) this.#learn(stored)
+        else
+          this.#warnUnread(hasLaterVersion(value, 'alerts') ? 'a newer version of holdfast wrote it' : 'it is damaged')
+      }
       isRead = true
     } catch (error) {
       if (mayDefer && (error as LeaseError).code === 'ERR_LEASE_HELD') return false
+      if ((error as LeaseError).code === 'ERR_LEASE_BAD_RECORD') this.#warnUnread((error as LeaseError).message)
     }
     const due = failures.filter(([id]) => !this.has(id) && !this.isWaiting(id))
     const ids = [...this.#reported, ...this.#undelivered.keys(), ...due.map(([id]) => id)]
@@ -100,6 +107,13 @@ export class Reporter {
     if (isRead && due.length > 0) await locked.write({ value, retainMs: MAX_RETAIN_MS }).catch(() => {})
     jobs.companions.release(locked)
     return true
+  }
+
+  #warnUnread(cause: string): void {
+    const { jobs, key } = this.#context
+    const subject = `the record of ${alertRecord(key).title}`
+    const message = `An alert may be repeated, because ${subject} cannot be read: ${cause}`
+    jobs.host.settings.warn('HOLDFAST_HISTORY', message, subject)
   }
 
   #lock(): Promise<LockedRecord> {
@@ -175,17 +189,15 @@ export class Reporter {
   }
 }
 
-const isId = (id: FailureId): boolean => Number.isSafeInteger(id) || /^[\w-]{1,64}$/.test(id as string)
+const isId = (id: unknown): boolean => isInteger(id) || (isText(id) && /^[\w-]{1,64}$/.test(id as string))
+const isValid = objectOf({ reported: listOf(isId) }, { undelivered: listOf(tupleOf(isId, isInteger)) })
 
-/** A damaged value can only cause a second report. */
-function parse(value: string): StoredAlerts | [] {
+/** Returns `null` for a damaged value, which can only cause a second report. */
+function parse(value: string): StoredAlerts | null {
   try {
-    const { reported, undelivered = [] } = JSON.parse(value) as StoredAlerts
-    return {
-      reported: reported.filter(isId),
-      undelivered: undelivered.filter(([id, failures]) => isId(id) && Number.isSafeInteger(failures)),
-    }
+    const stored = JSON.parse(value)
+    return stored.alerts === 1 && isValid(stored) ? { undelivered: [], ...stored } : null
   } catch {
-    return []
+    return null
   }
 }

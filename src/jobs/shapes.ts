@@ -1,0 +1,48 @@
+/** Checks the types of stored fields. Unknown fields are ignored, because a later version may add some. */
+
+export type Check = (value: unknown) => boolean
+
+export const isText: Check = (value) => typeof value === 'string'
+export const isNumber: Check = Number.isFinite
+export const isInteger: Check = Number.isSafeInteger
+/** Accepts what a `Date` can hold. */
+export const isTime: Check = (value) => isNumber(value) && Math.abs(value as number) <= 8.64e15
+
+export const optional =
+  (check: Check): Check =>
+  (value) =>
+    value === undefined || check(value)
+
+export const nullable =
+  (check: Check): Check =>
+  (value) =>
+    value === null || check(value)
+
+export const listOf =
+  (check: Check): Check =>
+  (value) =>
+    Array.isArray(value) && value.every(check)
+
+export const tupleOf =
+  (...checks: Check[]): Check =>
+  (value) =>
+    Array.isArray(value) && checks.every((check, index) => check(value[index]))
+
+export function objectOf(required: Record<string, Check>, others: Record<string, Check> = {}): Check {
+  const fields = Object.entries(required)
+  for (const [name, check] of Object.entries(others)) fields.push([name, optional(check)])
+  return (value) =>
+    typeof value === 'object' &&
+    value !== null &&
+    fields.every(([name, check]) => check((value as Record<string, unknown>)[name]))
+}
+
+/** Returns whether a value is whole, and has a version above 1 in its field `kind`. */
+export function hasLaterVersion(value: string, kind: string): boolean {
+  try {
+    const version = JSON.parse(value)[kind]
+    return isInteger(version) && version > 1
+  } catch {
+    return false
+  }
+}

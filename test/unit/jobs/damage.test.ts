@@ -1,0 +1,134 @@
+/** Damages each kind of job record, whole and field by field, and checks what readers and schedulers make of it. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { coreOf } from '../../../src/core/lease.js'
+import { createLeases } from '../../../src/index.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
+import { createFleet, DAY, MINUTE } from '../../support/simulation/fleet.js'
+
+const SEED = 'damage'
+const OPTIONS = { cron: '* * * * *', retries: 1, catchUpMs: 30_000, onError() {} }
+const KINDS = {
+  slots: /^job$/,
+  history: /^job#holdfast-history$/,
+  control: /^job#holdfast-control$/,
+  alerts: /^job#holdfast-alerts$/,
+  archive: /^job#holdfast-archive$/,
+  replica: /^#holdfast-replica-/,
+}
+/** Readers test these only for truth, so that no value is wrong. */
+const FLAGS = ['controlled', 'stoppable', 'withdraws', 'old']
+const REQUIRED = ['v', 'history', 'control', 'alerts', 'archive', 'replica', 'order', 'times', 'names', 'runs', 'id']
+const fail = () => Promise.reject(new Error('failed'))
+
+/** Runs a job that uses every record, and returns the last value of each. */
+async function record() {
+  const fleet = createFleet('2030-01-01T00:00:30Z', { roundTripMs: 0 })
+  const values = new Map<string, string>()
+  fleet.intercept = ({ method, name, args }) => void (method === 'writeRecord' && values.set(name, args[1].value))
+  const { leases, schedule } = fleet.replica()
+  const during = async (work: Promise<unknown>, ms = MINUTE) => (await Promise.all([work, fleet.env.advance(ms)]))[0]
+  await during(
+    leases.once('other', { slot: 'a' }, () => {}),
+    1,
+  )
+  await during(
+    leases.once('job', { slot: 'named', overdueAfterMs: DAY }, () => {}),
+    1,
+  )
+  const job = schedule({ ...OPTIONS, recordErrors: true, onAlert() {} }, () =>
+    fleet.starts.length < 4 ? fail() : undefined,
+  )
+  await fleet.env.advance(8 * MINUTE)
+  await during(leases.pauseJob('job', { reason: 'test' }))
+  await during(leases.resumeJob('job'))
+  await during(leases.triggerJob('job'))
+  const stored = new Map(values)
+  await during(job.stop(), 1_000)
+  return { stored, now: fleet.now() - 1_000, last: fleet.starts.at(-1).plannedAt }
+}
+
+function* pathsOf(value, path = []) {
+  if (path.length > 0) yield path
+  if (typeof value !== 'object' || value === null) return
+  for (const name of Object.keys(value)) if (!FLAGS.includes(name)) yield* pathsOf(value[name], [...path, name])
+}
+
+/** Yields values that no version writes. The seed chooses one element of each list, and the replacements. */
+function* damage(value: string, random): Generator<[what: string, value: string]> {
+  const pick = (list) => list[Math.floor(random.next() * list.length)]
+  const cut = value.slice(0, 1 + Math.floor(random.next() * (value.length - 1)))
+  const versions = ['"2"', '[2]', '2.5', '2e999', '0'].map((version) => value.replace(':1,', `:${version},`))
+  const laterCut = value.replace(':1,', ':2,').slice(0, -1)
+  for (const whole of ['', 'foreign', 'null', '[]', '{}', cut, value.slice(1), laterCut, ...versions])
+    yield [whole.slice(0, 30), whole]
+  const paths = new Map()
+  for (const path of pathsOf(JSON.parse(value))) paths.set(shapeOf(path), [...(paths.get(shapeOf(path)) ?? []), path])
+  for (const [shape, candidates] of paths) {
+    const path = pick(candidates)
+    const copy = JSON.parse(value)
+    const [parent, name] = [path.slice(0, -1).reduce((each, step) => each[step], copy), path.at(-1)]
+    const type = typeof parent[name]
+    const wrong = [true, false, ...(type === 'object' ? ['text'] : [{}, []])]
+    const mayBeEither = name === 'slot' || shape.startsWith('reported') || shape.startsWith('promised')
+    if (!mayBeEither && parent[name] !== null) wrong.push(type === 'number' ? '7' : 7)
+    const replacements = [pick(wrong), ...(REQUIRED.includes(name) ? [undefined] : [])]
+    for (const replacement of replacements) {
+      parent[name] = replacement
+      yield [`${path.join('.')} = ${JSON.stringify(replacement)}`, JSON.stringify(copy)]
+    }
+  }
+}
+
+/** The elements of a list have one shape, unlike those of a tuple within it. */
+const shapeOf = (path: string[]) =>
+  path.map((step, index) => (index === 1 && /^\d+$/.test(step) ? '*' : step)).join('.')
+
+const { stored, now, last } = await record()
+
+for (const [kind, pattern] of Object.entries(KINDS))
+  test(`a damaged record is called damaged: ${kind}`, async () => {
+    const name = [...stored.keys()].find((each) => pattern.test(each))
+    for (const [what, value] of damage(stored.get(name), virtualEnvironment(SEED).random))
+      await check(kind, new Map(stored).set(name, value)).catch((cause) => {
+        throw new Error(`with the seed "${SEED}" and ${what}: ${cause.message}`, { cause })
+      })
+  })
+
+test('the intact records are in order', () => check('intact', stored))
+
+async function check(kind: string, values: Map<string, string>) {
+  const fleet = createFleet(new Date(now).toISOString(), { roundTripMs: 0 })
+  const onWarning = ({ message }) => fleet.messages.push(message)
+  await using reader = createLeases(fleet.server.connect(), { environment: fleet.env, onWarning })
+  for (const [name, value] of values)
+    await reader.run(name, (lease) => coreOf(lease).writeRecord({ value, retainMs: DAY }))
+  const listed = []
+  for await (const status of reader.jobs('', { details: true })) listed.push(status)
+  assert.equal(listed.find(({ key }) => key === 'other').state, 'ok')
+  const [status, ...more] = listed.filter(({ key }) => key !== 'other')
+  assert.deepEqual(more, [])
+  const single = await reader.history('job', { details: true }).catch((error) => error)
+  await reader.replicas()
+
+  if (['slots', 'history', 'control'].includes(kind)) {
+    assert.deepEqual([status.problem, single.code], ['unreadable', 'ERR_LEASE_BAD_RECORD'])
+    for (const text of [status.error, single.message]) assert.match(text, /damaged/)
+  } else if (kind === 'archive' || kind === 'replica') {
+    for (const each of [status, single]) assert.match(each.detailsError ?? '', /damaged/)
+    assert.notEqual(status.replicas.state, 'absent')
+    if (kind === 'replica') assert.match(fleet.messages.join(), /damaged/)
+  } else assert.deepEqual([status.state, status.detailsError, fleet.messages], ['ok', undefined, []])
+
+  for (const slot of ['named', new Date(last)]) {
+    const result = await reader.once('job', { slot }, () => {}).catch((error) => error)
+    assert.ok(result.ran === false || result.code === 'ERR_LEASE_BAD_RECORD', 'a slot was repeated')
+  }
+  const job = fleet.replica().schedule({ ...OPTIONS, retries: 0, onAlert() {} }, fail)
+  await fleet.env.advance(MINUTE)
+  await Promise.all([job.stop(), fleet.env.advance(10_000)])
+  assert.ok(fleet.starts.every(({ plannedAt }) => plannedAt > last))
+  if (kind === 'slots') assert.deepEqual(fleet.starts, [])
+  else if (kind !== 'control') assert.ok(fleet.starts.length > 0, 'the job has stopped')
+  if (kind === 'alerts') assert.match(fleet.messages.join(), /reported failures.*damaged/)
+}
