@@ -1,12 +1,13 @@
-import { after, describe } from 'node:test'
+import assert from 'node:assert/strict'
+import { after, describe, test } from 'node:test'
 import { createConnection, type Pool } from 'mysql2/promise'
 import { checkReadWrite } from '../support/checks/shared-lease-checks.js'
 import { mariadbServer } from '../support/servers/mariadb.js'
 import { sqlGuardChecks } from './guard-checks.js'
-import { type OpenStore, pairTest } from './pair.js'
+import { type OpenStore, pairTest, WAIT } from './pair.js'
 import { storeChecks } from './store-checks.js'
 import { tableChecks } from './table-checks.js'
-import { bothOrders, current } from './versions.js'
+import { bothOrders, current, releases } from './versions.js'
 
 const server = await mariadbServer()
 const pools = new Map<string, Pool>()
@@ -45,7 +46,33 @@ describe('named locks', () => {
   })
 })
 
+const promote = () => server.sql('SET GLOBAL server_id = @@global.server_id + 1')
+
 describe('the table store', () => {
+  for (const release of releases('promotions'))
+    test(`tokens that are far ahead skip, although ${release.name} records each promotion first`, async (t) => {
+      const pool = poolFor(await createDatabase(`ahead_${release.name}`))
+      const fenceFloor = BigInt(Date.now() + 57 * 3_600_000) * 1_000n
+      const [old, latest] = await Promise.all(
+        [release, current].map(async (version) => {
+          const store = (await version.load('./mysql')).mysqlTableStore(pool, options)
+          const leases = (await version.load('.')).createLeases(store, { fenceFloor, ttlMs: 60_000, onWarning() {} })
+          t.after(() => leases.close().finally(() => store.close()))
+          return leases
+        }),
+      )
+      const survivor = await old.acquire('held', WAIT)
+      const skipsOf = (leases, key: string) => leases.run(key, WAIT, ({ fence }) => (fence - fenceFloor) / 2n ** 26n)
+      for (const promotions of [1n, 2n]) {
+        await promote()
+        assert.equal(await skipsOf(old, 'k'), promotions - 1n)
+        assert.deepEqual([await skipsOf(latest, 'k'), await skipsOf(old, 'k')], [promotions, promotions])
+        await survivor.renew()
+      }
+      assert.equal(await survivor.release(), 'released')
+      assert.equal(await skipsOf(latest, 'held'), 2n)
+    })
+
   tableChecks({
     port: server.port,
     url: (site, port) => `${urlOf(site, port)}&locks=table`,
@@ -57,7 +84,7 @@ describe('the table store', () => {
       await server.sql(`CREATE USER ${site}`, ...grants)
       return (await current.load('./mysql')).mysqlTableStore(poolFor(site, site), options)
     },
-    promote: () => server.sql('SET GLOBAL server_id = @@server_id + 1'),
+    promote,
     countRows: async (site, name) =>
       (await server.sql(`SELECT fence FROM ${site}.holdfast_leases WHERE name = '${name}'`)).length,
   })

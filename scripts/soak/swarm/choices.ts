@@ -27,7 +27,6 @@ export interface LeaseContext {
   readonly latencyMs: number
   readonly maxConnections?: number | undefined
   readonly traits: StoreTraits
-  readonly isSynchronous: boolean
 }
 
 const excluded = (reason: string, names: string) => Object.fromEntries(names.split(/\s+/).map((name) => [name, reason]))
@@ -113,10 +112,8 @@ export const LEASES_OPTIONS: Choices<LeaseContext> = {
   driftRatio: () => [0.001, 0.1],
   marginMs: () => [0, 50],
   lockDelayMs: ({ traits, ttlMs, maxTtlMs }) => [100, 500].filter((ms) => traits.lockDelay && ttlMs + ms <= maxTtlMs),
-  // JSON has no big integers. With the high floor, a MySQL table's tokens can go back after an asynchronous failover.
-  // The floor stays in the table for later rounds, so even a round without a failover must not draw it.
-  fenceFloor: ({ traits, kind, isSynchronous }) =>
-    when(traits.fenceFloor, '1000', ...when(kind !== 'mysql-table' || isSynchronous, `${2n ** 53n + 1n}`)),
+  // JSON has no big integers.
+  fenceFloor: ({ traits }) => when(traits.fenceFloor, '1000', `${2n ** 53n + 1n}`),
   fenceScope: () => ['swarm'],
   waitForStore: () => [true],
   reentrant: () => [true],

@@ -83,7 +83,7 @@ export async function drawPlan(seed: number, round: number, site: Site, deployme
     const sharesPool = kind.endsWith('-table') && isDisturbed && !hasThread && own.fork('pool').chance(0.4)
     const poolSize = sharesPool ? pick(own.fork('size'), room(position) > 0 ? [1, 2, 4, 10] : [4, 10]) : undefined
     const maxConnections = poolSize ?? (parameters['max-connections'] as number | undefined)
-    const lease = { kind, ...position, maxTtlMs, maxConnections, traits, isSynchronous: store.isSynchronous }
+    const lease = { kind, ...position, maxTtlMs, maxConnections, traits }
     return {
       ...position,
       quorum: quorumAt(position),

@@ -3,10 +3,8 @@
  * effect. A floor puts it there, and so do `pg_dump` and `pg_upgrade`, which return to the first timeline.
  */
 
-/** More tokens than a former primary takes from one counter, yet only 67 s of the clock. */
-const SKIPPED_TOKENS = 2 ** 26
-/** Keeps a skip below the offset of one promotion, on which clients that do not skip rely. */
-const MAX_SKIPS = 512
+import { MAX_SKIPS, SKIPPED_TOKENS } from '../sql-table/promotions.js'
+
 const MAX_BIGINT = 2n ** 63n - 1n
 
 /**

@@ -1,4 +1,4 @@
-/** A promotion cannot advance a token that `fenceFloor` has put far ahead of the clock, so the store warns. */
+/** At a promotion, tokens that `fenceFloor` has put far ahead of the clock skip. Where they cannot, the store warns. */
 import assert from 'node:assert/strict'
 import { after, afterEach, beforeEach, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -40,7 +40,10 @@ async function prune(key: string) {
 
 function assertWarned({ warnings }, key: string) {
   assert.equal(warnings.length, 1)
-  assert.ok(warnings[0].includes(`promoted, but that has not advanced the fencing token of "${key}"`), warnings[0])
+  assert.ok(
+    warnings[0].includes(`promoted, but that may not have advanced every fencing token of "${key}"`),
+    warnings[0],
+  )
 }
 
 test('a promotion that advances the token gives no warning', async () => {
@@ -51,46 +54,86 @@ test('a promotion that advances the token gives no warning', async () => {
   assert.deepEqual(witness.warnings, [])
 })
 
-test('a store with the floor warns after the promotion, and a store that starts later does not', async () => {
+const SKIP = 2n ** 26n
+/** Pruning and repeated attempts can each add a few tokens. */
+const skipsIn = (fence: bigint) => (fence - FLOOR) / SKIP
+
+test('each promotion makes a token with the floor skip once', async () => {
   const witness = client(FLOOR)
-  await witness.grant('high')
+  assert.equal(skipsIn(await witness.grant('high')), 0n)
+  for (const promotions of [1n, 2n]) {
+    await promote()
+    for (const each of [witness, client(FLOOR)]) assert.equal(skipsIn(await each.grant('high')), promotions)
+  }
   assert.deepEqual(witness.warnings, [])
+})
+
+test('a promotion whose skip was not replicated is made up for', async () => {
+  await client(FLOOR).grant('high')
+  await pool.query("UPDATE holdfast_leases SET fence = 1 WHERE name = 'primary'")
   await promote()
-  await witness.grant('high')
-  assertWarned(witness, 'high')
-  const later = client(FLOOR)
-  await later.grant('high')
-  assert.deepEqual(later.warnings, [])
+  assert.equal(skipsIn(await client().grant('high')), 2n)
 })
 
 for (const key of ['high', 'never used'])
-  test(`a store without the floor warns of "${key}" after the row with the floor was pruned`, async () => {
+  test(`"${key}" skips after the row with the floor was pruned`, async () => {
     const witness = client()
     await witness.grant('low')
     await client(FLOOR).grant('high')
     await prune('high')
     await promote()
-    assert.ok((await witness.grant(key)) > FLOOR)
-    assertWarned(witness, key)
+    assert.ok((await witness.grant(key)) >= FLOOR + SKIP)
+    assert.deepEqual(witness.warnings, [])
   })
 
-test('a handover to a local waiter gives the warning', async () => {
+test('the skip finds a floor on the last page of a large table', async () => {
+  await client().grant('low')
+  const into = 'INSERT INTO holdfast_leases (id, namespace, name, version, expires_at, fence_floor)'
+  await pool.query(`${into} SELECT UNHEX(SHA2(seq, 256)), 'n', seq, '', 9e15, 0 FROM seq_1_to_20100`)
+  await pool.query(`${into} VALUES (UNHEX(REPEAT('f', 64)), 'n', 'last', '', 9e15, ${FLOOR})`)
+  await promote()
+  assert.equal(skipsIn(await client().grant('low')), 1n)
+})
+
+test('a handover to a local waiter skips', async () => {
   const witness = client(FLOOR)
   const lease = await witness.leases.acquire('high', WAIT)
   const next = witness.grant('high')
   await promote()
   // A handover leaves it to an ordinary grant to record the promotion.
   await client().grant('low')
-  assert.deepEqual(witness.warnings, [])
+  await lease.renew()
   await lease.release()
-  await next
+  assert.equal(skipsIn(await next), 1n)
+})
+
+test('a store warns of a floor that the skip did not know, and a store that starts later does not', async () => {
+  const witness = client(FLOOR)
+  await witness.leases.acquire('high', WAIT)
+  // The replica has missed the only grant with the floor.
+  await pool.query("DELETE FROM holdfast_leases WHERE name = 'high'")
+  await promote()
+  await client().grant('low')
+  await witness.grant('other')
+  assertWarned(witness, 'other')
+  const later = client(FLOOR)
+  await later.grant('other')
+  assert.deepEqual(later.warnings, [])
+})
+
+test('a store warns if a client that does not skip has recorded the promotion', async () => {
+  const witness = client(FLOOR)
+  await witness.grant('high')
+  await promote()
+  await pool.query("UPDATE holdfast_leases SET fence = 1, fence_floor = @@global.server_id WHERE name = 'primary'")
+  assert.equal(skipsIn(await witness.grant('high')), 1n)
   assertWarned(witness, 'high')
 })
 
 for (const isShared of [false, true])
   for (const fenceFloor of [undefined, FLOOR]) {
     const where = isShared ? "on the application's pool" : 'from a URL'
-    test(`at 60 ms, a busy store ${where} grants, and ${fenceFloor ? 'warns once' : 'is silent'}`, async (t) => {
+    test(`at 60 ms, a busy store ${where} grants higher tokens ${fenceFloor ? 'with' : 'without'} a floor`, async (t) => {
       const { open, warnings } = tableClients(t, mysqlDatabase(server))
       const { leases, query } = await open({ roundTripMs: 60, isShared, fenceFloor, ttlMs: 30_000 })
       const fences = new Map<string, bigint>()
@@ -105,6 +148,7 @@ for (const isShared of [false, true])
         }
       })
       await Promise.all(loops)
-      assert.equal(warnings.filter(({ code }) => code === 'HOLDFAST_FENCE_WENT_BACK').length, fenceFloor ? 1 : 0)
+      if (fenceFloor) assert.equal(skipsIn(fences.get('a')), 1n)
+      assert.equal(warnings.filter(({ code }) => code === 'HOLDFAST_FENCE_WENT_BACK').length, 0)
     })
   }

@@ -2,7 +2,9 @@
 import assert from 'node:assert/strict'
 import { after, afterEach, describe, type TestContext, test } from 'node:test'
 import type { Pool, PoolOptions } from 'mysql2/promise'
+import { idOf } from '../../../src/stores/mysql/table/statements.js'
 import { mysqlTableStore } from '../../../src/stores/mysql.js'
+import { dedicatedPools } from '../../../src/stores/sql-table/client.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { assertIgnoresReplica } from '../checks/split-reads.js'
 import {
@@ -80,6 +82,63 @@ export function failoverTests(flavor: MysqlFlavor): void {
         await promote(primary, replica)
         await assertNewSideWins(second, first)
         assert.ok((await nextFence(first)) < clock + 3n * 2n ** 36n, 'each promotion counts once')
+      })
+
+    for (const [format, known] of [
+      ['ROW', 'free'],
+      ['STATEMENT', 'held'],
+      ['ROW', 'pruned'],
+      ['STATEMENT', 'missed'],
+    ])
+      test(`tokens 57 hours ahead skip those that the replica has missed: ${format}, a ${known} row`, async (t) => {
+        const database = `ahead_${known}`
+        for (const server of [primary, replica])
+          await server.sql(`SET GLOBAL binlog_format = '${format}'`, `CREATE DATABASE ${database}`)
+        const pools = [primary, replica, replica].map((server) => poolOn(t, server, { database }))
+        dedicatedPools.add(pools[2])
+        const [first, ...seconds] = pools.map((pool) => mysqlTableStore(pool))
+        const fenceFloor = BigInt(Date.now() + 57 * 3_600_000) * 1_000n
+        const grant = async (store, name: string, floor = known === 'missed' ? fenceFloor : 0n) => {
+          const held = await hold(store, { ...claimOf(name), fenceFloor: floor })
+          assert.equal((await store.inspect(held.key, call)).fence, held.fence)
+          await store.release(held, call)
+          return held.fence
+        }
+        await follow(replica, primary)
+        const claim = { ...claimOf('k'), fenceFloor: known === 'missed' ? 0n : fenceFloor }
+        const survivor = await hold(first, claim)
+        if (known !== 'held') await first.release(survivor, call)
+        if (known === 'pruned')
+          await until('the row is pruned', async () => {
+            const pruner = mysqlTableStore(pools[0])
+            await hold(pruner).finally(() => pruner.close())
+            return (await primary.sql(`SELECT 1 FROM ${database}.holdfast_leases WHERE name = 'k'`)).length === 0
+          })
+        await promote(replica, primary)
+
+        await first.release(survivor, call)
+        let missed = 0n
+        for (let grants = 0; grants < 5; grants++) missed = await grant(first, 'k')
+        assert.ok(missed >= fenceFloor + 4n)
+        // The search for the highest token must not wait for a locked row.
+        const blocker = await pools[1].getConnection()
+        await blocker.beginTransaction()
+        if (known === 'held')
+          await blocker.query(`SELECT 1 FROM holdfast_leases WHERE id = x'${idOf(claim.key)}' FOR UPDATE`)
+        const racing = await Promise.all(seconds.map((store, i) => grant(store, `new ${i}`))).finally(() =>
+          blocker.rollback().finally(() => blocker.release()),
+        )
+        for (const fence of racing) assert.ok(fence > missed && fence < missed + 2n ** 27n, 'one skip is made')
+        if (known === 'held') {
+          assert.deepEqual(await seconds[0].renew({ ...survivor, fenceFloor: 0n }, call), {
+            kind: 'renewed',
+            fence: survivor.fence,
+            ttlMs: survivor.ttlMs,
+          })
+          assert.equal((await hold(seconds[1], claim)).fence, survivor.fence)
+          await seconds[0].release(survivor, call)
+        }
+        for (const store of seconds) assert.ok((await grant(store, 'k')) > (await grant(first, 'k')))
       })
 
     test('no decision rests on a read that a proxy sends to a stale replica', async (t) => {

@@ -28,7 +28,14 @@ import { emptyIfMissing, isMissingTable, type TableExecutor, UNSUPPORTED } from 
 import type { LastPoll } from './last-poll.js'
 import type { Statement } from './lock-waits.js'
 import type { LockedGaps } from './locked-gaps.js'
-import { knownPromotions, type PromotionWatch, recordPrimary } from './promotions.js'
+import {
+  knownPromotions,
+  NO_PROMOTIONS,
+  type Promotions,
+  type PromotionWatch,
+  recordPrimary,
+  withFloor,
+} from './promotions.js'
 import type { TableServerInspector } from './server-info.js'
 import * as sql from './statements.js'
 
@@ -132,24 +139,28 @@ export class MysqlTableDialect implements TableDialect {
       const writers = selectWriters(undecided(), rows)
       if (writers.size === 0) break
       await pauseAfterConflict(this.#environment.clock, rounds)
-      promotions ??= await recordPrimary(this.#executor, primary !== undefined, this.#newVersion())
+      promotions ??= await this.#recordPrimary(primary, batch)
       const version = await this.#writeGrants([...writers.values()], rows, promotions)
       if (undecided().length === 0) break
       const seen = rows
       rows = await this.#readBack([...writers.keys()], primary)
+      // This read reaches the primary, so it also reveals a promotion that a replica without `read_only` has hidden.
+      if ([...rows.values()].some(({ serverId }) => serverId !== undefined && serverId !== primary?.serverId))
+        promotions = { ...(await this.#recordPrimary(primary, batch)), isLate: true }
       for (const attempt of writers.values()) confirmGrant(attempt, version, seen.get(attempt.id), rows.get(attempt.id))
     }
     for (const { key, result } of batch)
-      if (result?.kind === 'granted') this.#promotionWatch.onGrant(key, result.fence, primary, promotions ?? 0n)
+      if (result?.kind === 'granted')
+        this.#promotionWatch.onGrant(key, result.fence, primary, promotions ?? NO_PROMOTIONS)
   }
 
-  /** This read reaches the primary, so it also reveals a promotion that a replica without `read_only` has hidden. */
-  async #readBack(ids: readonly string[], primary: sql.LeaseRow | undefined): Promise<Map<string, sql.LeaseRow>> {
-    if (knownPromotions(primary) === undefined) return this.#rowsById(sql.readCommitted(ids))
-    const rows = await this.#rowsById(sql.readWithServerId(ids, 'FOR UPDATE'))
-    if ([...rows.values()].some(({ serverId }) => serverId !== primary?.serverId))
-      await recordPrimary(this.#executor, true, this.#newVersion())
-    return rows
+  async #recordPrimary(primary: sql.LeaseRow | undefined, claims: readonly Claim[]): Promise<Promotions> {
+    if (!primary) await this.#executor.write(sql.insertPrimary(this.#newVersion()))
+    return recordPrimary(this.#executor, this.#environment.clock, claims)
+  }
+
+  #readBack(ids: readonly string[], primary: sql.LeaseRow | undefined): Promise<Map<string, sql.LeaseRow>> {
+    return this.#rowsById(knownPromotions(primary) ? sql.readWithServerId(ids, 'FOR UPDATE') : sql.readCommitted(ids))
   }
 
   /** A record table that is missing, locked or forbidden is left for the holder's own read to report. */
@@ -166,8 +177,8 @@ export class MysqlTableDialect implements TableDialect {
     return this.#rowsById(this.#inspector.hasOneWriter ? sql.readWithServerId([...ids, sql.PRIMARY_ID]) : sql.read(ids))
   }
 
-  #promotionsIn(rows: ReadonlyMap<string, sql.LeaseRow>): bigint | undefined {
-    return this.#inspector.hasOneWriter ? knownPromotions(rows.get(sql.PRIMARY_ID)) : 0n
+  #promotionsIn(rows: ReadonlyMap<string, sql.LeaseRow>): Promotions | undefined {
+    return this.#inspector.hasOneWriter ? knownPromotions(rows.get(sql.PRIMARY_ID)) : NO_PROMOTIONS
   }
 
   async handOver(ref: ClaimRef, claim: TableClaim): Promise<TableGrant | null> {
@@ -181,8 +192,8 @@ export class MysqlTableDialect implements TableDialect {
     if (!row?.holding || row.owner !== sql.ownerHash(ref.owner) || promotions === undefined) return null
     const refusal = reservedRefusal(claim, rows)
     if (refusal) return (await this.#releaseAll([{ ...ref, id, keepMs: 0 }])) ? refusal : null
-    const [seen, version] = [{ ...claim, id, row }, this.#newVersion()]
-    const reply = await this.#executor.write(sql.grant([seen], version, this.#isDedicated, promotions, 'held'))
+    const [seen, version] = [{ ...withFloor(claim, promotions), id, row }, this.#newVersion()]
+    const reply = await this.#executor.write(sql.grant([seen], version, this.#isDedicated, promotions.count, 'held'))
     if (reply.affectedRows === 0) return null
     const fence =
       this.#isDedicated && reply.insertId ? sql.grantedFence(seen, reply.insertId) : await this.#fenceOf(id, version)
@@ -202,7 +213,7 @@ export class MysqlTableDialect implements TableDialect {
   async #writeGrants(
     attempts: readonly Attempt[],
     rows: ReadonlyMap<string, sql.LeaseRow>,
-    promotions: bigint,
+    promotions: Promotions,
   ): Promise<string> {
     const inserted = { version: this.#newVersion(), fence: 0n, fenceFloor: 0n, holding: null }
     for (const attempt of attempts) attempt.record = rows.get(attempt.id)?.record
@@ -211,11 +222,14 @@ export class MysqlTableDialect implements TableDialect {
     const seen = attempts
       .filter(({ result }) => !result)
       .map((attempt) => ({ ...attempt, attempt, row: rows.get(attempt.id) ?? inserted }))
-    const [free, repeated] = [seen.filter(({ row }) => !row.holding), seen.filter(({ row }) => row.holding)]
+    const free = seen.filter(({ row }) => !row.holding).map((each) => withFloor(each, promotions))
+    const repeated = seen.filter(({ row }) => row.holding)
     const version = this.#newVersion()
     if (free.length > 0) {
       const reportsBase = this.#isDedicated && this.#executor.canCount
-      const { affectedRows, insertId } = await this.#executor.write(sql.grant(free, version, reportsBase, promotions))
+      const { affectedRows, insertId } = await this.#executor.write(
+        sql.grant(free, version, reportsBase, promotions.count),
+      )
       if (reportsBase && insertId && affectedRows === free.length)
         for (const each of free) each.attempt.result = { kind: 'granted', fence: sql.grantedFence(each, insertId) }
     }

@@ -1,39 +1,95 @@
 /**
  * Counts promotions, for which MySQL has no equivalent of PostgreSQL's timeline. One row of the lease table has the
  * count and the `server_id` of the primary. A server that has replicated another's ID has been promoted since.
+ *
+ * The count advances the clock in new tokens, which does nothing for a counter that is further ahead. The row therefore
+ * also has a floor for all keys, which each promotion puts well above every stored token. No lease's row changes.
  */
 
-import type { Key } from '../../../store.js'
+import type { Clock } from '../../../runtime/environment.js'
+import type { Claim, Key } from '../../../store.js'
 import { optionName } from '../../../util/message-style.js'
 import { StoreWarnings } from '../../../util/warnings.js'
-import { MAX_PROMOTIONS, PROMOTION_US } from '../../sql-table/promotions.js'
+import { pauseAfterConflict } from '../../shared/conflict-retry.js'
+import { MAX_PROMOTIONS, MAX_SKIPS, PROMOTION_US, SKIPPED_TOKENS } from '../../sql-table/promotions.js'
 import type { TableExecutor } from './executor.js'
 import * as sql from './statements.js'
 
 /** Ten minutes. A grant reads the server's clock before it writes, so even an ordinary token is a little ahead. */
 const CLOCK_MARGIN_US = 600_000_000n
+const SCANNED_ROWS = 20_000
 
-/** Returns `undefined` unless the row was read from the server that it names, and that server is writable. */
-export const knownPromotions = (row: sql.LeaseRow | undefined): bigint | undefined =>
-  row && row.fenceFloor === row.serverId ? row.fence : undefined
-
-/**
- * Records this server as the primary, and returns the count. Unlike an ordinary read, which a proxy may have sent to
- * a replica, these statements reach the primary. They contain its ID as a literal, so that a replica which executes
- * them again stores the same one.
- */
-export async function recordPrimary(executor: TableExecutor, exists: boolean, version: string): Promise<bigint> {
-  if (!exists) await executor.write(sql.insertPrimary(version))
-  const [row] = (await executor.select(sql.readWithServerId([sql.PRIMARY_ID], 'FOR UPDATE'))).map(sql.parseRow)
-  if (row?.serverId === undefined) return 0n
-  if (row.fenceFloor === row.serverId) return row.fence
-  const count = row.fenceFloor === sql.NO_SERVER || row.fence >= MAX_PROMOTIONS ? row.fence : row.fence + 1n
-  // If the row has changed, another client has written the same values.
-  await executor.write(sql.updatePrimary(row, count, row.serverId))
-  return count
+export interface Promotions {
+  readonly count: bigint
+  /** The lowest token that a new grant may have. */
+  readonly floor: bigint
+  /** Whether this server may have granted tokens between its promotion and the skip. */
+  readonly isLate?: boolean
 }
 
-/** Warns once of a key whose counter is so far ahead that a promotion, which advances only the clock, misses it. */
+export const NO_PROMOTIONS: Promotions = { count: 0n, floor: 0n }
+
+const max = (a: bigint, b: bigint): bigint => (a > b ? a : b)
+
+/** Older releases raise the row's count without a skip, so the label has the count for which the skip was made. */
+function latestSkip({ label }: sql.LeaseRow): Promotions {
+  const [, count = 0, floor = 0] = /^(\d+) (\d+)$/.exec(label) ?? []
+  return { count: BigInt(count), floor: BigInt(floor) }
+}
+
+/** Returns `undefined` unless the row was read from the writable server that it names, and no skip is due. */
+export function knownPromotions(row: sql.LeaseRow | undefined): Promotions | undefined {
+  if (!row || row.fenceFloor !== row.serverId) return undefined
+  const skip = latestSkip(row)
+  return skip.count === row.fence ? skip : undefined
+}
+
+export const withFloor = <T extends Claim>(claim: T, { floor }: Promotions): T =>
+  floor > claim.fenceFloor ? { ...claim, fenceFloor: floor } : claim
+
+/**
+ * Records this server as the primary. Unlike an ordinary read, which a proxy may have sent to a replica, these
+ * statements reach the primary. They contain its ID as a literal, so that a replica which executes them again stores
+ * the same one. The skip also passes the floors of `claims`, in case the replica has missed every grant with them.
+ */
+export async function recordPrimary(
+  executor: TableExecutor,
+  clock: Clock,
+  claims: readonly Claim[],
+): Promise<Promotions> {
+  for (let attempts = 0, isLate = false; ; attempts++) {
+    await pauseAfterConflict(clock, attempts)
+    const [row] = (await executor.select(sql.readWithServerId([sql.PRIMARY_ID], 'FOR UPDATE'))).map(sql.parseRow)
+    if (row?.serverId === undefined) return NO_PROMOTIONS
+    const known = knownPromotions(row)
+    if (known) return { ...known, isLate }
+    isLate = row.fenceFloor === row.serverId
+    const isCounted = isLate || row.fenceFloor === sql.NO_SERVER || row.fence >= MAX_PROMOTIONS
+    const count = isCounted ? row.fence : row.fence + 1n
+    const label = count > 0n ? `${count} ${await nextFloor(executor, latestSkip(row), count, claims)}` : ''
+    await executor.write(sql.updatePrimary(row, count, row.serverId, label))
+    // Another client may have been first. Only the stored floor counts, because the next promotion continues from it.
+    if (count === 0n) return NO_PROMOTIONS
+  }
+}
+
+/** Each promotion since the latest skip adds its share, in case a former primary's own skip was not replicated. */
+async function nextFloor(executor: TableExecutor, latest: Promotions, count: bigint, claims: readonly Claim[]) {
+  let highest = claims.map(({ fenceFloor }) => fenceFloor).reduce(max, latest.floor)
+  let after = ''
+  do {
+    const [[fence = 0, end = ''] = []] = await executor.select(sql.highestFence({ after, rows: SCANNED_ROWS }))
+    highest = max(highest, BigInt(fence))
+    after = end
+  } while (after)
+  // This is read last, so that it covers the rows that were pruned during the scan.
+  const [[pruned = 0] = []] = await executor.select(sql.READ_PRUNED_FENCE)
+  const skips = max(count - latest.count, 1n)
+  // biome-ignore lint/nursery/useMathMinMax: Math.min() rejects big integers.
+  return max(highest, BigInt(pruned)) + (skips < MAX_SKIPS ? skips : MAX_SKIPS) * SKIPPED_TOKENS
+}
+
+/** Warns once if tokens are so far ahead that the clock cannot advance them, and the skip has missed some. */
 export class PromotionWatch {
   readonly warnings = new StoreWarnings()
   readonly #location: string
@@ -44,21 +100,19 @@ export class PromotionWatch {
     this.#location = location
   }
 
-  /**
-   * Examines the token, because the key's row does not show a counter that pruning has moved. `primary` was read before
-   * the grant, and `count` is the number of promotions that the grant used.
-   */
-  onGrant(key: Key, fence: bigint, primary: sql.LeaseRow | undefined, count: bigint): void {
+  /** `primary` was read before the grant. A token far above the floor comes from one that the skip did not know. */
+  onGrant(key: Key, fence: bigint, primary: sql.LeaseRow | undefined, { count, floor, isLate }: Promotions): void {
     this.#countAtFirstGrant ??= primary?.fence ?? count
     if (!primary || count <= this.#countAtFirstGrant) return
-    if (fence > BigInt(primary.readAtUs) + CLOCK_MARGIN_US + count * PROMOTION_US) this.#warn(key.name)
+    const isAhead = fence > BigInt(primary.readAtUs) + CLOCK_MARGIN_US + count * PROMOTION_US
+    if (isAhead && (isLate || fence >= floor + SKIPPED_TOKENS)) this.#warn(key.name)
   }
 
   #warn(key: string): void {
     const floor = optionName('fenceFloor')
     this.warnings.warn(
       'HOLDFAST_FENCE_WENT_BACK',
-      `${this.#location}: a replica was promoted, but that has not advanced the fencing token of ` +
+      `${this.#location}: a replica was promoted, but that may not have advanced every fencing token of ` +
         `${JSON.stringify(key)}, which ${floor} has put far ahead of the server's clock. Unless replication was ` +
         'synchronous, the former primary may have granted higher tokens, and guards then accept its holders instead ' +
         `of the current ones. Other keys may be affected too. Stop that server, and raise ${floor} above its tokens.`,

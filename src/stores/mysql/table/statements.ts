@@ -61,6 +61,7 @@ export interface LeaseRow {
   readonly id: string
   readonly version: string
   readonly owner: string
+  readonly label: string
   readonly fence: bigint
   readonly fenceFloor: bigint
   readonly expiresAtUs: number
@@ -81,7 +82,7 @@ const ROWS =
 
 export function parseRow(columns: readonly string[]): LeaseRow {
   const [id = '', version = '', owner = ''] = columns.slice(0, 3).map((hex) => hex.toLowerCase())
-  const [namespace = '', key = '', label] = columns.slice(3, 6).map((hex) => Buffer.from(hex, 'hex').toString())
+  const [namespace = '', key = '', label = ''] = columns.slice(3, 6).map((hex) => Buffer.from(hex, 'hex').toString())
   const [code, token = '', floor = '', ...times] = (columns[6] ?? '').split(' ')
   const [grantedAtUs = 0, expiresAtUs = 0, readAtUs = 0] = times.map(Number)
   const state = STATES[Number(code)] ?? 'kept'
@@ -94,7 +95,8 @@ export function parseRow(columns: readonly string[]): LeaseRow {
       : { namespace, key, fence, state, heldForMs, remainingMs, ...(label ? { label } : {}) }
   const serverId = columns[7] ? BigInt(columns[7]) : undefined
   const record = columns[8]
-  return { id, version, owner, fence, fenceFloor: BigInt(floor), expiresAtUs, readAtUs, serverId, record, holding }
+  const fenceFloor = BigInt(floor)
+  return { id, version, owner, label, fence, fenceFloor, expiresAtUs, readAtUs, serverId, record, holding }
 }
 
 const rowsById = (ids: readonly string[], columns: string, lock?: Parameters<typeof select>[2]): Statement =>
@@ -175,7 +177,10 @@ const update = (batch: readonly Identified[], set: string, filter: string | ((sy
     return `${BY_ID} SET ${set} WHERE ${rows}${tryLocks} AND ${typeof filter === 'string' ? filter : filter(syntax)}`
   })
 
-/** The row that has the number of promotions as its `fence`, and the primary's ID as its `fence_floor`. */
+/**
+ * The row that has the number of promotions as its `fence`, the primary's ID as its `fence_floor`, and the latest skip
+ * as its `label`.
+ */
 const PRIMARY = { namespace: '', name: 'primary' }
 export const PRIMARY_ID = idOf(PRIMARY)
 export const NO_SERVER = -1n
@@ -190,11 +195,20 @@ export const insertPrimary = (version: string): Statement =>
       'ON DUPLICATE KEY UPDATE state = state',
   )
 
-export const updatePrimary = (row: LeaseRow, promotions: bigint, serverId: bigint): Statement =>
+export const updatePrimary = (row: LeaseRow, promotions: bigint, serverId: bigint, label: string): Statement =>
   update(
     [row],
-    `fence = ${promotions}, fence_floor = ${serverId}`,
-    `fence = ${row.fence} AND fence_floor = ${row.fenceFloor} LIMIT 1`,
+    `fence = ${promotions}, fence_floor = ${serverId}, label = ${label ? bytes(label) : 'NULL'}`,
+    `fence = ${row.fence} AND fence_floor = ${row.fenceFloor} AND label <=> ${row.label ? bytes(row.label) : 'NULL'} LIMIT 1`,
+  )
+
+/** Selects the highest token or floor of a page, and its last ID if the page is full. */
+export const highestFence = ({ after, rows }: PageRange): Statement =>
+  select(
+    `CONCAT(COALESCE(MAX(f), 0)) AS a, IF(COUNT(*) = ${rows}, HEX(MAX(id)), '') AS b FROM (` +
+      `SELECT id, GREATEST(fence, fence_floor) AS f FROM ${BY_ID} WHERE ${idBetween(after, null)} ` +
+      `ORDER BY id LIMIT ${rows}) scanned`,
+    1,
   )
 
 /** A request, with what was seen in its row. */
