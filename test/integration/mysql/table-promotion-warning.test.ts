@@ -133,7 +133,8 @@ test('a store warns if a client that does not skip has recorded the promotion', 
 for (const isShared of [false, true])
   for (const fenceFloor of [undefined, FLOOR]) {
     const where = isShared ? "on the application's pool" : 'from a URL'
-    test(`at 60 ms, a busy store ${where} grants higher tokens ${fenceFloor ? 'with' : 'without'} a floor`, async (t) => {
+    const floor = fenceFloor ? 'with a floor' : 'without a floor'
+    test(`at 60 ms, a busy store ${where} grants higher tokens ${floor}`, async (t) => {
       const { open, warnings } = tableClients(t, mysqlDatabase(server))
       const { leases, query } = await open({ roundTripMs: 60, isShared, fenceFloor, ttlMs: 30_000 })
       const fences = new Map<string, bigint>()

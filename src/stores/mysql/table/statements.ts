@@ -199,7 +199,8 @@ export const updatePrimary = (row: LeaseRow, promotions: bigint, serverId: bigin
   update(
     [row],
     `fence = ${promotions}, fence_floor = ${serverId}, label = ${label ? bytes(label) : 'NULL'}`,
-    `fence = ${row.fence} AND fence_floor = ${row.fenceFloor} AND label <=> ${row.label ? bytes(row.label) : 'NULL'} LIMIT 1`,
+    `fence = ${row.fence} AND fence_floor = ${row.fenceFloor} ` +
+      `AND label <=> ${row.label ? bytes(row.label) : 'NULL'} LIMIT 1`,
   )
 
 /** Selects the highest token or floor of a page, and its last ID if the page is full. */
