@@ -148,10 +148,7 @@ function endSharedSession(session: Executor): Error {
 }
 
 const invalidResponseError = (location: string, reply: string): StoreError =>
-  new StoreError(
-    `${location}: invalid response ${quoteInput(reply)}; check that the server is PostgreSQL`,
-    'unknown',
-  )
+  new StoreError(`${location}: invalid response ${quoteInput(reply)}; check that the server is PostgreSQL`, 'unknown')
 
 export const ID = ['id', 'bigint'] as const
 export const QUEUE_ID = ['queueId', 'int'] as const

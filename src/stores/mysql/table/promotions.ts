@@ -30,6 +30,7 @@ export interface Promotions {
 export const NO_PROMOTIONS: Promotions = { count: 0n, floor: 0n }
 
 const max = (a: bigint, b: bigint): bigint => (a > b ? a : b)
+const min = (a: bigint, b: bigint): bigint => (a < b ? a : b)
 
 /** Older releases raise the row's count without a skip, so the label has the count for which the skip was made. */
 function latestSkip({ label }: sql.LeaseRow): Promotions {
@@ -85,8 +86,7 @@ async function nextFloor(executor: TableExecutor, latest: Promotions, count: big
   // This is read last, so that it covers the rows that were pruned during the scan.
   const [[pruned = 0] = []] = await executor.select(sql.READ_PRUNED_FENCE)
   const skips = max(count - latest.count, 1n)
-  // biome-ignore lint/nursery/useMathMinMax: Math.min() rejects big integers.
-  return max(highest, BigInt(pruned)) + (skips < MAX_SKIPS ? skips : MAX_SKIPS) * SKIPPED_TOKENS
+  return max(highest, BigInt(pruned)) + min(skips, MAX_SKIPS) * SKIPPED_TOKENS
 }
 
 /** Warns once if tokens are so far ahead that the clock cannot advance them, and the skip has missed some. */
