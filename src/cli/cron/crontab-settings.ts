@@ -106,7 +106,10 @@ function parseSetting(words: readonly string[]): ParsedSettings {
   const [, name, , value = ''] = ASSIGNMENT.exec(word) ?? []
   if (name === undefined) return ignoreWords(words, `the first setting is ignored. ${SYNTAX}`)
   const [key = '', flag] = Object.entries(SETTING_FLAGS).find(([, each]) => each.name === name) ?? []
-  if (!flag) return ignoreWords(words, `"${name}" is ignored. The settings are ${NAMES.join(', ')}`)
+  if (!flag) {
+    const advice = namesAlias([word]) ? `Write ${directory.name} instead` : `The settings are ${NAMES.join(', ')}`
+    return ignoreWords(words, `"${name}" is ignored. ${advice}`)
+  }
   if (stray.length > 0) return ignoreWords(words, `"${name}" is ignored, because a stray word follows it. ${SYNTAX}`)
   try {
     return { values: { [key]: flag.parse(name, value) }, invalid: [] }

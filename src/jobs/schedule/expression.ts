@@ -25,6 +25,12 @@ const OPEN_STEP = /(?<=^|,)(\d+|[a-z]{3})(?=\/)/gi
 const FORMS =
   'write five fields, as in "30 2 * * *", six with seconds first, a nickname such as @daily, ' +
   'or an interval such as "@every 45m"'
+const ALTERNATE_WEEKS =
+  'For every second week, schedule the job weekly, as in "0 9 * * MON", and let it return early in the weeks between'
+/** Croner's own advice for `MON/2` leads to `MON-MON/2`, which is valid and runs every week. */
+const WEEKDAY_STEP =
+  'a step in the day of week field counts days within one week, and needs a range. ' +
+  `List the days instead, as in MON,WED,FRI. ${ALTERNATE_WEEKS}`
 
 /** Separates a leading `CRON_TZ=` or `TZ=` from the expression, whose white space is normalized. */
 export function splitZone(text: string): { cron: string; zone: string | undefined } {
@@ -56,6 +62,7 @@ export function toCronerPattern(cron: string): string {
   const result = Cron.validate(pattern, CRONER_OPTIONS)
   if (result.valid) return hasFixedTimes(given) ? withListedTimes(fields) : pattern
   if (cron.startsWith('@')) throw invalid(FORMS)
+  if (result.field === 'dayOfWeek' && fields[5]?.match(OPEN_STEP)) throw invalid(WEEKDAY_STEP)
   const reason = errorMessage(result.message).replace(/^CronPattern: /, '')
   const field = result.field ? `check the ${FIELD_NAMES[result.field] ?? result.field} field (${reason})` : reason
   throw invalid(isFromEventBridge(given) ? `${field}. ${EVENT_BRIDGE}` : field)
@@ -64,6 +71,8 @@ export function toCronerPattern(cron: string): string {
 /** Says what to write instead of a form that only another scheduler accepts. */
 function adviceOnForeignForm(cron: string): string | undefined {
   if (cron === '@reboot') return 'it names no time. To keep one process running among several hosts, use elect'
+  if (/^(?:@?(?:biweekly|fortnightly)|every (?:second|other) (?:week|[a-z]{3,6}day))\b/.test(cron))
+    return `cron cannot count weeks. ${ALTERNATE_WEEKS}`
   const [, count, unit] = /^rate ?\(([1-9]\d*) (minute|hour|day)s?\)$/.exec(cron) ?? []
   if (/^rate ?\(/.test(cron)) return `write an interval as "@every ${count ?? 5}${unit?.[0] ?? 'm'}"`
   if (cron.startsWith('cron(')) return `write it without "cron(" and ")". ${EVENT_BRIDGE}`

@@ -196,6 +196,11 @@ test("another tool's word for chdir is an invalid chdir, unless the job has a va
     assert.equal(isAstray(other), false, other)
 })
 
+test('the warning about cwd says to write chdir', () => {
+  assert.match(parse('# holdfast: cwd=/srv\n@daily a').warnings[0], /"cwd" is ignored\. Write chdir instead/)
+  assert.match(parse('# holdfast: ttl=5s\n@daily a').warnings[0], /"ttl" is ignored\. The settings are/)
+})
+
 test('a doubled # switches a settings comment off', () => {
   const { entries, warnings } = parse('# name: a\n## holdfast: chdir=/srv retries=x\n@daily a')
   assert.deepEqual([entries[0].settings, entries[0].invalidSettings, warnings], [undefined, undefined, []])

@@ -102,6 +102,11 @@ test('explains what it refuses', () => {
     ['30 2 * * * root backup.sh', undefined, /write five fields/],
     // Schedulers disagree on whether this includes Sunday.
     ['0 0 * * 1/2', undefined, /day of week field/],
+    ['0 9 * * MON/2', undefined, /within one week.*MON,WED,FRI.*schedule the job weekly.*weeks between$/],
+    ['0 9 * * 8', undefined, /check the day of week field/],
+    ['every second Monday at 09:00', undefined, /cannot count weeks.*schedule the job weekly/],
+    ['@biweekly', undefined, /cannot count weeks/],
+    ['every second', undefined, /write five fields/],
     ['70/15 * * * *', undefined, /minute field/],
   ] as const)
     assert.throws(() => new Calendar(cron, zone, 0), { name: 'RangeError', message })
