@@ -73,7 +73,8 @@ export function describeError(error: unknown): string {
   // The server may only accept this role over TLS.
   if (explanation && /^no pg_hba\.conf entry.*(?:no encryption|SSL off)/.test(message))
     return `${explanation} (${message}); if the server requires TLS, set sslmode=verify-full in the URL`
-  if (/no PostgreSQL user name/.test(message)) return `${message}; name the user, as in postgres://user@host/database`
+  if (/no PostgreSQL user name/.test(message))
+    return `${message}; name the user, as in postgres://user:password@host/database`
   if (explanation) return `${explanation} (${message})`
   if (/client password must be a string/.test(message))
     return 'authentication failed: the server requires a password; put it in the URL or in PGPASSWORD'
