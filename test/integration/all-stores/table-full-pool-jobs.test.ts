@@ -140,9 +140,7 @@ describe('200 running jobs on a full pool', { concurrency: true }, () => {
       })
       const runs = keys.map((key) =>
         leases
-          .once(key, { slot: 'today', ttlMs: 12_000 }, ({ signal }) =>
-            Promise.race([once(signal, 'abort'), ended.promise]),
-          )
+          .once(key, { slot: 'today' }, ({ signal }) => Promise.race([once(signal, 'abort'), ended.promise]))
           .then(({ ran }) => ran, String),
       )
       const count = async (outcome: string) => {
