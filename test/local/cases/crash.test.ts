@@ -26,7 +26,7 @@ test('B024: the only unhandled rejections are those of promises that the caller 
 test('B029: library code never exits the process or writes to the console', () => {
   const src = fileURLToPath(new URL('../../../../src/', import.meta.url))
   const library = readdirSync(src, { recursive: true, encoding: 'utf8' }).filter(
-    (file) => file.endsWith('.ts') && !/^(?:cli|torture)/.test(file),
+    (file) => file.endsWith('.ts') && !/^(?:cli|verification.torture)/.test(file),
   )
   assert.ok(library.length > 20)
   // Examples in doc comments may use the console.

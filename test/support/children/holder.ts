@@ -3,7 +3,7 @@
  * Usage: node holder.js FAULT [SQLITE_PATH]. Without a path, it uses the memory store.
  */
 import { performance } from 'node:perf_hooks'
-import { createLeases, LeaseLostError, type Store, sleep, systemEnvironment } from '../../../src/index.js'
+import { createLeases, type Lease, LeaseLostError, type Store, sleep, systemEnvironment } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { faultyStore } from '../../../src/verification/faults/index.js'
 
@@ -28,6 +28,7 @@ store.renew = async (held, call) => {
 
 /** The value of `held` in the first tick after a long pause. */
 let heldAfterPause: boolean | null = null
+let replacement: Lease | null = null
 let worstLateness = 0
 let lastTick = 0
 function tick(lease: { readonly held: boolean }): void {
@@ -58,7 +59,7 @@ async function injectFault(lease: { readonly held: boolean }): Promise<void> {
       faulty.hang('renew')
       const call = { signal: new AbortController().signal }
       await inner.revoke?.({ namespace: 'default', name: 'k' }, { force: true }, call)
-      if (fault === 'is replaced') await others.tryAcquire('k')
+      if (fault === 'is replaced') replacement = await others.tryAcquire('k')
       faulty.heal()
     }
   }
@@ -94,5 +95,6 @@ try {
 }
 faulty.heal()
 // Closing `leases` closes the inner store, which `others` needs for its release.
+await replacement?.release()
 await others.close()
 await leases.close()
