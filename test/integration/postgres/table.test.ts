@@ -328,8 +328,10 @@ describe('refusals', () => {
   })
 
   test('invalid arguments', async () => {
-    for (const bad of [undefined, {}, () => pool, 'postgres://app:secret@localhost/shop'])
+    for (const bad of [undefined, {}, () => pool, 'secret'])
       assert.throws(() => postgresTableStore(bad as never), /^TypeError(?!.*secret).*needs a pg.Pool/)
+    const url = 'postgres://app:secret@localhost/shop'
+    assert.throws(() => postgresTableStore(url as never), /^TypeError(?!.*secret).* connect\(\)/)
     assert.throws(() => postgresTableStore(pool, { pooler: 'session' } as never), /unknown option "pooler"/)
     for (const result of [undefined, [], [['array mode']]])
       await assert.rejects(postgresTableStore({ query: async () => result }).probe(call), unsafe(/unexpected result/))
