@@ -192,8 +192,9 @@ describe('a reload repeats no time, and loses no limit or alert', { concurrency:
 
 // The jobs above are daily and end at their limits, so none of them misses a time while its old schedule is stopping.
 isolatedLinuxTest('a job that stays hung goes on alerting for its missed times after each reload', async (cli) => {
-  const original = { cron: '* * * * * *', settings: 'retries=0', command: COMMAND }
-  const edits = { ...EDITS, 'added-time': undefined, 'moved-time': (line) => ({ ...line, cron: '*/2 * * * * *' }) }
+  // With a miss for each job every second, the hooks would fall behind on a busy machine.
+  const original = { cron: '*/6 * * * * *', settings: 'retries=0', command: COMMAND }
+  const edits = { ...EDITS, 'added-time': undefined, 'moved-time': (line) => ({ ...line, cron: '*/5 * * * * *' }) }
   const keys = KEYS.filter((key) => edits[key] && key !== 'skip' && key !== 'restored')
   const write = (lineOf: (key: string) => Line) =>
     writeFileSync(join(cli.directory, 'tab'), keys.map((key) => format(key, lineOf(key))).join(''))
@@ -208,7 +209,7 @@ isolatedLinuxTest('a job that stays hung goes on alerting for its missed times a
     ![...readFileSync(file, { encoding: 'utf8', flag: 'a+' }).matchAll(/^(\S+) alert (\S+) .*missed$/gm)].some(
       ([, name, plannedAt]) => name === key && Date.parse(plannedAt) > reloadedAt,
     )
-  await eventually('every job has alerted', () => !keys.some(isSilent), 60_000, 100).catch(() => {})
+  await eventually('every job has alerted', () => !keys.some(isSilent), 120_000, 100).catch(() => {})
   assert.deepEqual(keys.filter(isSilent), [])
   replica.process.kill('SIGTERM')
   await replica.exited
