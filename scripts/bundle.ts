@@ -23,6 +23,11 @@ export const BUNDLE_OPTIONS = {
   logLevel: 'warning',
 } as const satisfies BuildOptions
 
+export const PROGRAM_OPTIONS = {
+  define: { 'import.meta.url': 'importMetaUrl' },
+  banner: { js: `'use strict'\nconst importMetaUrl = require('node:url').pathToFileURL(__filename).href` },
+} as const satisfies BuildOptions
+
 /** `file` is relative to `dist/src`. */
 const isInLibrary = (file: string): boolean => !/^(?:\.\.|cli|verification\/torture)\//.test(file.replaceAll(sep, '/'))
 
@@ -49,26 +54,22 @@ export async function bundle(root: string): Promise<Set<string>> {
   // The programs find each other with `new URL('./name-main.js', import.meta.url)`, so they share a directory.
   const programs = readdirSync(compiled).filter((file) => file.endsWith('-main.js'))
   const options = { ...BUNDLE_OPTIONS, absWorkingDir: root, outdir: OUTPUT_DIRECTORY }
-  const programOptions = {
-    ...options,
-    define: { 'import.meta.url': 'importMetaUrl' },
-    banner: { js: `'use strict'\nconst importMetaUrl = require('node:url').pathToFileURL(__filename).href` },
-  }
+  const programOptions = { ...options, ...PROGRAM_OPTIONS }
   const entries = programs.map((file) => ({ in: join(compiled, file), out: basename(file, '.js') }))
-  // Torture runs for minutes, and is not part of the single executable.
-  const torture = entries.filter(({ out }) => out.startsWith('torture-'))
+  // These run for so long that the time to load the library does not matter.
+  const longRunning = entries.filter(({ out }) => /^(?:torture|simulate)-/.test(out))
   const results = await Promise.all([
     build({
       ...programOptions,
       entryPoints: [
         { in: join(compiled, 'launcher/package.js'), out: 'main' },
         { in: join(compiled, 'main.js'), out: 'cli-main' },
-        ...entries.filter((entry) => !torture.includes(entry)),
+        ...entries.filter((entry) => !longRunning.includes(entry)),
       ],
     }),
     build({
       ...programOptions,
-      entryPoints: torture,
+      entryPoints: longRunning,
       plugins: [shareLibrary(root, internals)],
     }),
     // Each driver is a separate file, which is read only when its store is used.

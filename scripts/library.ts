@@ -66,7 +66,7 @@ function keepCommonJs(outdir: string): Plugin {
   }
 }
 
-/** `internals` are the modules that torture imports, relative to `dist/src`. It gets them from `cjs/internal.js`. */
+/** `internals` are the modules that the CLI's programs get from `cjs/internal.js`, relative to `dist/src`. */
 export async function buildLibrary(root: string, internals: ReadonlySet<string>): Promise<void> {
   const compiled = join(root, 'dist/src')
   const options = { ...OPTIONS, absWorkingDir: root }

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { build } from 'esbuild'
 import { decodeCodeCache } from '../../src/cli/launcher/code-cache.js'
 import { BUNDLED_DRIVERS } from '../../src/connect/drivers.js'
-import { BUNDLE_OPTIONS } from '../bundle.js'
+import { BUNDLE_OPTIONS, PROGRAM_OPTIONS } from '../bundle.js'
 import { licenseNotices } from '../licenses.js'
 import { type EmbeddedNode, ROOT, readManifest } from './tools.js'
 
@@ -16,10 +16,11 @@ const DRIVERS = [...BUNDLED_DRIVERS, 'mongodb']
 export async function stageAssets(directory: string, node: EmbeddedNode): Promise<string[]> {
   const path = (name: string) => join(directory, name)
   cpSync(join(ROOT, 'dist/bundle/cli'), directory, { recursive: true, filter: (file) => !file.endsWith('.cache') })
+  const options = { ...BUNDLE_OPTIONS, absWorkingDir: ROOT, outdir: directory }
+  // The package's simulator loads the library from other files, which the executable lacks.
+  await build({ ...options, ...PROGRAM_OPTIONS, entryPoints: ['dist/src/cli/simulate-main.js'] })
   const { metafile } = await build({
-    ...BUNDLE_OPTIONS,
-    absWorkingDir: ROOT,
-    outdir: directory,
+    ...options,
     entryPoints: [
       { in: 'dist/src/cli/launcher/executable.js', out: 'launcher' },
       { in: 'mongodb', out: 'drivers/mongodb' },

@@ -1,7 +1,7 @@
 /** Tests `holdfast simulate`. Violation reports are tested on a patched copy of the build. */
 import assert from 'node:assert/strict'
-import { cpSync, readFileSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { cpSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { cliFixture, eventually, MAIN, ONE_LINE, type Result } from '../../support/cli/fixture.js'
 import { LINUX_ONLY } from '../../support/host/platform.js'
@@ -15,15 +15,16 @@ interface Report {
   readonly violations: readonly { readonly check: string; readonly message: string; readonly again: string }[]
 }
 
-/** Copies the CLI, patches its simulator, and returns a function that runs the copy. */
+/** Copies the CLI, patches the library that its simulator loads, and returns a function that runs the copy. */
 function patchCli(name: string, from: RegExp, to: string): (...args: string[]) => Promise<Result> {
   const directory = join(cli.directory, name)
-  cpSync(dirname(MAIN), directory, { recursive: true })
-  const program = join(directory, 'simulate-main.js')
-  const text = readFileSync(program, 'utf8')
-  assert.match(text, from, 'the pattern to patch no longer matches')
-  writeFileSync(program, text.replace(from, to))
-  return (...args) => cli.spawn(process.execPath, [join(directory, 'main.js'), 'simulate', ...args]).ended
+  for (const part of ['cli', 'cjs']) cpSync(join(MAIN, '../..', part), join(directory, part), { recursive: true })
+  symlinkSync(join(MAIN, '../../../../node_modules'), join(directory, 'node_modules'), 'junction')
+  const files = readdirSync(join(directory, 'cjs')).map((file) => join(directory, 'cjs', file))
+  const file = files.find((each) => from.test(readFileSync(each, 'utf8')))
+  assert.ok(file, 'the pattern to patch no longer matches')
+  writeFileSync(file, readFileSync(file, 'utf8').replace(from, to))
+  return (...args) => cli.spawn(process.execPath, [join(directory, 'cli/main.js'), 'simulate', ...args]).ended
 }
 
 describe('many schedules', () => {
