@@ -26,7 +26,7 @@ import { Steps } from '../util/steps.js'
 import * as check from '../util/validate.js'
 import { keyId } from './shared/key-id.js'
 import { closedError } from './shared/outcomes.js'
-import { keysToRead, type OutcomeWithRecords, serveReadsFromGrants } from './shared/read-ahead.js'
+import { keysToRead, type OutcomeWithRecords, ReadAhead } from './shared/read-ahead.js'
 import { listedValues, matchesName } from './shared/record-listing.js'
 
 export interface MemoryOptions {
@@ -334,13 +334,21 @@ function createClient(table: LeaseTable, traits: StoreTraits, probe: () => Probe
     const outcome = table.acquire(claim)
     return claim.readAhead ? { ...outcome, records: keysToRead(claim).map((key) => table.peekRecord(key)) } : outcome
   }
-  return serveReadsFromGrants({
+  const readAhead = new ReadAhead()
+  return {
     name: 'memory',
     traits,
     tuning,
-    acquire: (claim, call) => execute(call, () => acquire(claim)),
+    acquire: (claim, call) =>
+      readAhead.keep(
+        claim,
+        execute(call, () => acquire(claim)),
+      ),
     renew: (held, call) => execute(call, () => table.renew(held)),
-    release: (ref, call) => execute(call, () => table.release(ref, call.keepMs ?? 0)),
+    release(ref, call) {
+      readAhead.forget(ref.owner)
+      return execute(call, () => table.release(ref, call.keepMs ?? 0))
+    },
     inspect: (key, call) => execute(call, () => table.inspect(key)),
     async *list(namespace, prefix, call) {
       yield* await execute(call, () => table.list(namespace, prefix, call))
@@ -353,9 +361,12 @@ function createClient(table: LeaseTable, traits: StoreTraits, probe: () => Probe
         subscriptions.add(stop)
         return { close: () => void (subscriptions.delete(stop) && stop()) }
       }),
-    readRecord: (held, call) => execute(call, () => table.readRecord(held)),
-    writeRecord: (held, record, call) => execute(call, () => table.writeRecord(held, record)),
-    peekRecord: (key, call) => execute(call, () => table.peekRecord(key)),
+    readRecord: (held, call) => readAhead.read(held, call, () => execute(call, () => table.readRecord(held))),
+    writeRecord(held, record, call) {
+      readAhead.forget(held.owner)
+      return execute(call, () => table.writeRecord(held, record))
+    },
+    peekRecord: (key, call) => readAhead.peek(key, call, () => execute(call, () => table.peekRecord(key))),
     async *listRecords(filter, call) {
       yield* await execute(call, () => table.listRecords(filter, call))
     },
@@ -366,7 +377,7 @@ function createClient(table: LeaseTable, traits: StoreTraits, probe: () => Probe
       for (const stop of subscriptions) stop()
       subscriptions.clear()
     },
-  })
+  }
 }
 
 const max = (a: bigint, b: bigint): bigint => (a > b ? a : b)

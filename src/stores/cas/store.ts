@@ -29,7 +29,7 @@ import { sha256 } from '../shared/key-hash.js'
 import { keyId } from '../shared/key-id.js'
 import { EXPIRING_TRAITS } from '../shared/options.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
-import { serveReadsFromGrants } from '../shared/read-ahead.js'
+import { ReadAhead } from '../shared/read-ahead.js'
 import { listedValues, matchesName } from '../shared/record-listing.js'
 import type { CasBackend } from './backend.js'
 import { type Decide, Entries } from './entries.js'
@@ -303,15 +303,19 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
   }
   const valuesOf = ({ record }: State) => (record ? [record.value] : [])
 
-  return serveReadsFromGrants({
+  const readAhead = new ReadAhead()
+  return {
     name: backend.name,
     location: backend.location,
     traits,
     tuning: { ...TUNING, ...backend.tuning },
-    acquire,
+    acquire: (claim, call) => readAhead.keep(claim, acquire(claim, call)),
     renew: (held, call) => extend(held, { newOwner: held.owner }, call),
     adopt: (adoption, call) => extend(adoption, adoption, call, true),
-    release,
+    release(ref, call) {
+      readAhead.forget(ref.owner)
+      return release(ref, call)
+    },
     revoke: (key, { force }, call) => revoke(key, call, force),
     revokeGrant: (key, fence, call) => revoke(key, call, true, fence),
     async inspect(key, call) {
@@ -322,22 +326,27 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
     },
     ...(backend.list && listing),
     peekRecord: (key, call) =>
-      entries.read(key, call).then(
-        ({ state }) => valuesOf(state),
-        (error) => Promise.reject(isDamagedRecord(error?.cause) ? markDamaged(error) : error),
+      readAhead.peek(key, call, () =>
+        entries.read(key, call).then(
+          ({ state }) => valuesOf(state),
+          (error) => Promise.reject(isDamagedRecord(error?.cause) ? markDamaged(error) : error),
+        ),
       ),
-    async readRecord(held, call) {
-      const { state } = await entries.read(held.key, call)
-      return lossOf(state, held.fence, held.owner) ?? { kind: 'read', values: valuesOf(state) }
-    },
-    writeRecord: (held, { value, retainMs }, call) =>
-      inOrder<WriteRecordOutcome>(held, call, true, (snapshot) => {
+    readRecord: (held, call) =>
+      readAhead.read(held, call, async () => {
+        const { state } = await entries.read(held.key, call)
+        return lossOf(state, held.fence, held.owner) ?? { kind: 'read', values: valuesOf(state) }
+      }),
+    writeRecord(held, { value, retainMs }, call) {
+      readAhead.forget(held.owner)
+      return inOrder<WriteRecordOutcome>(held, call, true, (snapshot) => {
         const loss = lossOf(snapshot.state, held.fence, held.owner)
         if (loss) return { result: loss }
         const countsFrom = startOf(snapshot)
         const record = { value, until: after(countsFrom, retainMs) }
         return { result: { kind: 'written' }, change: { record }, countsFrom }
-      }),
+      })
+    },
     async probe(call) {
       const { time } = await entries.read({ namespace: '', name: 'probe' }, call)
       const checks = await Promise.all([
@@ -355,5 +364,5 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
       }
     },
     close: () => entries.close(),
-  })
+  }
 }

@@ -11,6 +11,7 @@ import type {
   Key,
   KeyRecord,
   Probe,
+  ReadOptions,
   ReadRecordOutcome,
   RecordFilter,
   ReleaseOptions,
@@ -26,7 +27,7 @@ import type {
 import { deferred } from '../../util/async.js'
 import { cancellationOf, cancelledError, unlessAborted } from '../../util/cancellation.js'
 import { Handovers } from '../shared/handovers.js'
-import { serveReadsFromGrants } from '../shared/read-ahead.js'
+import { ReadAhead } from '../shared/read-ahead.js'
 import { acquire } from './acquire.js'
 import { Admin } from './admin.js'
 import { adopt, detach } from './adopt.js'
@@ -56,6 +57,7 @@ export class EtcdStore implements Store {
   readonly #space: KeySpace
   readonly #claims: ClaimRegistry
   readonly #admin: Admin
+  readonly #readAhead = new ReadAhead()
   readonly #handovers = new Handovers({
     acquire: (claim, call) => acquire(this.#claims, claim, call),
     release: (ref, call) => release(this.#claims, ref, call.keepMs ?? 0, cancellationOf(call)),
@@ -73,36 +75,34 @@ export class EtcdStore implements Store {
     this.#space = space
     this.#claims = new ClaimRegistry(client, environment, space)
     this.#admin = new Admin(client, environment.clock, space)
-    serveReadsFromGrants(this)
   }
 
   get location(): string {
     return this.#client.location
   }
 
-  acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
-    return this.#handovers.acquire(claim, call)
-  }
+  readonly acquire = (claim: Claim, call: CallOptions): Promise<AcquireOutcome> =>
+    this.#readAhead.keep(claim, this.#handovers.acquire(claim, call))
 
   renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome> {
     return renew(this.#claims, held, cancellationOf(call))
   }
 
-  release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
+  readonly release = (ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> => {
+    this.#readAhead.forget(ref.owner)
     return this.#handovers.release(ref, call)
   }
 
-  readRecord(held: HeldRef, call: CallOptions): Promise<ReadRecordOutcome> {
-    return readRecord(this.#claims, held, cancellationOf(call))
-  }
+  readonly readRecord = (held: HeldRef, call: ReadOptions): Promise<ReadRecordOutcome> =>
+    this.#readAhead.read(held, call, () => readRecord(this.#claims, held, cancellationOf(call)))
 
-  writeRecord(held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
+  readonly writeRecord = (held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> => {
+    this.#readAhead.forget(held.owner)
     return writeRecord(this.#claims, held, record, cancellationOf(call))
   }
 
-  peekRecord(key: Key, call: CallOptions): Promise<readonly string[]> {
-    return peekRecord(this.#claims, key, cancellationOf(call))
-  }
+  readonly peekRecord = (key: Key, call: ReadOptions): Promise<readonly string[]> =>
+    this.#readAhead.peek(key, call, () => peekRecord(this.#claims, key, cancellationOf(call)))
 
   listRecords(filter: RecordFilter, call: CallOptions): AsyncIterable<string> {
     return listRecords(this.#claims, filter, call)

@@ -10,6 +10,7 @@ import type {
   Key,
   KeyRecord,
   Probe,
+  ReadOptions,
   ReadRecordOutcome,
   RecordFilter,
   ReleaseOptions,
@@ -25,7 +26,7 @@ import type {
 import { cancellationOf, NEVER_CANCELLED, unlessAborted } from '../../util/cancellation.js'
 import { skipsGrace } from '../../util/trial.js'
 import { MAX_TTL_ADVICE } from '../shared/options.js'
-import { serveReadsFromGrants } from '../shared/read-ahead.js'
+import { ReadAhead } from '../shared/read-ahead.js'
 import { withRosterKeeper } from '../shared/roster.js'
 import { Batcher } from './batcher.js'
 import { BACKGROUND_CALL, type Connection, DEFAULT_STALL_MS } from './connection.js'
@@ -41,7 +42,7 @@ import type { MismatchCheck } from './mismatch.js'
 import { createOperations, type Operation } from './operations.js'
 import { createTraits, type Settings } from './options.js'
 import { PlainKey, plainKeyName } from './plain-key/key.js'
-import { holdPlainKeys } from './plain-key/leases.js'
+import { type LeaseMethods, withPlainKeys } from './plain-key/leases.js'
 import { decodeRecord, unusableReplyError } from './protocol.js'
 import type { Notifications } from './subscriber.js'
 import { Waiters } from './waiters.js'
@@ -85,6 +86,9 @@ export class RedisStore implements Store {
   readonly #mismatch: MismatchCheck
   readonly #waiters: Waiters
   readonly #operations: ReturnType<typeof createOperations>
+  readonly #readAhead = new ReadAhead()
+  /** With the `plainKey` option, the methods of `#leases` are called through these. */
+  readonly #plainKeys: LeaseMethods | undefined
   #touched: Connection | undefined
 
   constructor(
@@ -124,9 +128,8 @@ export class RedisStore implements Store {
       },
       request: (...args) => this.#batcher.request(...args),
     })
-    serveReadsFromGrants(this)
     if (!settings.plainKey) return
-    holdPlainKeys(this, settings, (key) => {
+    this.#plainKeys = withPlainKeys(this.#leases, settings, (key) => {
       const name = plainKeyName(settings, key)
       if (name === undefined) return undefined
       mismatch.onMapped(key, name)
@@ -140,36 +143,64 @@ export class RedisStore implements Store {
     })
   }
 
-  acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
-    this.#mismatch.namespace = claim.key.namespace
-    const { acquire, acquireTrial } = this.#operations
-    return this.#request(skipsGrace(claim) ? acquireTrial : acquire, claim.key, claim, call)
+  readonly acquire = (claim: Claim, call: CallOptions): Promise<AcquireOutcome> =>
+    (this.#plainKeys ?? this.#leases).acquire(claim, call)
+
+  readonly renew = (held: HeldRef, call: CallOptions): Promise<RenewOutcome> =>
+    (this.#plainKeys ?? this.#leases).renew(held, call)
+
+  readonly release = (ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> =>
+    (this.#plainKeys ?? this.#leases).release(ref, call)
+
+  readonly adopt = (adoption: Adoption, call: CallOptions): Promise<RenewOutcome> =>
+    (this.#plainKeys ?? this.#leases).adopt(adoption, call)
+
+  readonly inspect = (key: Key, call: CallOptions): Promise<Holding | null> =>
+    (this.#plainKeys ?? this.#leases).inspect(key, call)
+
+  readonly revoke = (key: Key, how: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome> =>
+    (this.#plainKeys ?? this.#leases).revoke(key, how, call)
+
+  readonly revokeGrant = (key: Key, fence: bigint, call: CallOptions): Promise<RevokeOutcome> =>
+    (this.#plainKeys ?? this.#leases).revokeGrant(key, fence, call)
+
+  /** These act on holdfast's own keys. */
+  readonly #leases: LeaseMethods = {
+    acquire: (claim, call) => {
+      this.#mismatch.namespace = claim.key.namespace
+      const { acquire, acquireTrial } = this.#operations
+      const outcome = this.#request(skipsGrace(claim) ? acquireTrial : acquire, claim.key, claim, call)
+      return this.#readAhead.keep(claim, outcome)
+    },
+    renew: (held, call) => this.#request(this.#operations.renew, held.key, held, call),
+    release: ({ key, owner }, call) => {
+      this.#readAhead.forget(owner)
+      this.#waiters.leave(owner)
+      if (call.hasSuccessor) this.#batcher.prepareHandover()
+      return this.#request(this.#operations.release, key, { owner, keepMs: call.keepMs ?? 0 }, call)
+    },
+    adopt: (adoption, call) => this.#request(this.#operations.adopt, adoption.key, adoption, call),
+    inspect: async (key, call) => {
+      const reply = await this.#request(this.#operations.inspect, key, null, call)
+      return reply.kind === 'found' ? { namespace: key.namespace, key: key.name, ...reply.lease } : null
+    },
+    revoke: (key, { force }, call) => this.#request(this.#operations.revoke, key, force, call),
+    revokeGrant: (key, fence, call) => this.#request(this.#operations.revokeGrant, key, fence, call),
   }
 
-  renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome> {
-    return this.#request(this.#operations.renew, held.key, held, call)
-  }
+  readonly readRecord = (held: HeldRef, call: ReadOptions): Promise<ReadRecordOutcome> =>
+    this.#readAhead.read(held, call, () => this.#request(this.#operations.readRecord, held.key, held, call))
 
-  release({ key, owner }: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
-    this.#waiters.leave(owner)
-    if (call.hasSuccessor) this.#batcher.prepareHandover()
-    return this.#request(this.#operations.release, key, { owner, keepMs: call.keepMs ?? 0 }, call)
-  }
-
-  adopt(adoption: Adoption, call: CallOptions): Promise<RenewOutcome> {
-    return this.#request(this.#operations.adopt, adoption.key, adoption, call)
-  }
-
-  readRecord(held: HeldRef, call: CallOptions): Promise<ReadRecordOutcome> {
-    return this.#request(this.#operations.readRecord, held.key, held, call)
-  }
-
-  writeRecord(held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
+  readonly writeRecord = (held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> => {
+    this.#readAhead.forget(held.owner)
     return this.#request(this.#operations.writeRecord, held.key, { ...held, ...record }, call)
   }
 
+  readonly peekRecord = (key: Key, call: ReadOptions): Promise<readonly string[]> =>
+    this.#readAhead.peek(key, call, () => this.#peekRecord(key, call))
+
   /** Has no restart check, so that it works in a restart grace period and needs only the permission to read. */
-  async peekRecord(key: Key, call: CallOptions): Promise<readonly string[]> {
+  async #peekRecord(key: Key, call: CallOptions): Promise<readonly string[]> {
     const path = keyPath(key)
     const reply = await this.#withConnection(call, (connection, signal) =>
       unlessAborted(peek(connection, this.#keys.prefixes.record + path), signal),
@@ -197,19 +228,6 @@ export class RedisStore implements Store {
       },
       (error) => (serverErrorCode(error) ? undefined : Promise.reject(error)),
     )
-  }
-
-  revoke(key: Key, { force }: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome> {
-    return this.#request(this.#operations.revoke, key, force, call)
-  }
-
-  revokeGrant(key: Key, fence: bigint, call: CallOptions): Promise<RevokeOutcome> {
-    return this.#request(this.#operations.revokeGrant, key, fence, call)
-  }
-
-  async inspect(key: Key, call: CallOptions): Promise<Holding | null> {
-    const reply = await this.#request(this.#operations.inspect, key, null, call)
-    return reply.kind === 'found' ? { namespace: key.namespace, key: key.name, ...reply.lease } : null
   }
 
   /** Starts the grace period of the incarnation record, if one is needed, without waiting for an acquire request. */

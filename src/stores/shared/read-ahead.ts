@@ -2,7 +2,7 @@
  * Keeps the records that a grant has carried until its holder reads them. They reach the core through `readRecord` and
  * `peekRecord`, so a wrapper that rewrites keys or values, or a quorum, needs to know nothing about them.
  */
-import type { AcquireOutcome, Claim, Key, ReadOptions, Store } from '../../store.js'
+import type { AcquireOutcome, Claim, HeldRef, Key, ReadOptions, ReadRecordOutcome } from '../../store.js'
 import { BoundedMap } from '../../util/bounded-map.js'
 import { cancellationOf, unlessAborted } from '../../util/cancellation.js'
 import { keyId } from './key-id.js'
@@ -12,7 +12,7 @@ type Values = readonly string[] | null | undefined
 /** In the order of `keysToRead`. A record that is left out, or whose promise rejects, is read again on demand. */
 export type GrantRecords = readonly (Values | Promise<Values>)[]
 
-/** What `acquire` returns inside a store that calls `serveReadsFromGrants`. */
+/** What a store passes to `ReadAhead.keep()`. */
 export type OutcomeWithRecords = AcquireOutcome & { readonly records?: GrantRecords | undefined }
 
 /** Bounds the memory of grants whose holders neither read, write nor release. */
@@ -29,18 +29,40 @@ interface Kept {
   readonly outcome: Promise<OutcomeWithRecords>
 }
 
-type RecordStore = Store & Required<Pick<Store, 'readRecord' | 'peekRecord' | 'writeRecord'>>
+/**
+ * A store passes its acquisitions and reads through this, and calls `forget()` before each record write and release.
+ * Each record answers one read, so a repeated read reaches the server.
+ *
+ * Applications may call those five methods without their object, so a class defines them as arrow functions.
+ */
+export class ReadAhead {
+  readonly #byOwner = new BoundedMap<string, Kept>(MAX_KEPT)
 
-/** Changes the store in place. Each record answers one read, so a repeated read reaches the server. */
-export function serveReadsFromGrants(store: RecordStore): Store {
-  const { acquire, release, readRecord, peekRecord, writeRecord } = store
-  const byOwner = new BoundedMap<string, Kept>(MAX_KEPT)
+  /** Returns the outcome without its records, which are kept for the claim's owner. */
+  keep(claim: Claim, outcome: Promise<OutcomeWithRecords>): Promise<AcquireOutcome> {
+    return claim.readAhead ? this.#keep(claim, outcome) : outcome
+  }
 
-  async function acquireAndKeep(claim: Claim, outcome: Promise<OutcomeWithRecords>): Promise<AcquireOutcome> {
+  /** Returns the kept record, or else calls `ask`, which reads it from the server. */
+  read(held: HeldRef, call: ReadOptions, ask: () => Promise<ReadRecordOutcome>): Promise<ReadRecordOutcome> {
+    const kept = call.sinceGrantTo === held.owner ? this.#take(held.key, call, held.fence) : undefined
+    return kept ? kept.then((values) => (values ? { kind: 'read', values } : ask())) : ask()
+  }
+
+  /** Like `read()`, for `peekRecord`. */
+  peek(key: Key, call: ReadOptions, ask: () => Promise<readonly string[]>): Promise<readonly string[]> {
+    return this.#take(key, call)?.then((values) => values ?? ask()) ?? ask()
+  }
+
+  forget(owner: string): void {
+    if (this.#byOwner.size > 0) this.#byOwner.delete(owner)
+  }
+
+  async #keep(claim: Claim, outcome: Promise<OutcomeWithRecords>): Promise<AcquireOutcome> {
     const { owner } = claim
     const unread = new Map(keysToRead(claim).map((key, position) => [keyId(key), position]))
     // If two requests of an owner overlap, either may be the one whose grant the caller accepts.
-    if (!byOwner.delete(owner)) byOwner.set(owner, { unread, outcome })
+    if (!this.#byOwner.delete(owner)) this.#byOwner.set(owner, { unread, outcome })
     let isUseful = false
     try {
       const { records, ...result } = await outcome
@@ -48,18 +70,18 @@ export function serveReadsFromGrants(store: RecordStore): Store {
       isUseful = records !== undefined && result.kind === 'granted'
       return result
     } finally {
-      if (!isUseful) byOwner.delete(owner)
+      if (!isUseful) this.#byOwner.delete(owner)
     }
   }
 
   /** With `fence`, the key must be that of the grant. */
-  function take(key: Key, call: ReadOptions, fence?: bigint): Promise<Values> | undefined {
+  #take(key: Key, call: ReadOptions, fence?: bigint): Promise<Values> | undefined {
     const { sinceGrantTo: owner = '' } = call
-    const kept = byOwner.get(owner)
+    const kept = this.#byOwner.get(owner)
     const position = kept?.unread.get(keyId(key))
     if (!kept || position === undefined) return undefined
     kept.unread.delete(keyId(key))
-    if (kept.unread.size === 0) byOwner.delete(owner)
+    if (kept.unread.size === 0) this.#byOwner.delete(owner)
     const values = kept.outcome.then((outcome) => {
       const isMatch = outcome.kind === 'granted' && (fence === undefined || (position === 0 && outcome.fence === fence))
       return isMatch ? outcome.records?.[position] : undefined
@@ -69,27 +91,4 @@ export function serveReadsFromGrants(store: RecordStore): Store {
       cancellationOf(call),
     )
   }
-
-  store.acquire = (claim, call) => {
-    const outcome = acquire.call(store, claim, call)
-    return claim.readAhead ? acquireAndKeep(claim, outcome) : outcome
-  }
-  store.readRecord = (held, call) => {
-    const ask = () => readRecord.call(store, held, call)
-    const kept = call.sinceGrantTo === held.owner ? take(held.key, call, held.fence) : undefined
-    return kept ? kept.then((values) => (values ? { kind: 'read', values } : ask())) : ask()
-  }
-  store.peekRecord = (key, call) => {
-    const ask = () => peekRecord.call(store, key, call)
-    return take(key, call)?.then((values) => values ?? ask()) ?? ask()
-  }
-  store.writeRecord = (held, record, call) => {
-    byOwner.delete(held.owner)
-    return writeRecord.call(store, held, record, call)
-  }
-  store.release = (ref, call) => {
-    if (byOwner.size > 0) byOwner.delete(ref.owner)
-    return release.call(store, ref, call)
-  }
-  return store
 }

@@ -2,6 +2,7 @@ import { StoreError } from '../../errors.js'
 import { ENGINE } from '../../runtime/engine.js'
 import type { Clock } from '../../runtime/environment.js'
 import type {
+  AcquireOutcome,
   CallOptions,
   Cancellation,
   Claim,
@@ -12,6 +13,7 @@ import type {
   KeyRecord,
   Probe,
   ProbeOptions,
+  ReadOptions,
   ReadRecordOutcome,
   RecordFilter,
   ReleaseOutcome,
@@ -28,7 +30,7 @@ import { StoreWarnings } from '../../util/warnings.js'
 import { MAX_TTL_ADVICE } from '../shared/options.js'
 import { OtherClients } from '../shared/other-clients.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
-import { keysToRead, type OutcomeWithRecords, serveReadsFromGrants } from '../shared/read-ahead.js'
+import { keysToRead, type OutcomeWithRecords, ReadAhead } from '../shared/read-ahead.js'
 import { recordFindings, scanTable } from '../shared/record-table.js'
 import { ServerLimits } from '../shared/server-limits.js'
 import { AbandonedLocks } from './abandoned-locks.js'
@@ -87,6 +89,7 @@ export class SessionStore implements Store {
   readonly #limits: ServerLimits
   readonly #records: SessionRecords
   readonly #others: OtherClients
+  readonly #readAhead = new ReadAhead()
 
   constructor({ backend, traits, location, clock, lockOf, createQueue, createAdmin }: SessionStoreParts) {
     const { warn, subscribe } = new StoreWarnings()
@@ -135,7 +138,6 @@ export class SessionStore implements Store {
     })
     const admin = createAdmin(this.#heldLocks, (held) => this.#locks.release(held))
     this.#admin = admin
-    serveReadsFromGrants(this)
     if (admin.list) {
       this.list = async function* (this: SessionStore, namespace, prefix, call) {
         const holdings = await this.#read(cancellationOf(call), async (session) =>
@@ -151,7 +153,10 @@ export class SessionStore implements Store {
     return this.#sessions.location ?? this.#location
   }
 
-  async acquire(claim: Claim, call: CallOptions): Promise<OutcomeWithRecords> {
+  readonly acquire = (claim: Claim, call: CallOptions): Promise<AcquireOutcome> =>
+    this.#readAhead.keep(claim, this.#acquire(claim, call))
+
+  async #acquire(claim: Claim, call: CallOptions): Promise<OutcomeWithRecords> {
     const outcome = await this.#limits.observe(this.#acquirer.acquire(claim, cancellationOf(call), call.timeoutMs))
     this.#others.onUse(claim.key)
     const held = claim.readAhead?.length && this.#heldLocks.of(claim, this.#lockOf(claim.key))
@@ -191,7 +196,10 @@ export class SessionStore implements Store {
     return { kind: 'renewed', fence, ttlMs: ref.ttlMs }
   }
 
-  async readRecord(ref: HeldRef, call: CallOptions): Promise<ReadRecordOutcome> {
+  readonly readRecord = (held: HeldRef, call: ReadOptions): Promise<ReadRecordOutcome> =>
+    this.#readAhead.read(held, call, () => this.#readRecord(held, call))
+
+  async #readRecord(ref: HeldRef, call: CallOptions): Promise<ReadRecordOutcome> {
     const signal = cancellationOf(call)
     const held = this.#findHeld(ref, signal)
     if ('reason' in held) return held
@@ -199,7 +207,8 @@ export class SessionStore implements Store {
     return values && this.#heldLocks.isCurrent(held) ? { kind: 'read', values } : this.#explainLoss(held, signal)
   }
 
-  async writeRecord(ref: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
+  readonly writeRecord = async (ref: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> => {
+    this.#readAhead.forget(ref.owner)
     const signal = cancellationOf(call)
     const held = this.#findHeld(ref, signal)
     if ('reason' in held) return held
@@ -212,7 +221,10 @@ export class SessionStore implements Store {
     }
   }
 
-  async peekRecord(key: Key, call: CallOptions): Promise<readonly string[]> {
+  readonly peekRecord = (key: Key, call: ReadOptions): Promise<readonly string[]> =>
+    this.#readAhead.peek(key, call, () => this.#peekRecord(key, call))
+
+  async #peekRecord(key: Key, call: CallOptions): Promise<readonly string[]> {
     const signal = cancellationOf(call)
     return this.#read(signal, (session) => awaitResponse(this.#records.peek(session, key, signal), signal))
   }
@@ -233,7 +245,8 @@ export class SessionStore implements Store {
     return { kind: 'lost', reason: this.#heldLocks.reasonFor(held, held.lock) }
   }
 
-  async release(ref: ClaimRef, call: CallOptions): Promise<ReleaseOutcome> {
+  readonly release = async (ref: ClaimRef, call: CallOptions): Promise<ReleaseOutcome> => {
+    this.#readAhead.forget(ref.owner)
     const signal = cancellationOf(call)
     if (signal.aborted) throw cancelledError(signal)
     this.#sessions.assertOpen()

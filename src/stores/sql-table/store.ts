@@ -13,6 +13,7 @@ import type {
   KeyRecord,
   Probe,
   ProbeOptions,
+  ReadOptions,
   ReadRecordOutcome,
   RecordFilter,
   ReleaseOptions,
@@ -36,7 +37,7 @@ import { connectTuning, MAX_TTL_ADVICE } from '../shared/options.js'
 import { OtherClients } from '../shared/other-clients.js'
 import { ABSENT, closedError, RELEASED } from '../shared/outcomes.js'
 import { Pruner } from '../shared/pruner.js'
-import { serveReadsFromGrants } from '../shared/read-ahead.js'
+import { ReadAhead } from '../shared/read-ahead.js'
 import { MAX_RECORD_READS } from '../shared/record-listing.js'
 import { type Page, type PageRange, type RecordWrite, recordFindings, scanTable } from '../shared/record-table.js'
 import { ServerLimits } from '../shared/server-limits.js'
@@ -93,6 +94,7 @@ export class TableStore implements Store {
   readonly #pruner: Pruner
   readonly #limits: ServerLimits
   readonly #others: OtherClients
+  readonly #readAhead = new ReadAhead()
   readonly #handovers = new Handovers({
     acquire: (claim, call) => this.#acquire(claim, call),
     release: (ref, call) => this.#release(ref, call),
@@ -137,7 +139,6 @@ export class TableStore implements Store {
       const found = await connections.whenIdle(() => connections.run({ run: (sql) => sql.findMismatches(usage) }))
       return found.map((each) => ({ ...each, message: `${backend.location}: ${each.message}` }))
     })
-    serveReadsFromGrants(this)
     const { whyNoExtra, pool } = backend.client
     if (whyNoExtra && !pool?.isDedicated)
       warn(
@@ -152,9 +153,8 @@ export class TableStore implements Store {
       )
   }
 
-  acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
-    return this.#handovers.acquire(claim, call)
-  }
+  readonly acquire = (claim: Claim, call: CallOptions): Promise<AcquireOutcome> =>
+    this.#readAhead.keep(claim, this.#handovers.acquire(claim, call))
 
   #handOver({ ref, releaseCall, claim, acquireCall }: Handover): [Promise<ReleaseOutcome>, Promise<AcquireOutcome>] {
     if (cancellationOf(releaseCall).aborted || !this.#checks.hasRecent || !this.#contention.continuesStreak(ref.key)) {
@@ -229,26 +229,28 @@ export class TableStore implements Store {
     return outcome
   }
 
-  readRecord(held: HeldRef, call: CallOptions): Promise<ReadRecordOutcome> {
-    return this.#runOnRow(held.key, call, (each) => this.#recordReads.submit(held, each))
-  }
+  readonly readRecord = (held: HeldRef, call: ReadOptions): Promise<ReadRecordOutcome> =>
+    this.#readAhead.read(held, call, () =>
+      this.#runOnRow(held.key, call, (each) => this.#recordReads.submit(held, each)),
+    )
 
-  async writeRecord(held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
+  readonly writeRecord = async (held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> => {
+    this.#readAhead.forget(held.owner)
     const write = { ...held, ...record }
     const outcome = await this.#runOnRow(held.key, call, (each) => this.#recordWrites.submit(write, each))
     this.#prune(this.#recordPruner, (sql, limit) => sql.records.prune(limit))
     return outcome
   }
 
-  peekRecord(key: Key, call: CallOptions): Promise<readonly string[]> {
-    return this.#read(call, (each) => this.#peek(key, each))
-  }
+  readonly peekRecord = (key: Key, call: ReadOptions): Promise<readonly string[]> =>
+    this.#readAhead.peek(key, call, () => this.#read(call, (each) => this.#peek(key, each)))
 
   listRecords(filter: RecordFilter, call: CallOptions): AsyncIterable<string> {
     return this.#scan(call, (sql, range) => sql.records.page({ ...filter, ...range }))
   }
 
-  release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
+  readonly release = (ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> => {
+    this.#readAhead.forget(ref.owner)
     this.#poller.onRelease(ref.key)
     this.#connections.extra?.onRelease(ref)
     this.#connections.heldKeys?.onEnd(ref)

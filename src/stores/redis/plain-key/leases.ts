@@ -18,7 +18,10 @@ import { digest, type PlainKey } from './key.js'
 const POLL = { minMs: 10, jitterMs: 30 }
 const READ = { action: 'read' } as const
 
-type FullStore = Store & Required<Pick<Store, 'adopt' | 'revoke' | 'revokeGrant'>>
+/** The methods of a store that a plain key affects. */
+export type LeaseMethods = Required<
+  Pick<Store, 'acquire' | 'renew' | 'adopt' | 'release' | 'inspect' | 'revoke' | 'revokeGrant'>
+>
 type Found = Extract<PlainKeyReply, { kind: 'found' }>
 
 const isForeign = (reply: PlainKeyReply): reply is Found & { fence: null } =>
@@ -28,9 +31,12 @@ const foreignLabel = ({ name }: PlainKey): string => `another client (plain key 
 
 const partlyDone = (cause: unknown): StoreError => new StoreError(errorMessage(cause), 'unknown', { cause })
 
-/** Changes the store in place, so that its `list` also uses the new `inspect`. */
-export function holdPlainKeys(store: FullStore, settings: Settings, find: (key: Key) => PlainKey | undefined): void {
-  const { acquire, renew, adopt, release, inspect, revoke, revokeGrant } = store
+/** Returns methods that call those of `leases`, and also act on the plain key if `find` returns one. */
+export function withPlainKeys(
+  leases: LeaseMethods,
+  settings: Settings,
+  find: (key: Key) => PlainKey | undefined,
+): LeaseMethods {
   /** The owners with pending acquire requests. `keepMs` is set once the owner has been released. */
   const acquiring = new Map<string, { requests: number; keepMs?: number }>()
 
@@ -47,7 +53,7 @@ export function holdPlainKeys(store: FullStore, settings: Settings, find: (key: 
     const expiryMs = Math.max(ttlMs + lockDelayMs, minHoldMs)
     // A waiter that dies must not leave a long lease behind, so it gets the full term only with the plain key.
     const startsShort = claim.queue && expiryMs > 2 * ttlMs
-    const outcome = await acquire.call(store, startsShort ? { ...claim, lockDelayMs: 0, minHoldMs: 0 } : claim, call)
+    const outcome = await leases.acquire(startsShort ? { ...claim, lockDelayMs: 0, minHoldMs: 0 } : claim, call)
     if (outcome.kind === 'not-ready') return outcome
     if (outcome.kind === 'held') {
       // A queued waiter could miss its notification meanwhile.
@@ -57,14 +63,14 @@ export function holdPlainKeys(store: FullStore, settings: Settings, find: (key: 
     const keepMs = acquiring.get(owner)?.keepMs
     if (keepMs !== undefined) {
       // Nobody would delete a plain key that is set after the release, which may also have overtaken the grant.
-      await release.call(store, claim, { ...BACKGROUND_CALL, keepMs })
+      await leases.release(claim, { ...BACKGROUND_CALL, keepMs })
       return { kind: 'held', queued: false }
     }
     const reply = await plain.send({ action: 'take', owner, fence: outcome.fence, ttlMs, expiryMs }, call)
     if (reply.kind === 'written') {
       if (!startsShort) return outcome
       const fullTerm = { ...claim, fence: outcome.fence, lockDelayMs: expiryMs - ttlMs }
-      const { kind } = await renew.call(store, fullTerm, call).catch((cause) => Promise.reject(partlyDone(cause)))
+      const { kind } = await leases.renew(fullTerm, call).catch((cause) => Promise.reject(partlyDone(cause)))
       if (kind === 'renewed') return outcome
     }
     // The lease serves as the first place in the queue. Even a caller that does not wait must release it itself: a
@@ -87,82 +93,86 @@ export function holdPlainKeys(store: FullStore, settings: Settings, find: (key: 
     return kind === 'written' ? outcome : { kind: 'lost', reason: kind === 'missing' ? 'missing' : 'taken' }
   }
 
-  store.acquire = async (claim, call) => {
-    const plain = find(claim.key)
-    if (!plain) return acquire.call(store, claim, call)
-    const pending = acquiring.get(claim.owner) ?? { requests: 0 }
-    acquiring.set(claim.owner, pending)
-    pending.requests++
-    try {
-      return await acquireBoth(plain, claim, call)
-    } finally {
-      if (--pending.requests === 0) acquiring.delete(claim.owner)
-    }
-  }
-  store.renew = (held, call) => extendBoth(held, held.owner, call, () => renew.call(store, held, call))
-  store.adopt = (held, call) => extendBoth(held, held.newOwner, call, () => adopt.call(store, held, call))
+  return {
+    async acquire(claim, call) {
+      const plain = find(claim.key)
+      if (!plain) return leases.acquire(claim, call)
+      const pending = acquiring.get(claim.owner) ?? { requests: 0 }
+      acquiring.set(claim.owner, pending)
+      pending.requests++
+      try {
+        return await acquireBoth(plain, claim, call)
+      } finally {
+        if (--pending.requests === 0) acquiring.delete(claim.owner)
+      }
+    },
+    renew: (held, call) => extendBoth(held, held.owner, call, () => leases.renew(held, call)),
+    adopt: (held, call) => extendBoth(held, held.newOwner, call, () => leases.adopt(held, call)),
 
-  store.release = async (ref, call) => {
-    const plain = find(ref.key)
-    if (!plain || cancellationOf(call).aborted) return release.call(store, ref, call)
-    const { keepMs = 0 } = call
-    const pending = acquiring.get(ref.owner)
-    if (pending) pending.keepMs = keepMs
-    const releasing = plain.send({ action: 'release', owner: ref.owner, expiryMs: keepMs }, call)
-    const hadEffect = releasing.then(
-      () => true,
-      (error) => error.effect !== 'none',
-    )
-    // The next grant would replace the plain key, which looks like a loss. A pending acquire is followed at once.
-    if (!pending) await hadEffect
-    const outcome = await release.call(store, ref, call).catch(async (cause) => {
-      throw (await hadEffect) ? partlyDone(cause) : cause
-    })
-    // Repeating a release that was denied would only delay `close()`.
-    const { kind } = await releasing.catch((cause) => (isPermanent(cause) ? ABSENT : Promise.reject(partlyDone(cause))))
-    return kind === 'written' ? outcome : ABSENT
-  }
-
-  store.inspect = async (key, call) => {
-    const plain = find(key)
-    if (!plain) return inspect.call(store, key, call)
-    const [lease, reply] = await Promise.all([inspect.call(store, key, call), plain.send(READ, call)])
-    if (!isForeign(reply)) return lease
-    return {
-      namespace: key.namespace,
-      key: key.name,
-      fence: 0n,
-      state: 'held',
-      isForeign: true,
-      label: foreignLabel(plain),
-      ...(reply.remainingMs >= 0 && { remainingMs: reply.remainingMs }),
-      waiters: [...(lease?.state === 'held' ? [lease.label ?? '?'] : []), ...(lease?.waiters ?? [])],
-    }
-  }
-
-  store.revoke = async (key, how, call) => {
-    const plain = find(key)
-    if (!plain) return revoke.call(store, key, how, call)
-    const reply = await plain.send(READ, call)
-    if (isForeign(reply) && !how.force)
-      throw new StoreError(
-        `${foreignLabel(plain)} holds it and cannot be notified; stop it, or revoke with force`,
-        'none',
+    async release(ref, call) {
+      const plain = find(ref.key)
+      if (!plain || cancellationOf(call).aborted) return leases.release(ref, call)
+      const { keepMs = 0 } = call
+      const pending = acquiring.get(ref.owner)
+      if (pending) pending.keepMs = keepMs
+      const releasing = plain.send({ action: 'release', owner: ref.owner, expiryMs: keepMs }, call)
+      const hadEffect = releasing.then(
+        () => true,
+        (error) => error.effect !== 'none',
       )
-    const outcome = await revoke.call(store, key, how, call)
-    if (!how.force || reply.kind !== 'found') return outcome
-    const { kind } = await plain.send({ action: 'delete', argument: reply.digest }, call)
-    return kind === 'written' ? { kind: 'freed' } : outcome
-  }
+      // The next grant would replace the plain key, which looks like a loss. A pending acquire is followed at once.
+      if (!pending) await hadEffect
+      const outcome = await leases.release(ref, call).catch(async (cause) => {
+        throw (await hadEffect) ? partlyDone(cause) : cause
+      })
+      // Repeating a release that was denied would only delay `close()`.
+      const { kind } = await releasing.catch((cause) =>
+        isPermanent(cause) ? ABSENT : Promise.reject(partlyDone(cause)),
+      )
+      return kind === 'written' ? outcome : ABSENT
+    },
 
-  store.revokeGrant = async (key, fence, call) => {
-    const plain = find(key)
-    if (!plain) return revokeGrant.call(store, key, fence, call)
-    const reply = await plain.send(READ, call)
-    if (isForeign(reply)) return ABSENT
-    const outcome = await revokeGrant.call(store, key, fence, call)
-    if (reply.kind === 'found' && reply.fence === fence)
-      await plain.send({ action: 'delete', argument: reply.digest }, call)
-    return outcome
+    async inspect(key, call) {
+      const plain = find(key)
+      if (!plain) return leases.inspect(key, call)
+      const [lease, reply] = await Promise.all([leases.inspect(key, call), plain.send(READ, call)])
+      if (!isForeign(reply)) return lease
+      return {
+        namespace: key.namespace,
+        key: key.name,
+        fence: 0n,
+        state: 'held',
+        isForeign: true,
+        label: foreignLabel(plain),
+        ...(reply.remainingMs >= 0 && { remainingMs: reply.remainingMs }),
+        waiters: [...(lease?.state === 'held' ? [lease.label ?? '?'] : []), ...(lease?.waiters ?? [])],
+      }
+    },
+
+    async revoke(key, how, call) {
+      const plain = find(key)
+      if (!plain) return leases.revoke(key, how, call)
+      const reply = await plain.send(READ, call)
+      if (isForeign(reply) && !how.force)
+        throw new StoreError(
+          `${foreignLabel(plain)} holds it and cannot be notified; stop it, or revoke with force`,
+          'none',
+        )
+      const outcome = await leases.revoke(key, how, call)
+      if (!how.force || reply.kind !== 'found') return outcome
+      const { kind } = await plain.send({ action: 'delete', argument: reply.digest }, call)
+      return kind === 'written' ? { kind: 'freed' } : outcome
+    },
+
+    async revokeGrant(key, fence, call) {
+      const plain = find(key)
+      if (!plain) return leases.revokeGrant(key, fence, call)
+      const reply = await plain.send(READ, call)
+      if (isForeign(reply)) return ABSENT
+      const outcome = await leases.revokeGrant(key, fence, call)
+      if (reply.kind === 'found' && reply.fence === fence)
+        await plain.send({ action: 'delete', argument: reply.digest }, call)
+      return outcome
+    },
   }
 }
