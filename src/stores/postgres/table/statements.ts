@@ -113,9 +113,24 @@ function recordTimeline(fences: string): string {
 }
 
 /**
- * The snapshot is only trusted to refuse. Both upserts work on the latest row versions, and the lock on the counter
- * lasts until the commit, so grants of a key commit in the order of their fencing tokens.
- * The keys of one batch that share a counter get the same token.
+ * Grants a batch of requests in four stages:
+ *
+ * 1. `attempts` finds the requests that must be refused. It sets `held_until` if the key has a live lease that is
+ *    revoked, kept or another owner's, or if another store has reserved the key. It also reads `shift`, which
+ *    promotions add to the clock. That is null until the latest promotion has been recorded.
+ * 2. `wanted` picks the first remaining request for each key, because an upsert cannot change a row twice. It also
+ *    limits the lock waits of the next two stages.
+ * 3. `counter` allocates the fencing tokens. It raises each bucket's counter by at least one, and at least to the
+ *    shifted clock and the highest floor. The keys of one batch that share a counter get the same token.
+ * 4. `granted` writes the leases, and makes the commit durable. It replaces a row only if that has expired, or belongs
+ *    to the same owner and is not revoked. A retry of a live lease keeps its token and never shortens it.
+ *
+ * The first stage reads the statement's snapshot, which may be outdated, so it is only trusted to refuse. Both upserts
+ * work on the latest row versions, and lock rows in a fixed order to avoid deadlocks. The lock on a counter lasts until
+ * the commit, so grants of a key commit in the order of their fencing tokens.
+ *
+ * The result has a row for each request that is `granted` or `held`, or `promoted` if it must be repeated after
+ * `recordTimeline`. A request has no row if another one won its key, in this batch or since the snapshot.
  */
 const acquire = (leases: string, fences: string, offset: string) => `with attempts as materialized (
   select r.*, l.label as holder, coalesce(l.expires_at, ${reservedUntil(leases)}) as held_until,

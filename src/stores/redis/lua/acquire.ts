@@ -1,3 +1,12 @@
+/**
+ * The script that grants leases. In these fragments, `i` numbers the `n` requests of a batch.
+ * - `KEYS[i]` is a lease, `KEYS[n + i]` its queue, and the last key is the fence counter.
+ * - `call(…)` runs a command, and returns a failure as a table with `err`.
+ * - `run(code, …)` runs a command, and ends the request if it fails. If the key contains foreign data, the reply is
+ *   `code`: `f` for a lease and `w` for a queue.
+ * - `read_lease(key, code)` uses `run`, and returns the owner, fence, state, grant time and label, or nothing if the
+ *   key is free. The states are `h` held, `r` revoked and `k` kept.
+ */
 import { COUNTER } from './counter.js'
 import { WAIT_QUEUE } from './wait-queue.js'
 
@@ -11,6 +20,15 @@ export const RISING = '+'
  * floor if that is higher. Tokens need only increase for each key, and a batch grants a key at most once.
  *
  * It handles only a counter and floors that have as many digits as the clock, so that they compare as strings.
+ *
+ * Inputs: `n`, `KEYS`, `owners`, `call`, `status`, `SENT_AT` (in µs), and `FENCES` and `PARAMETERS`, which are the
+ * floors and parameters of `ACQUIRE` before they are split into lines.
+ *
+ * Unless it returns the whole reply, it leaves these for `ACQUIRE`:
+ * - `now`, the server's time in µs, as a string.
+ * - `all_free`, whether none of the leases and queues existed when the script began.
+ * - `counter` and `shared_fence`, the stored counter and the batch's token. Both are nil unless it raised the counter.
+ * - `replies`, with an entry for each request that it has granted.
  */
 export const ACQUIRE_UNCONTENDED = `
 local time = call('TIME')
@@ -56,6 +74,11 @@ end
  * Fence: the floor. Parameters: TTL, expiry and queue entry TTL (0 to not queue) in ms, label. Channel: for handovers.
  * Replies: `g <fence>` granted, `a <fence>` granted with the higher of this and the floor, `h <pttl> <label>` held,
  * `q <retry ms> <label>` queued, `d <retry ms> <label>` queued after a missed notification, `l <server time>` too late.
+ *
+ * Inputs: `n`, `KEYS`, `owners`, `fences`, `parameters`, `CHANNEL`, `SENT_AT`, `call`, `run` and `read_lease`.
+ * `ACQUIRE_UNCONTENDED` supplies `now`, `all_free`, `counter` and `shared_fence`. `COUNTER` supplies `greater`,
+ * `read_counter` and `write_counter`, and `WAIT_QUEUE` supplies `open_queue`.
+ * Defines: `handle(i)`.
  */
 export const ACQUIRE = `
 ${COUNTER}

@@ -1,9 +1,21 @@
-/** The scripts that need no owner token. Both reply `n` if the key is not held. */
+/**
+ * The scripts that need no owner token. Both reply `n` if the key is not held. In these fragments, `i` numbers the `n`
+ * requests of a batch.
+ * - `KEYS[i]` is a lease, and `KEYS[n + i]` its queue.
+ * - `call(…)` runs a command, and returns a failure as a table with `err`.
+ * - `run(code, …)` runs a command, and ends the request if it fails. If the key contains foreign data, the reply is
+ *   `code`: `f` for a lease.
+ * - `read_lease(key, code)` uses `run`, and returns the owner, fence, state, grant time and label, or nothing if the
+ *   key is free. The states are `h` held, `r` revoked and `k` kept.
+ */
 import { WAIT_QUEUE } from './wait-queue.js'
 
 /**
  * Parameters: force (0 or 1), or `=` and the token of the only lease to delete. Channel: for revocations.
  * Replies: `d` deleted, `r` renewals are now refused.
+ *
+ * Inputs: `n`, `KEYS`, `parameters`, `CHANNEL`, `call`, `run`, `read_lease`, and `open_queue` from `WAIT_QUEUE`.
+ * Defines: `handle(i)`.
  */
 export const REVOKE = `
 ${WAIT_QUEUE}
@@ -22,7 +34,12 @@ local function handle(i)
 end
 `
 
-/** Reply: `v <pttl> <age in µs> <fence> <state> <label>`, followed by the labels of the first 100 waiters. */
+/**
+ * Reply: `v <pttl> <age in µs> <fence> <state> <label>`, followed by the labels of the first 100 waiters.
+ *
+ * Inputs: `n`, `KEYS`, `run`, `read_lease`, and `open_queue` from `WAIT_QUEUE`.
+ * Defines: `handle(i)`.
+ */
 export const INSPECT = `
 ${WAIT_QUEUE}
 local function handle(i)

@@ -3,6 +3,10 @@ import { GRACE_TRIAL_OWNER } from '../../../util/trial.js'
 /**
  * Access to the fence counter. Fencing tokens stay decimal strings without leading zeros, because Lua numbers are exact
  * only up to 2^53 and print in exponent notation.
+ *
+ * Inputs: the last of `KEYS`, which is the counter, and `run`. `run('c', …)` runs a command and ends the request if it
+ * fails. Like `error({ 'c' })`, it replies `c` if the counter contains foreign data.
+ * Defines: `greater(a, b)`, `read_counter()` and `write_counter(owner, value)`.
  */
 export const COUNTER = `
 local function greater(a, b) return #a > #b or (#a == #b and a > b) end

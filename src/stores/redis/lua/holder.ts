@@ -1,7 +1,22 @@
-/** The scripts that require the caller to hold the lease. All reply `y` done, `m` missing, `t` taken or `r` revoked. */
+/**
+ * The scripts that require the caller to hold the lease. All reply `y` done, `m` missing, `t` taken or `r` revoked.
+ *
+ * In these fragments, `i` numbers the `n` requests of a batch.
+ * - `KEYS[i]` is a lease. `owners[i]` and `fences[i]` are the caller's owner token and fencing token.
+ * - `error({ code })` ends the request with the reply `code`.
+ * - `run(code, …)` runs a command, and ends the request if it fails. If the key contains foreign data, the reply is
+ *   `code`: `f` for a lease and `o` for a record.
+ * - `read_lease(key, code)` uses `run`, and returns the owner, fence, state, grant time and label, or nothing if the
+ *   key is free. The states are `h` held, `r` revoked and `k` kept.
+ */
 import { COUNTER } from './counter.js'
 
-/** Ends the request unless its owner, or `new_owner`, holds the lease. Returns the grant time, label and holder. */
+/**
+ * Ends the request unless its owner, or `new_owner`, holds the lease. Returns the grant time, label and holder.
+ *
+ * Inputs: `KEYS`, `owners`, `fences` and `read_lease`.
+ * Defines: `require_holder(i, new_owner)`.
+ */
 const REQUIRE_HOLDER = `
 local function require_holder(i, new_owner)
   local holder, held_fence, state, since, label = read_lease(KEYS[i], 'f')
@@ -12,7 +27,12 @@ local function require_holder(i, new_owner)
 end
 `
 
-/** Ignores the fencing token, because that of a quorum differs from those of its members. */
+/**
+ * Ignores the fencing token, because that of a quorum differs from those of its members.
+ *
+ * Inputs: `KEYS`, `owners` and `read_lease`.
+ * Defines: `handle(i)`.
+ */
 export const CHECK = `
 local function handle(i)
   local holder, _, state = read_lease(KEYS[i], 'f')
@@ -20,7 +40,13 @@ local function handle(i)
 end
 `
 
-/** Parameters: expiry in ms, fence floor. */
+/**
+ * Parameters: expiry in ms, fence floor.
+ *
+ * Inputs: `KEYS`, `owners`, `parameters`, `run` and `require_holder`. `COUNTER` supplies `greater`, `read_counter` and
+ * `write_counter`, which use the last key.
+ * Defines: `handle(i)`.
+ */
 export const RENEW = `
 ${COUNTER}
 ${REQUIRE_HOLDER}
@@ -33,7 +59,13 @@ local function handle(i)
 end
 `
 
-/** Parameters: expiry in ms, fence floor, new owner, label. */
+/**
+ * Parameters: expiry in ms, fence floor, new owner, label.
+ *
+ * Inputs: `KEYS`, `owners`, `fences`, `parameters`, `run` and `require_holder`. `COUNTER` supplies `greater`,
+ * `read_counter` and `write_counter`, which use the last key.
+ * Defines: `handle(i)`.
+ */
 export const ADOPT = `
 ${COUNTER}
 ${REQUIRE_HOLDER}
@@ -48,7 +80,12 @@ local function handle(i)
 end
 `
 
-/** Parameters: retention in ms (0 to read), value. Replies to a read: `v <value>`, or `n` no record. */
+/**
+ * Parameters: retention in ms (0 to read), value. Replies to a read: `v <value>`, or `n` no record.
+ *
+ * Inputs: `n`, `KEYS`, `parameters`, `run` and `require_holder`. `KEYS[n + i]` is the record.
+ * Defines: `handle(i)`.
+ */
 export const RECORD = `
 ${REQUIRE_HOLDER}
 local function handle(i)

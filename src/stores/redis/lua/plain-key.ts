@@ -8,6 +8,10 @@
  * - `delete` deletes the value whose digest is the argument.
  *
  * Replies: `y` done, `m` missing, `v <pttl> <digest> <fence>` left unchanged, with `-` as the fence of a foreign value.
+ *
+ * Inputs: `KEYS[i]` (the plain key), `owners[i]` (the owner hash), `parameters[i]` and `run`. `run('x', …)` runs a
+ * command and ends the request if it fails. It replies `x` if the key is not a string.
+ * Defines: `handle(i)`, which returns the reply to request `i`.
  */
 export const PLAIN_KEY = `
 local function handle(i)

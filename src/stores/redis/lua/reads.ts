@@ -6,6 +6,7 @@
 /** Has the replies and errors of GET. */
 export const getFromMaster = (key: string): string[] => ['EVAL', "return redis.pcall('GET', KEYS[1])", '1', key]
 
+/** A whole script. KEYS: the keys to read. It has no ARGV. */
 export const GET_ALL = `local values = {}
 for i = 1, #KEYS do values[#values + 1] = redis.call('GET', KEYS[i]) or nil end
 return values`

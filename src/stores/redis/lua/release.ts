@@ -1,8 +1,22 @@
+/**
+ * The scripts that free a key and pass it on. In these fragments, `i` numbers the `n` requests of a batch.
+ * - `KEYS[i]` is a lease, and `KEYS[n + i]` its queue.
+ * - `PUBLISH` is the name of a command: PUBLISH, or SPUBLISH for sharded channels.
+ * - `call(…)` runs a command, and returns a failure as a table with `err`.
+ * - `run(code, …)` runs a command, and ends the request if it fails. If the key contains foreign data, the reply is
+ *   `code`: `f` for a lease. `RELEASE` reads with `n` instead, because its caller cannot hold such a key.
+ * - `read_lease(key, code)` uses `run`, and returns the owner, fence, state, grant time and label, or nothing if the
+ *   key is free. The states are `h` held, `r` revoked and `k` kept.
+ */
 import { WAIT_QUEUE } from './wait-queue.js'
 
 /**
  * Deletes all leases with one DEL, if each belongs to its caller and has no queue. PUBLISH wakes waiters that are not
  * queued. MGET is optional; checking the permission first keeps denials out of the ACL log.
+ *
+ * Inputs: `n`, `KEYS`, `owners`, `replies`, `status`, `call`, `PUBLISH`, and `PARAMETERS`, which is `0` if no request
+ * asks for a tombstone.
+ * Unless it returns the whole reply, it leaves `has_queues` for `RELEASE`: whether any of the keys may have a queue.
  */
 export const RELEASE_UNCONTENDED = `
 local has_queues = call('EXISTS', unpack(KEYS, n + 1)) ~= 0
@@ -32,6 +46,10 @@ end
  * Parameters: tombstone duration in ms. Channel: the caller's own handover channel.
  * Replies: `y` released, `y <owner>` released and the caller must notify this local waiter, `t <entry>` released and
  * this queue entry was notified, `n` not held by this owner.
+ *
+ * Inputs: `n`, `KEYS`, `owners`, `parameters`, `CHANNEL`, `PUBLISH`, `call`, `run` and `read_lease`.
+ * `RELEASE_UNCONTENDED` supplies `has_queues`, and `WAIT_QUEUE` supplies `open_queue`.
+ * Defines: `handle(i)`.
  */
 export const RELEASE = `
 ${WAIT_QUEUE}
@@ -68,6 +86,9 @@ end
 /**
  * Skips a waiter that was notified but has not acquired the key.
  * Parameters: the waiter's queue entry number. Replies: `t <entry>` this entry was notified instead, `n` none was.
+ *
+ * Inputs: `n`, `KEYS`, `parameters`, `run`, and `open_queue` from `WAIT_QUEUE`.
+ * Defines: `handle(i)`.
  */
 export const OVERDUE = `
 ${WAIT_QUEUE}

@@ -15,6 +15,9 @@ export const checksRecord = (check: RestartCheck): boolean => check === 'record'
 /**
  * The last argument is the marker that the client knows. If it differs, the script checks the `run_id` before doing
  * anything else. The status line is then `ok <marker>`, or `? <run_id>` if the server is a different process.
+ *
+ * Inputs: `RESTART`, which is that argument, and `call`, which runs a command and returns a failure as a table.
+ * Unless it ends the script, it leaves the status line in `status`.
  */
 export const checkRunId = (runId: string): string => `
 local marker = tostring(redis)
@@ -36,6 +39,10 @@ end
  * is still accepted, or clients with and without a `runId` would keep restarting each other's grace period.
  *
  * Replies, for every request: `s <remaining ms>` in the grace period, `i` the key contains foreign data.
+ *
+ * Inputs: the last of `KEYS`, `status` (the first line of the reply), and `call`, which runs a command and returns a
+ * failure as a table.
+ * It removes its key from `KEYS`, so that later fragments find the fence counter in the last place.
  */
 export const checkRecord = (graceMs: number, runId: string | null): string => `
 do

@@ -65,6 +65,11 @@ const DEFINITIONS = {
 export type ScriptName = keyof typeof DEFINITIONS
 export const SCRIPTS: Readonly<Record<ScriptName, Script>> = DEFINITIONS
 
+/**
+ * Inputs: `n`, `FENCES`, `PARAMETERS` and `call`.
+ * Defines: `fences[i]` and `parameters[i]`, which are the lines for request `i`, and the functions `run` and
+ * `read_lease`.
+ */
 const PROLOGUE = `
 local function split(text)
   local lines, from = {}, 1
@@ -94,6 +99,12 @@ local function read_lease(key, foreign)
 end
 `
 
+/**
+ * Handles the requests that the shortcut has not answered, and returns the reply. A fragment ends one request early
+ * with `error({ reply })`.
+ *
+ * Inputs: `n`, `status`, `replies`, and `handle` from the script's body.
+ */
 const EPILOGUE = `
 local all_equal = true
 for i = #replies + 1, n do
@@ -111,6 +122,15 @@ export interface BuiltScript {
   readonly sha: string
 }
 
+/**
+ * Joins the fragments into one Lua chunk, in which each sees the locals of those before it. The order is: restart
+ * checks, shortcut, `PROLOGUE`, body and `EPILOGUE`. The first lines define these for all of them:
+ * - `n` is the number of requests, and `owners[i]`, which is `ARGV[i]`, is the owner token of request `i`.
+ * - `FENCES`, `PARAMETERS`, `CHANNEL`, `SENT_AT` and `RESTART` are the last five of ARGV.
+ * - `status` is the first line of the reply, and `replies` collects the others.
+ * - `call(…)` runs a command, and returns a failure as a table with `err`.
+ * - `PUBLISH` is the name of the command that notifies a waiter.
+ */
 export function buildScript(
   name: ScriptName,
   check: RestartCheck,

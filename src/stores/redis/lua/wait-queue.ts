@@ -22,7 +22,14 @@ const POLLING_RESERVATION_MS = 1_000
 /** When a lease expires, successive waiters retry this far apart. */
 const EXPIRY_STAGGER_MS = 25
 
-/** The queue functions are created on demand, because most calls do not need them and closures have a cost. */
+/**
+ * The queue functions are created on demand, because most calls do not need them and closures have a cost.
+ *
+ * Inputs: `run` and `PUBLISH`, which is the name of a command: PUBLISH, or SPUBLISH for sharded channels. `run('w', …)`
+ * runs a command and ends the request if it fails. It replies `w` if the queue contains foreign data.
+ * Defines: `open_queue()`, which returns `request`, `hand_off`, `overdue`, `hint`, `leave` and `waiters`. These receive
+ * their keys as arguments.
+ */
 export const WAIT_QUEUE = `
 local queue
 local function open_queue()
