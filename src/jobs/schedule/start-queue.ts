@@ -83,8 +83,11 @@ export class StartQueue {
     const { clock } = this.#environment
     const leftMs = request.deadline - clock.wall()
     const isLastChance = this.hasLastChance && leftMs <= LAST_CHANCE_MS
-    const isLimited = Number.isFinite(this.#maxRunning)
-    if (isLimited ? isLastChance && !this.#hasRoom && !this.#isAtRunningLimit : isLastChance || this.#hasRoom) {
+    // With `maxRunningJobs`, even a free place is given out by the queue, so that the earliest deadline gets it.
+    const takesFreePlace = this.#hasRoom && !Number.isFinite(this.#maxRunning)
+    // A start that is near its deadline may exceed `MAX_STARTING`, but never `maxRunningJobs`.
+    const takesExtraPlace = isLastChance && !this.#hasRoom && !this.#isAtRunningLimit
+    if (takesFreePlace || takesExtraPlace) {
       this.#admit(starter)
       return 0
     }

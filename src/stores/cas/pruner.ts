@@ -123,9 +123,11 @@ export class Pruner<V> {
       const listing: CasListing<V> = await read(pass.controller.signal)
       const readMs = clock.now() - startedAt
       this.#expectReply(pass)
+      // `left` counts the entries that remain on earlier pages. If there are many, starting over would cost too much.
       const maxMisses = left <= MAX_REREAD ? MAX_MISSES : Number.POSITIVE_INFINITY
       const { deleted, missed } = await this.#deleteDue(pruning, pass, this.#decode(namespace, listing), maxMisses)
-      // Without any deletion, this process leaves the work to the other.
+      // Many misses mean that another process is pruning too, and that this listing is outdated. If this process still
+      // deleted something, it starts over with a new listing. Otherwise it ends its pass, and the other one finishes.
       if (missed >= maxMisses) return deleted === 0
       if (deleted < PAUSE.usefulPage) pass.wastedMs += readMs
       left += listing.entries.length - deleted - missed

@@ -13,5 +13,11 @@ export const MAX_PROMOTIONS = 2n ** 16n
  */
 export const SKIPPED_TOKENS = 2n ** 26n
 
-/** Keeps a skip below the offset of one promotion, on which clients that do not skip rely. */
+/**
+ * A skip grows with the number of promotions, up to this many times `SKIPPED_TOKENS`. That is half of `PROMOTION_US`.
+ *
+ * The limit protects clients of older releases, which add `PROMOTION_US` to the clock but never skip. A skip can put a
+ * counter ahead of the clock by its own size. If that exceeded `PROMOTION_US`, such a client's tokens after the next
+ * promotion could be lower than those that the former primary still issues.
+ */
 export const MAX_SKIPS = 512n

@@ -53,7 +53,9 @@ export class Expiries {
       if (!hasStarted && wallMs <= expiresAt + EXPIRY_DELAY_MS) return []
       this.#open.delete(slot)
       const entry = recent.find(({ trigger }) => trigger?.id === id)
-      if (hasStarted || (entry ? entry.outcome !== 'missed' : expiresAt < this.#createdAt)) return []
+      const hasOtherOutcome = entry !== undefined && entry.outcome !== 'missed'
+      const predatesSchedule = entry === undefined && expiresAt < this.#createdAt
+      if (hasStarted || hasOtherOutcome || predatesSchedule) return []
       return [[slot, { key, outcome: 'missed', plannedAt: new Date(plannedAt), count: 1, triggered: true }]]
     })
   }
