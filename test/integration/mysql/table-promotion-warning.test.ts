@@ -1,5 +1,6 @@
 /** At a promotion, tokens that `fenceFloor` has put far ahead of the clock skip. Where they cannot, the store warns. */
 import assert from 'node:assert/strict'
+import { EventEmitter, once } from 'node:events'
 import { after, afterEach, beforeEach, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases } from '../../../src/index.js'
@@ -18,10 +19,10 @@ const opened = []
 beforeEach(() => pool.query('DROP TABLE IF EXISTS holdfast_leases, holdfast_pruned_fence'))
 afterEach(() => Promise.all(opened.splice(0).map((leases) => leases.close())))
 
-function client(fenceFloor?: bigint) {
+function client(fenceFloor?: bigint, database = pool) {
   const warnings: string[] = []
   const onWarning = ({ code, message }) => code === 'HOLDFAST_FENCE_WENT_BACK' && warnings.push(message)
-  const leases = createLeases(mysqlTableStore(pool), { onWarning, fenceFloor })
+  const leases = createLeases(mysqlTableStore(database), { onWarning, fenceFloor })
   opened.push(leases)
   return { leases, warnings, grant: (key: string) => leases.run(key, WAIT, ({ fence }) => fence) }
 }
@@ -109,9 +110,10 @@ test('a handover to a local waiter skips', async () => {
 
 test('a store warns of a floor that the skip did not know, and a store that starts later does not', async () => {
   const witness = client(FLOOR)
-  await witness.leases.acquire('high', WAIT)
+  const lease = await witness.leases.acquire('high', WAIT)
   // The replica has missed the only grant with the floor.
   await pool.query("DELETE FROM holdfast_leases WHERE name = 'high'")
+  await lease.release()
   await promote()
   await client().grant('low')
   await witness.grant('other')
@@ -130,6 +132,23 @@ test('a store warns if a client that does not skip has recorded the promotion', 
   assertWarned(witness, 'high')
 })
 
+test('a store warns if the promotion falls between the read and the write of a grant', async () => {
+  let isDue = false
+  async function query(text, values) {
+    if (isDue && text.includes('fence = GREATEST(fence + 1')) {
+      isDue = false
+      await promote()
+    }
+    return pool.query(text, values)
+  }
+  const witness = client(FLOOR, { query })
+  await witness.grant('high')
+  isDue = true
+  assert.equal(skipsIn(await witness.grant('high')), 0n)
+  assertWarned(witness, 'high')
+  assert.equal(skipsIn(await witness.grant('high')), 1n)
+})
+
 for (const isShared of [false, true])
   for (const fenceFloor of [undefined, FLOOR]) {
     const where = isShared ? "on the application's pool" : 'from a URL'
@@ -138,18 +157,25 @@ for (const isShared of [false, true])
       const { open, warnings } = tableClients(t, mysqlDatabase(server))
       const { leases, query } = await open({ roundTripMs: 60, isShared, fenceFloor, ttlMs: 30_000 })
       const fences = new Map<string, bigint>()
-      const loops = [...'aabbcc'].map(async (key, loop) => {
-        for (let round = 0; round < 5; round++) {
-          if (loop === 0 && round === 2) await promote()
+      const grants = { a: 0, b: 0, c: 0 }
+      // The fourth holders of all three keys wait for the promotion, so that it interrupts no grant.
+      const arrivals = new EventEmitter()
+      const promoted = Promise.all([...'abc'].map((key) => once(arrivals, key))).then(promote)
+      const loops = [...'aabbcc'].map(async (key) => {
+        for (let round = 0; round < 5; round++)
           await leases.run(key, WAIT, async ({ fence }) => {
             assert.ok(fence > (fences.get(key) ?? 0n))
             fences.set(key, fence)
+            if (fenceFloor) assert.equal(skipsIn(fence), grants[key] < 4 ? 0n : 1n)
+            if (++grants[key] === 4) {
+              arrivals.emit(key)
+              await promoted
+            }
             await query('SELECT 1')
           })
-        }
       })
       await Promise.all(loops)
-      if (fenceFloor) assert.equal(skipsIn(fences.get('a')), 1n)
+      assert.deepEqual(grants, { a: 10, b: 10, c: 10 })
       assert.equal(warnings.filter(({ code }) => code === 'HOLDFAST_FENCE_WENT_BACK').length, 0)
     })
   }
