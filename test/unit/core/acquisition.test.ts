@@ -684,7 +684,7 @@ describe('queueing behind other requests to the store', () => {
     assert.deepEqual(ending(await scene.run({ waitMs: 25 })), ['granted', 30])
   })
 
-  test('a wait does not end while the store is waking up, but ends afterwards if the call is still queued', async () => {
+  test('a wait outlasts the wake-up of the store, and then ends if the call is still queued', async () => {
     const tuning = { maxCalls: 1, maxWaitersPerKey: 1, connectTimeout: { option: 'connectMs', ms: 500 } }
     const scene = scripted([GRANTED], { ...tuned(tuning), probeMs: 80 })
     const calls = ['k', 'k', 'a', 'b'].map((key) => scene.acquire({ key, waitMs: 20 }))
