@@ -30,7 +30,8 @@ type Timeout = 'first' | 'last' | 'expired'
  *
  * This is Redlock (https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/) with two additions: the
  * highest fencing token is written back to a majority before it is returned, and concurrent contenders resolve a
- * split vote instead of all giving up. See `docs/internals/stores/quorum.md`.
+ * split vote instead of all giving up. See `docs/internals/stores/quorum.md` and
+ * `test/unit/quorum/acquire.test.ts`.
  */
 export class QuorumAcquire implements VoteListener, TimerTarget {
   readonly #context: QuorumContext

@@ -1,3 +1,4 @@
+/** Renews a quorum's lease and repairs its missing grants. Tested in `test/unit/quorum/renew.test.ts`. */
 import type { CallOptions, HeldRef, RenewOutcome } from '../../store.js'
 import { CallContext } from '../../util/cancellation.js'
 import type { QuorumContext } from './context.js'
