@@ -300,14 +300,19 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
     // Check the clock last: the grants may have expired during the attempt.
     if (now - this.#startedAt >= ttlMs) return this.#lose()
     // Another attempt with this owner token, or a member itself, may have released grants that this one has counted.
-    const { members } = this.#context
-    const { isReleased, granted, spent } = this.#state
-    if (isReleased || (spent && members.select(granted).length < members.majority)) return this.#lose()
+    if (this.#state.isReleased || (this.#state.spent && !this.#hasMajority(fence))) return this.#lose()
     this.#finish()
     this.#state.markAcquired()
     this.#state.leaveQueue()
     this.#state.expireAt(now + Math.max(ttlMs + this.#claim.lockDelayMs, this.#claim.minHoldMs))
     this.#resolve({ kind: 'granted', fence, ttlMs })
+  }
+
+  /** A grant above `fence` does not count, because it may follow another owner's lease. */
+  #hasMajority(fence: bigint): boolean {
+    const { members, isFenced } = this.#context
+    const counts = (member: Member) => !isFenced || (this.#state.fenceAt(member) as bigint) <= fence
+    return members.select(this.#state.granted).filter(counts).length >= members.majority
   }
 
   #lose(verdict: Verdict = 'held'): void {

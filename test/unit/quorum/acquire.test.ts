@@ -929,6 +929,17 @@ describe('two attempts with one owner token', () => {
     assert.ok(earlier.error instanceof StoreError)
   })
 
+  test("I18: a later, higher grant cannot replace it, because that may follow another owner's lease", async () => {
+    const { earlier, a, b, c } = await overlapping()
+    await a.grant(7n)
+    await b.grant(5n)
+    await a.fail('released')
+    // Another owner now takes a and c with the token 8, and releases them.
+    await c.grant(9n)
+    await b.confirm(5n)
+    assert.ok(earlier.error instanceof StoreError)
+  })
+
   test('a release by one member does not prevent a win at the others', async () => {
     for (const isFenced of [true, false]) {
       const { earlier, a, b, c } = await overlapping({ isFenced })
