@@ -54,8 +54,7 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
   #expiryTimer: Timer | undefined
   /** Limits the wait for votes that the attempt can end without. */
   #graceTimer: BatchedTimer | undefined
-  /** The wait for the arbiter's vote after a majority has granted. */
-  #arbiterGrace: 'not-started' | 'running' | 'expired' = 'not-started'
+  /** Limits the wait for the arbiter's vote after a majority has granted. */
   #arbiterTimer: BatchedTimer | undefined
   #arbiterLease: AttemptState['arbiterLease']
   #split: SplitVote | undefined
@@ -142,7 +141,7 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
         this.#startTimeout('first')
         return this.#requestRemaining()
       case 'wait-for-arbiter':
-        return this.#waitForArbiter() ? undefined : this.#commit()
+        return this.#waitForArbiter()
       case 'commit':
         return this.#commit()
       case 'resolve-split':
@@ -207,27 +206,17 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
     this.#advance()
   }
 
-  /** Starts the arbiter's grace period on the first call. Returns whether it is still running. */
-  #waitForArbiter(): boolean {
-    if (this.#arbiterGrace === 'not-started') {
-      this.#arbiterGrace = 'running'
-      const now = this.#now()
-      const ms = Math.max(
-        ARBITER_GRACE.ms + ARBITER_GRACE.roundTrips * (now - this.#startedAt),
-        this.#arbiter.patienceMs,
-      )
-      const onTimer = () => {
-        this.#arbiterGrace = 'expired'
-        this.#arbiter.isUnresponsive ||= this.#votes.get(this.#arbiter) === null
-        this.#advance()
-      }
-      this.#arbiterTimer = this.#context.members.arbiterTimers.grace(
-        { onTimer },
-        now + ms,
-        Math.ceil(now + this.#timeoutMs / 2),
-      )
+  /** Gives the arbiter a grace period, after which it counts as unresponsive and the attempt continues without it. */
+  #waitForArbiter(): void {
+    if (this.#arbiterTimer) return
+    const now = this.#now()
+    const ms = Math.max(ARBITER_GRACE.ms + ARBITER_GRACE.roundTrips * (now - this.#startedAt), this.#arbiter.patienceMs)
+    const onTimer = () => {
+      this.#arbiter.isUnresponsive ||= this.#votes.get(this.#arbiter) === null
+      this.#advance()
     }
-    return this.#timeout !== 'expired' && this.#arbiterGrace === 'running'
+    const limit = Math.ceil(now + this.#timeoutMs / 2)
+    this.#arbiterTimer = this.#context.members.arbiterTimers.grace({ onTimer }, now + ms, limit)
   }
 
   /** Selects the highest granted fencing token. A majority must store it before the caller receives it. */
