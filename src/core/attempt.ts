@@ -1,3 +1,5 @@
+/** One attempt to acquire a lease, and its owner token. Tested in `test/unit/core/attempt.test.ts`. */
+
 import type { Timer } from '../runtime/environment.js'
 import { afterMicrotasks } from '../runtime/time-source.js'
 import type { AcquireOutcome, Claim, ClaimRef, Key } from '../store.js'

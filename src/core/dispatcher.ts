@@ -1,6 +1,7 @@
 /**
  * Sends calls to a store, limits how many are in flight and enforces their timeouts. Without the limit, a burst would
  * queue inside the driver or the server, where timeouts keep running and renewals cannot overtake acquisitions.
+ * Tested in `test/unit/core/dispatcher.test.ts`.
  */
 
 import { inRootContext } from '../runtime/async-context.js'

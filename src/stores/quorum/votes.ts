@@ -1,4 +1,4 @@
-/** Counts the members' votes and decides what they mean. Nothing in this module performs I/O. */
+/** Counts the members' votes and decides what they mean, without I/O. Tested in `test/unit/quorum/votes.test.ts`. */
 
 import { StoreError, StoreUnsafeError } from '../../errors.js'
 import type { AcquireOutcome } from '../../store.js'
