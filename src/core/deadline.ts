@@ -1,3 +1,5 @@
+/** The arithmetic of expiry and renewal. Tested in `test/unit/core/deadline.test.ts`. */
+
 /** Safety margins that make a lease expire for its holder before the store can grant the key again. */
 export interface Validity {
   /** The largest relative difference between the store's clock rate and the local one. See `DEFAULTS.driftRatio`. */

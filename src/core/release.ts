@@ -1,3 +1,5 @@
+/** Gives a key back to the store. Tested in `test/unit/core/release.test.ts`. */
+
 import type { ClaimRef, ReleaseOutcome } from '../store.js'
 import { deferred } from '../util/async.js'
 import { backoff } from '../util/backoff.js'

@@ -1,3 +1,5 @@
+/** Keeps a lease alive and detects its end. Tested in `test/unit/core/renewer.test.ts`. */
+
 import type { HeldRef, Life, LossReason, RenewOutcome } from '../store.js'
 import { CallContext } from '../util/cancellation.js'
 import { ListNode } from '../util/linked-list.js'

@@ -64,7 +64,7 @@ describe('a release that the store answers', () => {
 })
 
 describe('retries', () => {
-  test('I8: the pauses double up to a quarter of the timeout, and after two timeouts the result is unknown', async () => {
+  test('I8: the pauses double up to a limit, and after two call timeouts the result is unknown', async () => {
     const { releases, results, done, advanceTo, sent } = submit()
     const times = [1000, 1020, 1060, 1110, 1160, 1210, 1260, 1310, 1360]
     for (const time of times) {

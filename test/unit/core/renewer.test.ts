@@ -1,6 +1,6 @@
 /**
- * Covers src/core/renewer.ts: when renewals are sent, which responses extend a lease, and when the lease ends. The first
- * group tests the pure functions, and the others drive a `LeaseRenewer` against a store that the test answers by hand.
+ * Covers src/core/renewer.ts: when renewals are sent, which responses extend a lease, and when the lease ends. The
+ * first group tests the pure functions. The others drive a `LeaseRenewer` against a store that the test answers.
  */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
@@ -303,7 +303,7 @@ describe('a failed renewal', () => {
     }
   })
 
-  test('I8: if the store hangs, each heartbeat gets at most half of the remaining time, and the lease ends', async () => {
+  test('I8: if the store hangs, the timeouts shrink with the remaining time, and the lease ends', async () => {
     const { renewals, events, advanceTo, sent } = start()
     await advanceTo(988)
     // The timeouts are 200 (the call timeout), 200, 144 (half of the rest) and 75 (the pause between retries).
