@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks'
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { describe, test } from 'node:test'
 import { ActiveLease } from '../../../src/core/active-lease.js'
 import { Owner } from '../../../src/core/attempt.js'
@@ -286,6 +287,12 @@ describe('a loss', () => {
     here.clock.block(1078)
     assert.equal(keepMsOfRelease(here), 200)
     assert.equal(here.lease.lost.reason, 'expired')
+  })
+
+  test('without a lock delay, the release of a lost lease frees the key, even before the local deadline', () => {
+    const here = hold()
+    here.lease.end('expired')
+    assert.equal(keepMsOfRelease(here), 0)
   })
 
   test('time that an abort listener takes does not count against the timeout of the release', async () => {
@@ -813,7 +820,7 @@ describe('a heartbeat on another thread', () => {
   })
 })
 
-describe('traces and TTL warnings', () => {
+describe('diagnostics', () => {
   function holdTraced(options = {}) {
     const log = []
     const startHold = (key, store, { fence }) => {
@@ -836,6 +843,22 @@ describe('traces and TTL warnings', () => {
     }
     return { ...hold({ shared: { ttlMonitor } }), log }
   }
+
+  test('without an observer, each event still reaches its diagnostics channel', async (t) => {
+    const types = ['acquired', 'renewed', 'at-risk', 'lost', 'released']
+    const seen = []
+    const listener = ({ type }) => seen.push(type)
+    for (const type of types) {
+      subscribe(`holdfast:${type}`, listener)
+      t.after(() => unsubscribe(`holdfast:${type}`, listener))
+    }
+    const { lease, renewals, release } = hold({ observers: new Set() })
+    outcomeOf(Promise.all([lease.renew(), lease.renew()]))
+    await renewals[0].reply(RENEWED)
+    await renewals[1].fail(RESET)
+    await release(ABSENT)
+    assert.deepEqual(seen, types)
+  })
 
   test('the trace gets each failed renewal, the loss and one end', async () => {
     const { lease, renewals, releases, log } = holdTraced()

@@ -204,6 +204,18 @@ describe('expiry', () => {
     assert.deepEqual(events, ['at risk at 950', 'expired at 988'])
   })
 
+  test('a retry that is due at the deadline is not sent, even together with an earlier one', async () => {
+    const { renewer, renewals, add, advanceTo, sent } = start({ callTimeoutMs: 5000 })
+    void renewer.renew()
+    void add().renewer.renew()
+    await advanceTo(903)
+    await renewals[0].fail(FAILURE)
+    await advanceTo(988 - 75)
+    await renewals[1].fail(FAILURE)
+    await advanceTo(2000)
+    assert.deepEqual(sent('renew'), [0, 0, 978])
+  })
+
   test('I2: reading the clock detects the expiry before any timer has fired, and reports it once', () => {
     const { renewer, events, clock } = start()
     clock.block(987)
@@ -233,12 +245,13 @@ describe('expiry', () => {
   })
 
   test('I2: leases with nearly the same deadline share a timer, yet each ends at its own', async () => {
-    const { events, add, clock, advanceTo } = start({ heartbeat: false })
+    const { events, add, clock, advanceTo, sent } = start({ heartbeat: false })
     await advanceTo(10)
     const later = add()
     assert.equal(clock.pendingTimers, 1)
     await advanceTo(2000)
     assert.deepEqual([events, later.events], [['expired at 988'], ['expired at 998']])
+    assert.deepEqual(sent('renew'), [], 'the shared timer must not renew a lease that has no heartbeat')
   })
 
   test('within a fiftieth of the TTL of its deadline, a lease has an exact timer', async () => {
