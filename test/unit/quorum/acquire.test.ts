@@ -176,6 +176,15 @@ describe('the fencing token', () => {
     assert.deepEqual(attempt.outcome, granted(7n))
   })
 
+  test('nothing is written back if a majority has granted the highest token', async () => {
+    const { attempt, sent, a, b, c } = await started({}, { queue: true })
+    await b.grant(5n)
+    await c.grant(7n)
+    await a.grant(7n)
+    assert.deepEqual(attempt.outcome, granted(7n))
+    assert.deepEqual(sent(), [])
+  })
+
   test('a vote that arrives during the write-back changes nothing', async () => {
     const { attempt, sent, a, b, c } = await started()
     await a.grant(7n)
@@ -350,8 +359,8 @@ describe('a vote that the attempt can end without', () => {
   })
 
   test('the grace period ends with the attempt', async () => {
-    const { attempt, clock, a, b, c } = await started()
-    for (const member of [b, c, a]) await member.refuse()
+    const { attempt, clock, a, b, c, d, e } = await started({ size: 5 })
+    for (const member of [b, c, d, e, a]) await member.refuse()
     assert.deepEqual(attempt.outcome, HELD)
     assert.equal(clock.pendingTimers, 0)
   })
@@ -368,7 +377,8 @@ describe('a majority without the arbiter', () => {
   }
 
   test('a caller that may queue waits for the arbiter, and wins when it grants', async () => {
-    const { attempt, clock, a } = await overtaking()
+    const { attempt, clock, a, b, c, d, e } = await started({ size: 5 }, { queue: true })
+    for (const member of [b, c, d, e]) await member.grant()
     assert.ok(attempt.isPending)
     await a.grant()
     assert.deepEqual(attempt.outcome, granted(5n))
@@ -527,6 +537,16 @@ describe('a waiter', () => {
     assert.deepEqual(quorum.sent(), ['acquire b', 'acquire c'])
   })
 
+  test('it asks them at once if the member where it is queued has become unresponsive', async () => {
+    const quorum = await scriptedQuorum()
+    wait(quorum)
+    await quorum.a.refuse({ queued: true })
+    quorum.a.member.isUnresponsive = true
+    quorum.sent()
+    wait(quorum)
+    assert.deepEqual(quorum.sent(), ASK_ALL)
+  })
+
   test('the other members get their full timeouts, whatever the arbiter took', async () => {
     const quorum = await scriptedQuorum()
     const attempt = wait(quorum)
@@ -647,6 +667,15 @@ describe("a waiter's check of the other members", () => {
     assert.ok(attempt.error instanceof StoreUnsafeError)
   })
 
+  test("after a failed check, the arbiter's refusal stands even against a majority", async () => {
+    const { attempt, advance, all, a, b, c } = await checking()
+    await advance(50)
+    await a.refuse({ queued: true })
+    for (const member of [b, c]) await member.grant()
+    for (const member of all) await member.reply('inspect', failure())
+    assert.deepEqual(attempt.outcome, HELD)
+  })
+
   test('a failed check is ignored once the other members have voted', async () => {
     const { attempt, all, a, b, c } = await checking()
     for (const member of all) await member.reply('inspect', failure())
@@ -693,6 +722,11 @@ describe('a split vote', () => {
     const { advance } = await split(takingTurns(), {}, { reportProgress: () => reports++ })
     await advance(10)
     assert.equal(reports, 1)
+  })
+
+  test('if every member has voted, it needs timers only for its next request and its time limit', async () => {
+    const { clock } = await split(takingTurns())
+    assert.equal(clock.pendingTimers, 2)
   })
 
   test('it stops asking when the write-back begins', async () => {
