@@ -33,7 +33,7 @@ function prepare({ budgetMs = 10_000, timeoutMs = CALL_MS, claim: overrides = {}
   const acquire = (claim, call) => {
     const { promise, resolve, reject } = deferred()
     requests.push({ sentAt: clock.now(), claim, call, resolve, reject })
-    onRequest()
+    onRequest(requests.length)
     return promise
   }
   const dispatcher = new Dispatcher({ acquire, tuning: { maxCalls: 1 } }, clock)
@@ -89,6 +89,19 @@ async function startRetry(options) {
   assert.deepEqual(run.sendTimes(), [0, CALL_MS])
   return run
 }
+
+describe('the owner token', () => {
+  test('a new token refers to its claim, is usable and needs no release', () => {
+    const { owner, claim } = prepare()
+    assert.deepEqual([owner.key, owner.owner, owner.retired, owner.needsRelease], [claim.key, 'token', false, false])
+  })
+
+  test('a store cannot take the token for a holder, because it never has a property named "fence"', async () => {
+    const run = start()
+    await run.answer(0, GRANTED)
+    assert.equal('fence' in run.owner, false)
+  })
+})
 
 describe('the first request', () => {
   test('the store receives the claim, the call timeout and what is left of the wait', async () => {
@@ -189,8 +202,8 @@ describe('failures', () => {
   test('I8: a store that throws synchronously has failed with an unknown outcome', async () => {
     const bug = new TypeError('a bug in the store')
     const run = start({
-      onRequest() {
-        throw bug
+      onRequest(count) {
+        if (count <= 2) throw bug
       },
     })
     await run.advance(0)

@@ -429,9 +429,10 @@ describe('yielding to the event loop', () => {
 
   test('acquisitions pause within 128 calls once no timer has run for over 20 ms, and other calls do not', async () => {
     const { burst, submit, sent, clock, advance } = setUpBursts()
-    for (let round = 1; round <= 2; round++) {
+    // The clock is checked at every 128th call, and the first round ends three calls after a check.
+    for (const untilCheck of [128, 125]) {
       await advance(100)
-      assert.equal(burst(round === 1 ? 128 : 125), round === 1 ? 128 : 125)
+      assert.equal(burst(untilCheck), untilCheck)
       clock.block(21)
       assert.equal(burst(130), 128)
       assert.equal(submit('renewals').sentAt, clock.now())
