@@ -1,40 +1,41 @@
+/**
+ * One `acquire()` call. It makes attempts until the store grants the lease or the wait ends, and passes through these
+ * states, in the order of this file:
+ *
+ * 1. `queued`: too many waiters of this `Leases` instance already compete for the key. Most calls skip this state.
+ * 2. `deferring`: this instance holds the key, so the first attempt is saved for its release. Few stores ask for this.
+ * 3. `attempting`: an `Attempt` is in flight, or waits for its turn in the dispatcher. A grant that counts leads to
+ *    `done`. `verdict.ts` decides that, and what becomes of the owner token.
+ * 4. `pausing`: the store refused, and asked the call to stand back for a rival.
+ * 5. `waiting`: the attempt failed and time remains. A hint, a timer or a release leads back to `attempting`.
+ * 6. `done`: the caller has a lease or a refusal. A cancellation leads here from any state.
+ *
+ * `patience.ts` sets the timeouts and decides which errors are retried, and `retry-scheduler.ts` decides when.
+ * Tested in `test/unit/core/acquisition.test.ts`.
+ */
 import { AsyncResource } from 'node:async_hooks'
-import { StoreUnsafeError } from '../errors.js'
 import type { Timer } from '../runtime/environment.js'
-import type { Key, Store } from '../store.js'
+import type { Claim, Key, Store } from '../store.js'
 import { onAbort } from '../util/cancellation.js'
 import type { ListNode } from '../util/linked-list.js'
-import { isPermanent } from '../util/permanent-error.js'
-import { shortMessage } from '../util/short-form.js'
-import { ActiveLease, type LeaseOrigin } from './active-lease.js'
+import { attemptEvent, failureError, traceWait, unsentError } from './acquisition-reports.js'
+import type { AcquisitionView } from './acquisition-view.js'
+import { AcquisitionWarnings } from './acquisition-warnings.js'
+import { ActiveLease } from './active-lease.js'
 import { Attempt, type AttemptListener, type AttemptResult, type Failure, type Grant, Owner } from './attempt.js'
-import { emit, isObserved, type LeaseEvent } from './events.js'
-import { FailureStreak } from './failure-streak.js'
+import { emit, isObserved } from './events.js'
 import type { LocalKey, LocalWaiter, Successor } from './local-key.js'
-import {
-  backlogError,
-  describeOwnJob,
-  describeRestartGrace,
-  describeSelfDeadlock,
-  describeUncertainRefusal,
-  describeUnreachable,
-  heldError,
-  lateResponseError,
-  notReadyError,
-  unavailableError,
-} from './messages.js'
-import { type AcquireRequest, DEFAULTS, type ResolvedAcquireOptions } from './options.js'
+import type { AcquireRequest, ResolvedAcquireOptions } from './options.js'
+import { attemptLimitMs, isRetryable, requestTimeoutMs } from './patience.js'
 import type { Registry } from './registry.js'
 import { RetryScheduler } from './retry-scheduler.js'
-import { runningJob } from './running-jobs.js'
-import { CallTimeoutError } from './store-errors.js'
 import type { WaitTrace } from './tracing.js'
-import { slowStartAdvice } from './wake-up.js'
+import { judge, release, retire } from './verdict.js'
 
-/** How long timeouts are retried if the store has never responded, regardless of `callTimeoutMs`. */
-const FIRST_RESPONSE_MS = 3_000
 /** How many attempts a call that does not wait makes, if the store is unsure of each refusal. */
 const MAX_UNCERTAIN_ATTEMPTS = 3
+
+type State = 'queued' | 'deferring' | 'attempting' | 'pausing' | 'waiting' | 'done'
 
 /** An acquisition that ended without a lease. The caller creates the error, so that its stack trace is useful. */
 export interface Refusal {
@@ -43,45 +44,49 @@ export interface Refusal {
   toError(): unknown
 }
 
-/** One `acquire()` call: makes attempts until the lease is granted or the wait ends. */
-export class Acquisition implements AttemptListener, LocalWaiter, Successor, LeaseOrigin {
+/** What this instance had heard from the store at some time. */
+interface Heard {
+  readonly responses: number
+  readonly lastFailure: Failure | undefined
+}
+
+export class Acquisition implements AcquisitionView, AttemptListener, LocalWaiter, Successor {
   readonly registry: Registry<ActiveLease>
-  readonly options: ResolvedAcquireOptions
+  readonly key: Key
   readonly localKey: LocalKey
+  readonly request: AcquireRequest
+  readonly options: ResolvedAcquireOptions
   readonly keepAlive: boolean
+  readonly startedAt: number
+  attempts = 0
+  attemptedAt: number
   readonly #context = new AsyncResource('HoldfastLease')
-  readonly #request: AcquireRequest
-  readonly #key: Key
-  readonly #startedAt: number
   readonly #resolve: (result: ActiveLease | Refusal) => void
   readonly #registration: ListNode<unknown>
   readonly #trace: WaitTrace | undefined
-  #isDone = false
+
+  #state: State = 'queued'
+  /** The current owner token. All earlier ones are retired. */
+  #owner: Owner | undefined
+  /** Whether that token is in the store's wait queue. */
+  #hasQueueEntry = false
+  #attempt: Attempt | undefined
+  #lease: ActiveLease | undefined
+
+  // An uncontended call needs none of the following, unless it has a signal.
   #stopListening: (() => void) | undefined
-  /** The position among the local waiters that may not compete at the store yet. */
-  #localPosition: ListNode<LocalWaiter> | undefined
+  #queuePosition: ListNode<LocalWaiter> | undefined
+  #heardWhenQueued: Heard | undefined
+  /** Enforces `waitMs` until a request is sent, or ends the state `pausing`. */
+  #timer: Timer | undefined
+  /** Ends the state `deferring`. */
+  #deferralTimer: Timer | undefined
   /** Present while a release by this instance should start the next attempt. */
   #successorPosition: ListNode<Successor> | undefined
   /** `LocalKey.missedHandovers` when the latest attempt was sent. */
   #missedHandovers = 0
-  #owner: Owner | undefined
-  /** Whether the current owner token is in the store's wait queue. */
-  #queued = false
-  #attempt: Attempt | undefined
-  #lease: ActiveLease | undefined
-  #attempts = 0
-  #attemptedAt: number
   #retries: RetryScheduler | undefined
-  #failures: FailureStreak | undefined
-  /** Enforces `waitMs` while the request is queued in this process, or ends the pause after a refusal. */
-  #waitTimer: Timer | undefined
-  /** What was known when the request was first queued in this process. */
-  #whenQueued: { readonly responses: number; readonly lastFailure: Failure | undefined } | undefined
-  /** Runs while the first attempt waits for a holder in this instance. */
-  #localHolderTimer: Timer | undefined
-  /** The lease that refused this call, if it is that of a job in this process. */
-  #refusingJob: ActiveLease | undefined
-  #deadlockCheck: { readonly holder: object; readonly timer: Timer } | undefined
+  #warningsIfAny: AcquisitionWarnings | undefined
 
   constructor(
     registry: Registry<ActiveLease>,
@@ -91,401 +96,299 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
     resolve: (result: ActiveLease | Refusal) => void,
   ) {
     this.registry = registry
-    this.options = request.options
+    this.key = key
     this.localKey = registry.reference(key.name)
+    this.request = request
+    this.options = request.options
     this.keepAlive = keepAlive
-    this.#request = request
-    this.#key = key
     this.#resolve = resolve
-    this.#trace = request.untraced ? undefined : registry.tracer?.startWait(key, this.#store.name, request.slot)
+    this.#trace = traceWait(this)
     this.#registration = registry.acquisitions.push(this)
-    this.#attemptedAt = this.#startedAt = this.#now()
+    this.attemptedAt = this.startedAt = this.now()
   }
 
-  get context(): AsyncResource {
-    return this.#request.contextOf?.() ?? this.#context
-  }
-
+  /** Must directly follow the constructor, whose clock reading it uses for the first request. */
   start(): void {
-    const { signal, waitMs } = this.#request
+    const { signal, waitMs } = this.request
     if (signal) this.#stopListening = onAbort(signal, this.#onAbort.bind(this))
-    if (waitMs > 0) this.#localPosition = this.localKey.enter(this)
-    if (!this.#localPosition) return this.#startAttempt(this.#now())
-    this.#limitLocalWait()
-    this.#request.onBehind?.()
+    if (waitMs > 0) this.#queuePosition = this.localKey.enter(this)
+    if (!this.#queuePosition) return this.#startAttempt(this.startedAt)
+    this.#limitUnsentWait()
+    this.request.onBehind?.()
+  }
+
+  /** Returns false if the call is done. Any listener or callback may have cancelled it, and `done` is final. */
+  #enter(state: State): boolean {
+    if (this.#state === 'done') return false
+    this.#state = state
+    return true
+  }
+
+  // 1. Queued
+
+  /**
+   * Enforces `waitMs` while the call is held up in this process, which can also happen in the dispatcher. A `waitMs` of
+   * 0 sets no limit here: it stands for one attempt, whenever that can be sent.
+   */
+  #limitUnsentWait(): void {
+    const { waitMs } = this.request
+    if (waitMs === 0 || waitMs === Number.POSITIVE_INFINITY) return
+    const { clock, responses } = this.registry.dispatcher
+    this.#heardWhenQueued ??= { responses, lastFailure: this.localKey.lastFailure }
+    const before = this.#heardWhenQueued
+    this.#timer?.cancel()
+    this.#timer = clock.timer(Math.max(this.endsAt - this.now(), 0), () => this.#endUnsentWait(before))
+  }
+
+  /** The call has no response of its own to report, so it reports the latest failure of any waiter for the key. */
+  #endUnsentWait(before: Heard): void {
+    const { waking, responses } = this.registry.dispatcher
+    // While the store wakes up, its connection timeout applies instead.
+    if (waking) return void waking.then(() => this.#isUnsent && this.#limitUnsentWait())
+    const isInDispatcher = this.#state === 'attempting'
+    if (isInDispatcher) this.attempts--
+    const { lastFailure, holder } = this.localKey
+    // If the store has not even accepted this call's first request, an earlier refusal does not prove a holder.
+    const isOldRefusal = lastFailure?.kind === 'held' && lastFailure === before.lastFailure
+    const isStale = isOldRefusal && isInDispatcher && this.attempts === 0 && !holder?.isHeld
+    if (lastFailure && !isStale) return this.fail(lastFailure)
+    this.#refuse({ isBusy: false, toError: () => unsentError(this, responses !== before.responses) })
+  }
+
+  get #isUnsent(): boolean {
+    if (this.#state === 'attempting') return !(this.#attempt as Attempt).wasSent
+    return this.#state === 'queued' || this.#state === 'deferring'
+  }
+
+  // 2. Deferring
+
+  onAdmitted(): void {
+    const { localKey } = this
+    const deferMs = this.store.tuning?.awaitLocalHolderMs
+    // If `waitMs` ends during the deferral, the call needs another waiter's refusal to report.
+    const mayDefer = deferMs && localKey.holder?.isHeld && localKey.lastFailure?.kind === 'held'
+    if (!mayDefer) return this.#startAttempt()
+    this.#enter('deferring')
+    this.#successorPosition = localKey.addSuccessor(this)
+    this.#deferralTimer = this.options.environment.clock.timer(deferMs, () => this.#startAttempt(), { keepAlive: true })
+  }
+
+  // 3. Attempting
+
+  #startAttempt(now = this.now(), followsRelease = false): void {
+    if (this.#state === 'deferring') this.#leaveSuccessors()
+    if (!this.#enter('attempting')) return
+    const { dispatcher, remoteHeartbeat } = this.registry
+    const owner = this.#usableOwner()
+    const claim = this.#claimFor(owner)
+    remoteHeartbeat?.expectGrant(claim, this.options)
+    this.attempts++
+    this.attemptedAt = now
+    const attempt = new Attempt(dispatcher, claim, owner, this)
+    attempt.followsRelease = followsRelease
+    this.#attempt = attempt
+    // A waiter would lose its queue entry if its retry had to wait behind a burst of new calls.
+    attempt.submit(this.#hasQueueEntry ? dispatcher.others : dispatcher.acquisitions, requestTimeoutMs(this), now)
+    if (!attempt.wasSent) this.#limitUnsentWait()
+  }
+
+  /** A retired token is never used again (invariant I4). Its queue entry, and the watch on that entry, go with it. */
+  #usableOwner(): Owner {
+    if (this.#owner && !this.#owner.retired) return this.#owner
+    this.#owner = new Owner(this.key, this.options.environment.random.id())
+    if (this.#hasQueueEntry) this.#retries?.unsubscribe()
+    this.#hasQueueEntry = false
+    return this.#owner
+  }
+
+  #claimFor({ key, owner }: Owner): Claim {
+    const { ttlMs, minHoldMs, fenceFloor, life } = this.options
+    const { label, waitMs, readAhead } = this.request
+    const lockDelayMs = this.options.lockDelayMs + this.options.extraTtlMs
+    const claim = { key, owner, ttlMs, lockDelayMs, minHoldMs, fenceFloor, queue: waitMs > 0, label, life }
+    return readAhead ? { ...claim, readAhead } : claim
+  }
+
+  onOverload(): void {
+    this.#warnings.onOverload()
+  }
+
+  remainingWaitMs(now: number): number | undefined {
+    return this.request.waitMs > 0 ? Math.max(this.endsAt - now, 0) : undefined
+  }
+
+  onAttemptSent(sentAt: number): number {
+    this.#timer?.cancel()
+    this.attemptedAt = sentAt
+    this.#missedHandovers = this.localKey.missedHandovers
+    return attemptLimitMs(this, sentAt)
+  }
+
+  onAttemptEnded(result: AttemptResult): void {
+    const { observers } = this.options
+    if (isObserved(observers, 'attempt')) emit(observers, this.context, attemptEvent(this, result))
+    // An observer may have cancelled the call, which has then released the token.
+    if (this.#state === 'done') return
+    this.#attempt = undefined
+    if (result.kind === 'response') this.registry.storeHasResponded = true
+    const owner = this.#owner as Owner
+    const verdict = judge(this, owner, result, this.#hasQueueEntry)
+    if (!('kind' in verdict)) return this.#accept(owner, verdict)
+    if (verdict.kind === 'held') return this.#onHeld(verdict)
+    // If a shard was still waking up and used up the TTL of a grant, even a call that does not wait asks again.
+    const isExpiredGrant = result.kind === 'response' && verdict.kind === 'unavailable'
+    if (isExpiredGrant && this.now() < this.registry.dispatcher.shardsWakeBy) return this.#startAttempt()
+    this.#retryOrFail(verdict)
+  }
+
+  // 4. Pausing
+
+  #onHeld(refusal: Extract<Failure, { kind: 'held' }>): void {
+    // Queued waiters are notified differently, so the watch is replaced after joining the queue.
+    if (refusal.queued && !this.#hasQueueEntry) this.#retries?.unsubscribe()
+    this.#hasQueueEntry = refusal.queued
+    if (!refusal.pauseMs) return this.#retryOrFail(refusal)
+    this.#enter('pausing')
+    const { clock } = this.options.environment
+    this.#timer = clock.timer(refusal.pauseMs, () => this.#retryOrFail(refusal), { keepAlive: true })
+  }
+
+  // 5. Waiting
+
+  #retryOrFail(failure: Failure): void {
+    this.localKey.lastFailure = failure
+    this.#warnings.onAttemptFailed(failure)
+    if (failure.kind === 'unavailable' && !isRetryable(this, failure.error)) {
+      this.localKey.failQueued(failure)
+      return this.fail(failure)
+    }
+    // If all contenders took an uncertain refusal for an answer, none of them would do the work.
+    if (failure.kind === 'held' && failure.uncertain && this.request.waitMs === 0) {
+      if (this.attempts < MAX_UNCERTAIN_ATTEMPTS) return this.#startAttempt()
+      this.#warnings.onStillUncertain()
+    }
+    if (this.now() >= this.endsAt) return this.fail(failure)
+    if (failure.kind === 'unavailable') this.#warnings.onErrorRetried(failure.error)
+    this.#wait(failure)
+  }
+
+  #wait(failure: Failure): void {
+    if (!this.#enter('waiting')) return
+    this.#warnings.onWaiting(failure)
+    this.#retries ??= new RetryScheduler(this.store, this.options.environment, this.endsAt, () => this.#startAttempt())
+    if (failure.kind === 'held') {
+      this.request.onHeld?.()
+      this.#retries.subscribe(this.#owner as Owner)
+      if (!failure.uncertain || this.attempts >= MAX_UNCERTAIN_ATTEMPTS) this.request.onBehind?.()
+    }
+    this.#retries.schedule(failure, this.attemptedAt, this.#hasQueueEntry)
+    if (this.store.tuning?.handsOver) this.#awaitHandover(failure)
+  }
+
+  /** Asks this instance to send the next attempt together with its release of the key. */
+  #awaitHandover(failure: Failure): void {
+    if (failure.kind !== 'held' || this.#state === 'done') return this.#leaveSuccessors()
+    const { localKey } = this
+    this.#successorPosition ??= localKey.addSuccessor(this)
+    // If this instance released the key while the attempt was in flight, the refusal is already out of date.
+    const isOutdated = localKey.missedHandovers !== this.#missedHandovers && !localKey.holder?.isHeld
+    if (isOutdated && localKey.firstSuccessor === this && this.isIdle) this.attemptNow()
+  }
+
+  /** A call in the state `waiting` is no longer idle once its retry is due. */
+  get isIdle(): boolean {
+    return this.#state === 'deferring' || this.#retries?.isSleeping === true
+  }
+
+  attemptNow(): void {
+    this.#retries?.skipSleep()
+    this.#startAttempt(this.now(), true)
+  }
+
+  #leaveSuccessors(): void {
+    this.#successorPosition?.remove()
+    this.#successorPosition = undefined
+    this.#deferralTimer?.cancel()
+  }
+
+  // 6. Done
+
+  #accept(owner: Owner, grant: Grant): void {
+    this.#enter('done')
+    this.#cleanUp()
+    this.#trace?.end(this.attempts)
+    this.#lease = new ActiveLease(this, owner, grant)
+    this.#resolve(this.#lease)
+    this.registry.fenceMonitor.onGrant(this.key.name, grant, this.options)
+  }
+
+  fail(failure: Failure): void {
+    if (failure.kind === 'held') this.#warnings.onBusy(failure.holder)
+    this.#refuse({ isBusy: failure.kind === 'held', toError: () => failureError(this, failure) })
   }
 
   #onAbort(): void {
-    this.#checkForOwnJob()
-    this.cancel(this.#request.signal?.reason)
+    this.#warnings.onAborted()
+    this.cancel(this.request.signal?.reason)
   }
 
   cancel(reason: unknown): void {
     this.#refuse({ isBusy: false, toError: () => reason })
   }
 
-  fail(failure: Failure): void {
-    if (failure.kind === 'held') {
-      this.#noteHolder(failure.holder)
-      this.#checkForOwnJob()
-    }
-    this.#refuse({ isBusy: failure.kind === 'held', toError: () => this.#errorFor(failure) })
-  }
-
-  onAdmitted(): void {
-    const { localKey } = this
-    const start = () => this.#startAttempt(this.#now())
-    const waitMs = this.#store.tuning?.awaitLocalHolderMs
-    // The last failure explains the refusal if `waitMs` ends meanwhile.
-    if (!waitMs || !localKey.holder?.isHeld || localKey.lastFailure?.kind !== 'held') return start()
-    this.#successorPosition = localKey.addSuccessor(this)
-    this.#localHolderTimer = this.options.environment.clock.timer(waitMs, start, { keepAlive: true })
-  }
-
-  get isIdle(): boolean {
-    return this.#retries?.isSleeping ?? this.#localHolderTimer !== undefined
-  }
-
-  attemptNow(): void {
-    this.#retries?.skipSleep()
-    this.#startAttempt(this.#now(), true)
-  }
-
-  #startAttempt(now: number, followsRelease = false): void {
-    if (this.#isDone) return
-    if (this.#localHolderTimer) this.#leaveSuccessors()
-    if (!this.#owner || this.#owner.retired) {
-      this.#owner = new Owner(this.#key, this.options.environment.random.id())
-      if (this.#queued) this.#retries?.unsubscribe()
-      this.#queued = false
-    }
-    const { dispatcher, storeHasResponded } = this.registry
-    const { ttlMs, minHoldMs, fenceFloor, life, callTimeoutMs } = this.options
-    const { label, waitMs, readAhead } = this.#request
-    const { key, owner } = this.#owner
-    const lockDelayMs = this.options.lockDelayMs + this.options.extraTtlMs
-    const plain = { key, owner, ttlMs, lockDelayMs, minHoldMs, fenceFloor, queue: waitMs > 0, label, life }
-    const claim = readAhead ? { ...plain, readAhead } : plain
-    this.registry.remoteHeartbeat?.expectGrant(claim, this.options)
-    this.#attempts++
-    this.#attemptedAt = now
-    // Extend the timeout until the store first responds. When many clients start at once, a store that is slower than
-    // the timeout would otherwise never complete a request.
-    const timeoutMs = (storeHasResponded ? 1 : Math.min(this.#attempts, 3)) * callTimeoutMs
-    const attempt = new Attempt(dispatcher, claim, this.#owner, this)
-    attempt.followsRelease = followsRelease
-    this.#attempt = attempt
-    attempt.submit(this.#queued ? dispatcher.others : dispatcher.acquisitions, timeoutMs, now)
-    if (!attempt.wasSent) this.#limitLocalWait()
-  }
-
-  /** A `waitMs` of 0 sets no limit here: it stands for one attempt, whenever that can be sent. */
-  #limitLocalWait(): void {
-    if (this.#request.waitMs === 0 || this.#request.waitMs === Number.POSITIVE_INFINITY) return
-    const { dispatcher } = this.registry
-    this.#whenQueued ??= { responses: dispatcher.responses, lastFailure: this.localKey.lastFailure }
-    const before = this.#whenQueued
-    this.#waitTimer?.cancel()
-    this.#waitTimer = dispatcher.clock.timer(Math.max(this.#endsAt - this.#now(), 0), () => {
-      // The connection timeout applies instead.
-      if (dispatcher.waking) return void dispatcher.waking.then(() => this.#isQueuedLocally && this.#limitLocalWait())
-      if (this.#attempt) this.#attempts--
-      const { lastFailure, holder } = this.localKey
-      // What another caller was told before this wait does not show that a store which is now silent has a holder.
-      const isOldRefusal = lastFailure?.kind === 'held' && lastFailure === before.lastFailure
-      const isStale = isOldRefusal && this.#attempt && this.#attempts === 0 && !holder?.isHeld
-      if (lastFailure && !isStale) return this.fail(lastFailure)
-      const isResponding = dispatcher.responses !== before.responses
-      this.#refuse({ isBusy: false, toError: () => backlogError(this.#store, this.#details(undefined), isResponding) })
-    })
-  }
-
-  get #isQueuedLocally(): boolean {
-    return !this.#isDone && (this.#attempts === 0 || this.#attempt?.wasSent === false)
-  }
-
-  remainingWaitMs(now: number): number | undefined {
-    return this.#request.waitMs > 0 ? Math.max(this.#endsAt - now, 0) : undefined
-  }
-
-  onAttemptSent(sentAt: number): number {
-    this.#waitTimer?.cancel()
-    this.#attemptedAt = sentAt
-    this.#missedHandovers = this.localKey.missedHandovers
-    const { callTimeoutMs, ttlMs } = this.options
-    // The first request also connects, which can take ten round trips. A short default timeout does not allow for that.
-    const isFirst = this.#attempts === 1 && !this.registry.storeHasResponded
-    const needsRetry = isFirst && callTimeoutMs < FIRST_RESPONSE_MS && callTimeoutMs === DEFAULTS.callTimeoutMs(ttlMs)
-    return Math.max(this.#endsAt - sentAt, needsRetry ? callTimeoutMs : 0) + callTimeoutMs
-  }
-
-  onAttemptEnded(result: AttemptResult): void {
-    const owner = this.#owner as Owner
-    const { observers } = this.options
-    // An observer may cancel the acquisition, which then releases the token.
-    if (isObserved(observers, 'attempt')) emit(observers, this.context, this.#attemptEvent(result))
-    if (this.#isDone) return
-    this.#attempt = undefined
-    const isExtended = this.registry.dispatcher.shardsWakeBy > this.#now()
-    const status = this.#handleResult(result, owner)
-    // A shard that was waking up has used up the TTL of this grant.
-    if (isExtended && result.kind === 'response' && 'error' in status) return this.#startAttempt(this.#now())
-    if ('kind' in status) return this.#afterPause(status, owner)
-    this.#end()
-    this.#trace?.end(this.#attempts)
-    this.#lease = new ActiveLease(this, owner, status)
-    this.#resolve(this.#lease)
-    this.registry.fenceMonitor.onGrant(this.#key.name, status, this.options)
-  }
-
-  onLateGrant(owner: Owner): void {
-    this.#retire(owner)
-  }
-
-  /** The token is the current one, because all earlier ones are retired. */
-  onLateRelease(error: unknown): void {
-    if (this.#lease) this.#lease.end('missing')
-    else if (this.#attempt && !this.#isDone) this.#attempt.fail(error)
-    else this.#retire(this.#owner as Owner)
-  }
-
-  onOverload(): void {
-    this.options.warn(
-      'HOLDFAST_RENEWAL_OVERLOAD',
-      'New acquisitions are waiting because this process or its store cannot renew the held leases fast enough. ' +
-        'Use a longer TTL, or hold fewer leases at once.',
-    )
-  }
-
-  /** Updates the state of the owner token. */
-  #handleResult(result: AttemptResult, owner: Owner): Grant | Failure {
-    if (result.kind === 'unavailable') {
-      // A quorum that reports an unsafe condition has sent releases for this owner, which could free a later grant.
-      const isUnsafe = result.error instanceof StoreUnsafeError
-      if (isUnsafe && this.#queued) owner.needsRelease = true
-      if (result.needsRelease || isUnsafe) this.#discard(owner)
-      return result
-    }
-    this.registry.storeHasResponded = true
-    const { outcome, sentAt } = result
-    if (outcome.kind === 'granted') {
-      const { ttlMs, fence } = outcome
-      const deadline = this.registry.deadlineOf(owner, sentAt, ttlMs, this.options)
-      const receivedAt = this.#now()
-      if (receivedAt < deadline)
-        return { sentAt, receivedAt, ttlMs, fence, waitedMs: sentAt - this.#startedAt, attempts: this.#attempts }
-      this.#retire(owner)
-      return { kind: 'unavailable', error: lateResponseError() }
-    }
-    if (outcome.kind === 'held') {
-      // Queued waiters are notified differently, so replace the watch after joining the queue.
-      if (outcome.queued && !this.#queued) this.#retries?.unsubscribe()
-      this.#queued = outcome.queued
-      // The store may have sent a release for this token, so it must not be used again (invariant I4).
-      if (!outcome.queued) this.#discard(owner)
-    } else if (owner.needsRelease || !this.#queued) {
-      // A quorum that is not ready has released this token on the members that granted it.
-      this.#discard(owner)
-    }
-    return outcome
-  }
-
-  #afterPause(failure: Failure, owner: Owner): void {
-    if (failure.kind !== 'held' || !failure.pauseMs) return this.#retryOrFail(failure, owner)
-    const resume = () => this.#retryOrFail(failure, owner)
-    this.#waitTimer = this.options.environment.clock.timer(failure.pauseMs, resume, { keepAlive: true })
-  }
-
-  #retryOrFail(failure: Failure, owner: Owner): void {
-    this.localKey.lastFailure = failure
-    if (failure.kind === 'not-ready' && failure.restartGrace)
-      this.options.warn('HOLDFAST_RESTART_GRACE', describeRestartGrace(this.#store, failure))
-    if (failure.kind === 'unavailable' && !this.#isRetryable(failure.error)) {
-      this.localKey.failQueued(failure)
-      return this.fail(failure)
-    }
-    const isUncertain = failure.kind === 'held' && failure.uncertain && this.#request.waitMs === 0
-    if (isUncertain && this.#attempts < MAX_UNCERTAIN_ATTEMPTS) return this.#startAttempt(this.#now())
-    if (isUncertain)
-      this.options.warn('HOLDFAST_UNCERTAIN_REFUSAL', describeUncertainRefusal(this.#key.name, this.#attempts))
-    if (this.#now() >= this.#endsAt) return this.fail(failure)
-    if (failure.kind === 'unavailable') this.#warnAboutRetry(failure.error)
-    // A warning listener may have cancelled the acquisition.
-    if (this.#isDone) return
-    this.#trackFailures(failure)
-    const retry = () => this.#startAttempt(this.#now())
-    this.#retries ??= new RetryScheduler(this.#store, this.options.environment, this.#endsAt, retry)
-    if (failure.kind === 'held') {
-      this.#retries.subscribe(owner)
-      this.#noteHolder(failure.holder)
-      this.#checkForDeadlock()
-      if (!failure.uncertain || this.#attempts >= MAX_UNCERTAIN_ATTEMPTS) this.#request.onBehind?.()
-    }
-    this.#retries.schedule(failure, this.#attemptedAt, this.#queued)
-    if (this.#store.tuning?.handsOver) this.#awaitHandover(failure)
-  }
-
-  #awaitHandover(failure: Failure): void {
-    if (failure.kind !== 'held' || this.#isDone) return this.#leaveSuccessors()
-    const { localKey } = this
-    this.#successorPosition ??= localKey.addSuccessor(this)
-    const isOutdated = localKey.missedHandovers !== this.#missedHandovers && !localKey.holder?.isHeld
-    if (isOutdated && localKey.firstSuccessor === this && this.isIdle) this.attemptNow()
-  }
-
-  #leaveSuccessors(): void {
-    this.#successorPosition?.remove()
-    this.#successorPosition = undefined
-    this.#localHolderTimer?.cancel()
-    this.#localHolderTimer = undefined
-  }
-
-  /**
-   * Decides whether to retry after an error. If the store has never responded, its address is probably wrong, so the
-   * wait fails early, unless `waitForStore` is set. Timeouts are tolerated briefly, because a starting process may
-   * itself be too busy to connect, or for as long as an explicit connection timeout.
-   */
-  #isRetryable(error: unknown): boolean {
-    if (isPermanent(error)) return false
-    if (error instanceof StoreUnsafeError) return this.registry.storeHasResponded
-    const connectMs = this.#store.tuning?.connectTimeout?.ms ?? 0
-    // A call that joined a wake-up late ends with it, instead of beginning another.
-    const patienceMs = ({ ms }: CallTimeoutError) => Math.max(FIRST_RESPONSE_MS, ms < connectMs ? connectMs : 0)
-    return (
-      this.registry.storeHasResponded ||
-      this.registry.storeWasReached ||
-      this.options.waitForStore ||
-      (error instanceof CallTimeoutError && this.#now() < this.#startedAt + patienceMs(error))
-    )
-  }
-
-  /** The condition may pass, as in a failover. If it does not, an unlimited wait would otherwise hide it. */
-  #warnAboutRetry(error: unknown): void {
-    const { warn, waitForStore } = this.options
-    if (error instanceof StoreUnsafeError)
-      warn('HOLDFAST_STORE_UNSAFE', `Waiting for the store to become safe to use again: ${shortMessage(error)}`)
-    else if (waitForStore && !this.registry.storeHasResponded)
-      warn('HOLDFAST_STORE_UNREACHABLE', describeUnreachable(this.#store, error))
-  }
-
-  /** A restart grace period and the wait for a store's first response have warnings of their own. */
-  #trackFailures(failure: Failure): void {
-    if (failure.kind === 'held') this.#request.onHeld?.()
-    const isStarting = failure.kind === 'unavailable' && this.options.waitForStore && !this.registry.storeHasResponded
-    if (failure.kind === 'held' || isStarting || (failure.kind === 'not-ready' && failure.restartGrace))
-      return this.#failures?.end()
-    this.#failures ??= new FailureStreak(this.options)
-    this.#failures.onFailure(this.#attemptedAt, () => this.#errorFor(failure))
-  }
-
-  #noteHolder(label: string | undefined): void {
-    this.#refusingJob = runningJob(this.options.environment.clock, this.#key.name, label)
-  }
-
-  /** Warns if a job's work may be taking the job's own key. A job that finds its own earlier run there is ordinary. */
-  #checkForOwnJob(): boolean {
-    const { name } = this.localKey
-    const holder = this.localKey.holder ?? this.#refusingJob
-    const { slot, isOnce } = this.#request
-    if (!holder?.job || !holder.isHeld || (slot !== undefined && !(isOnce && holder.job === 'schedule'))) return false
-    // `once()` can have a key for each entity.
-    this.options.warn('HOLDFAST_SELF_DEADLOCK', describeOwnJob(name), holder.job === 'once' ? 'once' : `job ${name}`)
-    return true
-  }
-
-  /** Warns after waiting for one TTL on the same lease of this `Leases` instance, or of a job in this process. */
-  #checkForDeadlock(): void {
-    const holder = this.localKey.holder ?? this.#refusingJob
-    if (!holder || holder === this.#deadlockCheck?.holder) return
-    const { environment, ttlMs, warn } = this.options
-    this.#deadlockCheck?.timer.cancel()
-    const timer = environment.clock.timer(ttlMs, () => {
-      if (!holder.isHeld || this.#checkForOwnJob() || holder !== this.localKey.holder) return
-      warn('HOLDFAST_SELF_DEADLOCK', describeSelfDeadlock(this.#key.name, ttlMs))
-    })
-    this.#deadlockCheck = { holder, timer }
-  }
-
-  /** Stops using the owner token, and releases it if the store may have a record of it (invariant I11). */
-  #discard(owner: Owner): void {
-    if (owner.needsRelease) this.#retire(owner)
-    else owner.retired = true
-  }
-
-  #retire(owner: Owner): void {
-    this.registry.retire(owner, this.options.callTimeoutMs)
-  }
-
   #refuse(refusal: Refusal): void {
-    if (this.#isDone) return
-    this.#end()
+    if (!this.#enter('done')) return
+    this.#cleanUp()
     this.#attempt?.cancel()
-    const owner = this.#owner
-    if (owner && !owner.retired && (this.#queued || owner.needsRelease)) this.#retire(owner)
+    if (this.#owner && !this.#owner.retired) retire(this, this.#owner, this.#hasQueueEntry)
     this.registry.unreference(this.localKey)
-    this.#trace?.end(this.#attempts, refusal)
+    this.#trace?.end(this.attempts, refusal)
     this.#resolve(refusal)
   }
 
-  #end(): void {
-    this.#isDone = true
+  #cleanUp(): void {
     this.#registration.remove()
     this.#stopListening?.()
     this.#retries?.stop()
     this.#leaveSuccessors()
-    this.#failures?.end()
-    this.#waitTimer?.cancel()
-    this.#deadlockCheck?.timer.cancel()
-    const wasAdmitted = this.#request.waitMs > 0 && !this.#localPosition?.remove()
-    if (wasAdmitted) this.localKey.leave()
+    this.#warningsIfAny?.stop()
+    this.#timer?.cancel()
+    const wasStillQueued = this.#queuePosition?.remove()
+    if (this.request.waitMs > 0 && !wasStillQueued) this.localKey.leave()
   }
 
-  #errorFor(failure: Failure): Error {
-    const { name } = this.#key
-    if (failure.kind === 'held') return heldError(this.#details(failure.holder), this.localKey.holder?.isHeld ?? false)
-    if (failure.kind === 'not-ready') return notReadyError(this.#store, name, failure)
-    if (failure.error instanceof StoreUnsafeError) return failure.error
-    const isWaiting = this.options.waitForStore && this.#request.waitMs > 0
-    const advice = slowStartAdvice(this.registry.dispatcher, failure.error, !isWaiting)
-    return unavailableError(this.#store, `acquire ${JSON.stringify(name)}`, failure.error, advice)
+  // A request that has timed out or was abandoned can still be answered, in any later state.
+
+  /** The store has granted or queued a token that was already retired (invariant I11). */
+  onLateGrant(owner: Owner): void {
+    release(this, owner)
   }
 
-  #details(holder: string | undefined) {
-    return {
-      key: this.#key.name,
-      holder,
-      waitedMs: Math.round(this.#now() - this.#startedAt),
-      attempts: this.#attempts,
-    }
+  /** The store has released the current token, which may undo whatever it was granted (invariant I4). */
+  onLateRelease(error: unknown): void {
+    if (this.#lease) this.#lease.end('missing')
+    else if (this.#state === 'attempting') (this.#attempt as Attempt).fail(error)
+    else release(this, this.#owner as Owner)
   }
 
-  #attemptEvent(result: AttemptResult): Extract<LeaseEvent, { type: 'attempt' }> {
-    const common = {
-      namespace: this.#key.namespace,
-      key: this.#key.name,
-      store: this.#store.name,
-      durationMs: this.#now() - this.#attemptedAt,
-      attempt: this.#attempts,
-    }
-    if (result.kind === 'unavailable')
-      return { type: 'attempt', ...common, outcome: 'unavailable', error: result.error }
-    if (result.outcome.kind === 'not-ready') {
-      const { why, retryAfterMs } = result.outcome
-      return { type: 'attempt', ...common, why, retryAfterMs, outcome: 'not-ready' }
-    }
-    const { kind, ...details } = result.outcome
-    return { type: 'attempt', ...common, ...details, outcome: kind }
+  get context(): AsyncResource {
+    return this.request.contextOf?.() ?? this.#context
   }
 
-  get #store(): Store {
+  get store(): Store {
     return this.registry.dispatcher.store
   }
 
-  get #endsAt(): number {
-    return this.#startedAt + this.#request.waitMs
+  get endsAt(): number {
+    return this.startedAt + this.request.waitMs
   }
 
-  #now(): number {
+  now(): number {
     return this.options.environment.clock.now()
+  }
+
+  get #warnings(): AcquisitionWarnings {
+    this.#warningsIfAny ??= new AcquisitionWarnings(this)
+    return this.#warningsIfAny
   }
 }

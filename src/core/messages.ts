@@ -139,6 +139,10 @@ export const describeUncertainRefusal = (key: string, attempts: number): string 
   `${JSON.stringify(key)} was reported as held after ${attempts} attempts that found no definite holder, so its work ` +
   `may not have run anywhere. Check the store's servers for stalls, or set ${optionName('waitMs')}.`
 
+export const RENEWAL_OVERLOAD =
+  'New acquisitions are waiting because this process or its store cannot renew the held leases fast enough. ' +
+  'Use a longer TTL, or hold fewer leases at once.'
+
 export const SHARED_STORE =
   'Several requests use one store. On Cloudflare Workers, timers and connections end with the request that created ' +
   'them, so a lease can expire without aborting its signal. Create the store and the Leases instance in each request.'

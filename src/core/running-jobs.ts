@@ -1,6 +1,8 @@
-/** Finds a job that another `Leases` instance of this process is running. Only a warning depends on it. */
+/** Knows the jobs that this process is running, in order to warn when a job's work asks for the job's own key. */
 import type { Clock } from '../runtime/environment.js'
 import type { ActiveLease } from './active-lease.js'
+import type { LocalKey } from './local-key.js'
+import { describeOwnJob } from './messages.js'
 import type { AcquireRequest } from './options.js'
 
 /** By clock, because each simulated process has its own. */
@@ -20,4 +22,16 @@ export function markAsJob(lease: ActiveLease, kind: 'once' | 'schedule', { optio
 export function runningJob(clock: Clock, key: string, holder: string | undefined): ActiveLease | undefined {
   const job = running.get(clock)?.get(key)
   return job && (holder ?? job.label) === job.label ? job.lease : undefined
+}
+
+/** Warns, and returns true, if `request` may come from the work of the job that holds the key. */
+export function warnIfOwnJob(holder: LocalKey['holder'], key: string, request: AcquireRequest): boolean {
+  // The scheduler of 0.6.0 sets `job` by itself, and does not call `markAsJob`.
+  if (!holder?.job || !holder.isHeld) return false
+  // It is ordinary for a job to find its own earlier run, but not for `once()` to find a schedule.
+  const isOnceInSchedule = request.isOnce && holder.job === 'schedule'
+  if (request.slot !== undefined && !isOnceInSchedule) return false
+  // `once()` can have a key for each entity, so all of its keys share one warning.
+  request.options.warn('HOLDFAST_SELF_DEADLOCK', describeOwnJob(key), holder.job === 'once' ? 'once' : `job ${key}`)
+  return true
 }

@@ -4,6 +4,8 @@ const quorum = (name) => ({ source: `src/stores/quorum/${name}.ts`, tests: [`tes
 
 export const MODULES = {
   acquisition: core('acquisition'),
+  verdict: { ...core('acquisition'), source: 'src/core/verdict.ts' },
+  patience: { ...core('acquisition'), source: 'src/core/patience.ts' },
 
   attempt: core('attempt'),
   dispatcher: core('dispatcher'),

@@ -54,7 +54,7 @@ export const MUTANTS: readonly Mutant[] = [
     name: 'validity is counted from the reply instead of the request',
     check: 'exclusion',
     edits: [
-      edit('core/acquisition.js', 'return { sentAt, receivedAt', 'return { sentAt: receivedAt, receivedAt'),
+      edit('core/verdict.js', 'return { sentAt, receivedAt', 'return { sentAt: receivedAt, receivedAt'),
       edit('core/renewer.js', 'stateAfterGrant(this, call.sentAt,', 'stateAfterGrant(this, now,'),
     ],
   },
@@ -131,8 +131,8 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       edit(
         'core/acquisition.js',
-        'new Owner(this.#key, this.options.environment.random.id())',
-        'new Owner(this.#key, this.#owner?.owner ?? this.options.environment.random.id())',
+        'new Owner(this.key, this.options.environment.random.id())',
+        'new Owner(this.key, this.#owner?.owner ?? this.options.environment.random.id())',
       ),
     ],
   },
@@ -140,7 +140,7 @@ export const MUTANTS: readonly Mutant[] = [
     name: 'an owner token is reused after a not-ready quorum released it',
     check: 'exclusion',
     edits: [
-      edit('core/acquisition.js', 'else if (owner.needsRelease || !this.#queued)', 'else if (owner.needsRelease)'),
+      edit('core/verdict.js', 'hadQueueEntry && !owner.needsRelease', '!owner.needsRelease'),
       edit('stores/quorum/context.js', 'state.markSpent(defeat.spent)', 'state.markSpent(0)'),
     ],
     bias: addFaults(

@@ -4,7 +4,7 @@
  * unless a test says otherwise, and the owner tokens are A, B, C and so on.
  */
 import assert from 'node:assert/strict'
-import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks'
+import { AsyncLocalStorage, AsyncResource, createHook } from 'node:async_hooks'
 import { getEventListeners } from 'node:events'
 import { describe, test } from 'node:test'
 import { markAsJob } from '../../../src/core/running-jobs.js'
@@ -769,7 +769,20 @@ describe('taking over from a holder in the same instance', () => {
     )
   })
 
-  test('that attempt is not made if the instance holds the key again', async () => {
+  test('a retry that a hint has made due is not sent twice', async () => {
+    const scene = scripted([GRANTED, QUEUED, after(40, QUEUED), QUEUED], HANDS_OVER)
+    const holder = scene.acquire()
+    scene.acquire()
+    await scene.until(20)
+    scene.watches[0].hint()
+    await scene.until(30)
+    void holder.lease.release()
+    scene.watches[0].hint()
+    await scene.until(150)
+    assert.deepEqual(scene.times(), [0, 0, 20, 60])
+  })
+
+  test('a refusal is not out of date if the instance holds the key again', async () => {
     const scene = await releaseAt(20, [after(40, QUEUED), after(30, GRANTED)], HANDS_OVER, 2)
     assert.deepEqual(scene.times(), [0, 0, 0])
   })
@@ -821,6 +834,19 @@ describe('taking over from a holder in the same instance', () => {
     await scene.until(150)
     assert.deepEqual([ending(call), scene.clock.keptAliveBy], [['busy', 100], 0])
     assert.match(call.error.message, /this process already holds the lease/)
+  })
+
+  test('if the store is waking up by then, the wait ends with the wake-up', async () => {
+    const scene = scripted([HELD, GRANTED], AWAITS_HOLDER)
+    scene.acquire()
+    const call = scene.acquire({ waitMs: 100 })
+    await scene.until(50)
+    const { dispatcher } = scene.registry
+    dispatcher.waking = new Promise((resolve) => scene.clock.timer(70, resolve)).then(() => {
+      dispatcher.waking = undefined
+    })
+    await scene.until(150)
+    assert.deepEqual(ending(call), ['busy', 120])
   })
 
   test('the attempt is not saved without that setting, a holder in the instance, and a refusal to report', async () => {
@@ -974,6 +1000,14 @@ describe('events and traces', () => {
     await scene.until(50)
     storage.disable()
     assert.deepEqual(seen, ['caller', 'other'])
+  })
+
+  test('async hooks see the call as a resource of type HoldfastLease', () => {
+    const types = []
+    const hook = createHook({ init: (_id, type) => types.push(type) }).enable()
+    scripted([SILENCE]).acquire()
+    hook.disable()
+    assert.ok(types.includes('HoldfastLease'))
   })
 
   test('a trace covers each wait, unless the caller traces it', async () => {
