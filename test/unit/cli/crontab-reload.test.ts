@@ -83,9 +83,12 @@ test('a variable before each job does not make a file many times slower to load'
   const cpuOf = async (lines: string[]) => {
     const start = process.cpuUsage()
     await load(lines)
-    return process.cpuUsage(start).user
+    // The kernel only estimates how the total divides.
+    const { user, system } = process.cpuUsage(start)
+    return user + system
   }
   const plain = await cpuOf(pairs.map(([, job]) => job))
   const mixed = await cpuOf(pairs.flat())
-  assert.ok(mixed < 10 * plain, `${mixed} µs against ${plain} µs`)
+  // The factor is about 7, or about 50 if each job copies its variables with a spread.
+  assert.ok(mixed < 20 * plain, `${mixed} µs against ${plain} µs`)
 })
