@@ -189,13 +189,13 @@ test('the watchdogs do not get the secrets of the environment', LINUX_ONLY, asyn
   const url = 'redis://app:s3cret@cache'
   const env = { HOLDFAST_STORE: url, CACHE_URL: url, PGPASSWORD: 's3cret', PLAIN: 'kept' }
   const command = ['sh', '-c', 'echo "$PGPASSWORD"; exec cat']
-  const run = cli.start(['run', '--store', 'sqlite:secrets.db', 'k', '--', ...command], { env })
+  const run = cli.start(['run', '--store', 'sqlite:secrets.db', 'k', '--', ...command], { env, stdin: 'open' })
   await run.waitForOutput(/^s3cret$/m)
   for (const helper of ['watchdog', 'backup'] as const) {
     const variables = readFileSync(`/proc/${await waitForHelper(run.pid, helper)}/environ`, 'utf8')
     assert.match(variables, /PLAIN=kept/)
     assert.doesNotMatch(variables, /s3cret/)
   }
-  run.process.kill('SIGTERM')
-  await run.ended
+  run.process.stdin?.end()
+  assert.equal((await run.ended).code, 0)
 })
