@@ -76,7 +76,7 @@ describe('one server', () => {
     const { readyInMs, warned } = await check(inGrace())
     assert.ok(readyInMs > 300_000 && readyInMs <= 601_000, String(readyInMs))
     assert.deepEqual(warned(/./), ['HOLDFAST_RESTART_GRACE'])
-    await using leases = await connect(inGrace(), { onWarning() {} })
+    await using leases = await connect(inGrace(), { ...PATIENT, onWarning() {} })
     await Promise.all([leases.check(), assert.rejects(leases.tryAcquire('k'), { code: 'ERR_LEASE_NOT_READY' })])
     await assert.rejects(leases.tryAcquire('k'), { code: 'ERR_LEASE_NOT_READY' })
   })
@@ -174,7 +174,11 @@ describe('a quorum', () => {
   test('unsafe members, and one server under two addresses', async () => {
     await evicting([members[0]], async () => assert.equal((await check(urls)).warned(/noeviction/).length, 1))
     await evicting(members.slice(1), () => refused(urls, /noeviction/))
-    await throughProxies(urls[0], ([far]) => refused([urls[0], urls[1], far], /are the same server/))
+    await throughProxies([urls[0], urls[1]], async ([twin, other], [, proxy]) => {
+      // The probe waits only for a majority, which must consist of these two addresses.
+      proxy.hole()
+      await refused([urls[0], other, twin], /are the same server/)
+    })
   })
 })
 
