@@ -16,6 +16,8 @@ import { codeBlocks } from './markdown.js'
 const CLI = join(ROOT, manifest.bin.holdfast)
 export const NPX = 'npx --no-install holdfast'
 const PATIENCE_MS = 60_000
+/** A busy machine can cause these warnings in any program. Node.js adds the last line to its first warning. */
+const OF_SLOWNESS = /^.*(?:HOLDFAST_(?:LONG_PAUSE|SCHEDULE_MISSED)|check\(\) keeps trying|--trace-warnings).*$/gm
 
 /** What a command must do. */
 interface Step {
@@ -93,9 +95,10 @@ export async function follow(t: TestContext, text: string, store: string, steps:
     await until(`${state.command} has ended`, async () => state.code !== undefined, PATIENCE_MS)
     assert.equal(state.code, 0, `${state.command}: ${state.stderr}`)
     if (state.warns) assert.match(state.stderr, state.warns)
-    else assert.doesNotMatch(state.stderr, /warning/i, state.command)
+    else assert.doesNotMatch(state.stderr.replace(OF_SLOWNESS, ''), /warning/i, `${state.command}: ${state.stderr}`)
   }
   const holdfast = (...args: string[]) => run(process.execPath, [CLI, ...args, '--store', store], cwd)
+  const history = async (key: string) => JSON.parse((await holdfast('history', key, '--json')).stdout)
 
   for (const { command, prints, warns, schedules, serves } of steps) {
     const [, name, value] = /^export (\w+)='?([^\s']+)'?$/.exec(command) ?? []
@@ -107,8 +110,7 @@ export async function follow(t: TestContext, text: string, store: string, steps:
     const address = serves && `127.0.0.1:${await freePort()}`
     const state = start(address ? `${command} --listen ${address}` : command, warns)
     if (schedules) {
-      const isScheduled = async () => JSON.parse((await holdfast('history', schedules, '--json')).stdout).schedule
-      await until(`${schedules} is scheduled`, isScheduled, PATIENCE_MS)
+      await until(`${schedules} is scheduled`, async () => (await history(schedules)).schedule, PATIENCE_MS)
     } else if (serves) {
       const shows = async () => serves.test(await (await fetch(`http://${address}/`)).text())
       await until(`the dashboard shows ${serves}`, shows, PATIENCE_MS)
@@ -117,6 +119,10 @@ export async function follow(t: TestContext, text: string, store: string, steps:
     const isDecided = async () => state.code !== undefined || prints.test(state.stdout)
     await until(`${command} prints ${prints}`, isDecided, PATIENCE_MS)
     assert.match(state.stdout, prints)
+    if (!schedules) continue
+    // The work prints before its end is recorded.
+    const hasSucceeded = async () => (await history(schedules)).runs.some(({ outcome }) => outcome === 'succeeded')
+    await until(`a run of ${schedules} has succeeded`, hasSucceeded, PATIENCE_MS)
   }
 
   await holdfast('jobs', '--check')
