@@ -5,6 +5,7 @@ import { after, afterEach, beforeEach, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases } from '../../../src/index.js'
 import { mysqlTableStore } from '../../../src/stores/mysql.js'
+import { deferred } from '../../../src/util/async.js'
 import { mysqlDatabase, tableClients } from '../../support/checks/table-liveness.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 
@@ -22,7 +23,7 @@ afterEach(() => Promise.all(opened.splice(0).map((leases) => leases.close())))
 function client(fenceFloor?: bigint, database = pool) {
   const warnings: string[] = []
   const onWarning = ({ code, message }) => code === 'HOLDFAST_FENCE_WENT_BACK' && warnings.push(message)
-  const leases = createLeases(mysqlTableStore(database), { onWarning, fenceFloor })
+  const leases = createLeases(mysqlTableStore(database), { onWarning, fenceFloor, ttlMs: 30_000 })
   opened.push(leases)
   return { leases, warnings, grant: (key: string) => leases.run(key, WAIT, ({ fence }) => fence) }
 }
@@ -134,15 +135,17 @@ test('a store warns if a client that does not skip has recorded the promotion', 
 
 test('a store warns if the promotion falls between the read and the write of a grant', async () => {
   let isDue = false
+  const searched = deferred()
   async function query(text, values) {
     if (isDue && text.includes('fence = GREATEST(fence + 1')) {
       isDue = false
       await promote()
     }
-    return pool.query(text, values)
+    return pool.query(text, values).finally(() => text.includes('ORDER BY expires_at') && searched.resolve())
   }
   const witness = client(FLOOR, { query })
-  await witness.grant('high')
+  // If the store pruned this row during the next grant, that grant would start again and skip.
+  await witness.leases.run('high', WAIT, () => searched.promise)
   isDue = true
   assert.equal(skipsIn(await witness.grant('high')), 0n)
   assertWarned(witness, 'high')
