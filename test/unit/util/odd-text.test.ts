@@ -119,7 +119,11 @@ describe('a failed job', { concurrency: true }, () => {
       assertHarmless('show', formatHoldingDetails(key, state, target, store, wall), true)
       const handler = fetchDashboard(leases, { authorize: () => true })
       for (const query of [{}, { view: 'leases' }, { lease: key }, { job: key }, { job: key, confirm: 'resume' }]) {
-        const response = await handler(new Request(`http://localhost/?${new URLSearchParams(query)}`))
+        let response: Response
+        await until('the dashboard has read the store', async () => {
+          response = await handler(new Request(`http://localhost/?${new URLSearchParams(query)}`))
+          return response.status !== 503
+        })
         assert.equal(response.status, 200)
         // A link or a form has to name the exact key, and the box with an error's message keeps its lines.
         const page = (await response.text())
