@@ -1,4 +1,5 @@
-# Attaches the single executable to the release of a tag. This workflow has not been run.
+# Attaches the tarball and the single executable to the release of a tag. If the secret NPM_TOKEN is set, it also
+# publishes the tarball to npm. This workflow has not been run.
 name: Release
 
 on:
@@ -43,9 +44,29 @@ jobs:
           name: ${{ env.NAME }}
           path: release
 
+  pack:
+    name: Tarball
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+      - name: Check that the tag names this version
+        run: test "v$(node -p 'require("./package.json").version')" = "$GITHUB_REF_NAME"
+      - run: npm ci --ignore-scripts
+      # The prepare script builds the package.
+      - run: npm pack
+      - uses: actions/upload-artifact@v4
+        with:
+          name: tarball
+          path: holdfast-*.tgz
+          if-no-files-found: error
+
   attach:
     name: Attach the files to the release
-    needs: build
+    needs: [build, pack]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     permissions:
@@ -61,3 +82,27 @@ jobs:
       - run: |
           gh release view "$GITHUB_REF_NAME" || gh release create "$GITHUB_REF_NAME" --verify-tag --notes 'See CHANGELOG.md.'
           gh release upload "$GITHUB_REF_NAME" release/* --clobber
+
+  publish:
+    name: Publish to npm if a token is configured
+    needs: attach
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: tarball
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+      - name: Publish the tarball
+        env:
+          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
+        run: |
+          if [ -n "$NPM_TOKEN" ]; then
+            registry=$(npm config get registry)
+            npm config set "${registry#https:}:_authToken" "$NPM_TOKEN"
+            npm publish "./holdfast-${GITHUB_REF_NAME#v}.tgz"
+          else
+            echo '::notice::The secret NPM_TOKEN is not set, so nothing was published to npm.'
+          fi
