@@ -27,7 +27,7 @@ describe('npm run bench', () => {
     )
   })
   test('lists its measurements, and refuses a name or an option that it does not know', () => {
-    assert.match(bench('--help').stdout, /^redis +\S.*\n(?:.*\n)*redis-crash /m)
+    assert.match(bench('--help').stdout, /^redis +\S.*\n(?:.*\n)*redis-faults /m)
     assert.equal(bench('no-such-bench').status, 64)
     assert.match(bench('--no-such-option').stderr, /--no-such-option/)
     assert.match(bench('redis', '--only', 'nobody').stderr, /--only must name some of raw, /)
