@@ -78,6 +78,7 @@ describe('the tarball', () => {
   test('contains only the library, the CLI and documentation', () => {
     const allowed = [
       /^(?:package\.json|README\.md|CHANGELOG\.md|LICENSE|examples\/.+|results\/[\w-]+\.md)$/,
+      /^src\/core\/README\.md$/,
       /^docs\/(?!internals\/).+\.(?:md|png|svg)$/,
       /^dist\/types\/(?!cli\/).+\.d\.m?ts$/,
       /^dist\/(?:types|bundle\/cjs|bundle\/cli)\/package\.json$/,
