@@ -13,7 +13,7 @@ import {
 import { formatNumber, table } from './support/table.js'
 import { Worker } from './support/workers.js'
 
-export const summary = 'the leases that one Redis core sustains, by replaying recorded requests: [ROUNDS]'
+export const summary = 'the leases that Redis servers sustain, by replaying recorded requests: [ROUNDS]'
 
 const IN_FLIGHT = 256
 const CONNECTIONS = 64
@@ -21,9 +21,12 @@ const CONNECTIONS = 64
 const LEAD_MS = 5_000
 
 interface Recording {
+  readonly server: RedisServer
   readonly commands: readonly Command[]
   readonly leases: number
   readonly startedAt: number
+  /** What the live client spent on each lease, including its requests to other members. */
+  readonly clientCpuUs: number
 }
 
 async function record(id: Id, server: RedisServer, otherMembers: readonly RedisServer[] = []): Promise<Recording> {
@@ -35,10 +38,10 @@ async function record(id: Id, server: RedisServer, otherMembers: readonly RedisS
     await untilFree(server)
     recorder.take()
     const startedAt = Date.now()
-    const { total } = await worker.run('cycles', load)
+    const { total, cpuUs } = await worker.run('cycles', load)
     await untilFree(server)
     const commands = recorder.take().filter(([name = '']) => /^(?:evalsha|set)$/i.test(name))
-    return { commands, leases: total, startedAt }
+    return { server, commands, leases: total, startedAt, clientCpuUs: cpuUs }
   } finally {
     await worker.end()
     recorder.close()
@@ -58,39 +61,55 @@ function byConnection(commands: readonly Command[]): Command[][] {
   return groups
 }
 
-async function replay(server: RedisServer, { commands, leases, startedAt }: Recording, isPipelined: boolean) {
+const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0)
+
+/** Returns a function that sends the recording to its server. The slow encoding is done by then. */
+async function prepare({ server, commands, startedAt }: Recording, isPipelined: boolean) {
   const shiftMs = Date.now() - startedAt + LEAD_MS
   const groups = isPipelined ? [commands] : byConnection(commands)
   const encoded = groups.map((group) => group.map((command) => encode(shiftTimes(command, shiftMs))))
   await server.send('SET', 'holdfast:fence', `${Date.now() * 1000}`)
-  const [cpuUs, from] = [await serverCpuUs(server), performance.now()]
-  await Promise.all(encoded.map((group) => (isPipelined ? replayPipelined : replayInTurn)(server.port, group)))
+  return () => Promise.all(encoded.map((group) => (isPipelined ? replayPipelined : replayInTurn)(server.port, group)))
+}
+
+/** Replays the recordings at the same time. The rate counts until the slowest server has finished. */
+async function replay(recordings: readonly Recording[], isPipelined: boolean) {
+  const senders = await Promise.all(recordings.map((recording) => prepare(recording, isPipelined)))
+  const totalCpuUs = async () => sum(await Promise.all(recordings.map(({ server }) => serverCpuUs(server))))
+  const leases = sum(recordings.map((recording) => recording.leases))
+  const [cpuUs, from] = [await totalCpuUs(), performance.now()]
+  await Promise.all(senders.map((send) => send()))
   const perSecond = (leases * 1000) / (performance.now() - from)
-  return { perSecond, cpuUs: ((await serverCpuUs(server)) - cpuUs) / leases }
+  return { perSecond, cpuUs: ((await totalCpuUs()) - cpuUs) / leases }
 }
 
 export async function run([rounds = '7']: readonly string[]): Promise<void> {
   if (!/^[1-9]\d*$/.test(rounds)) throw new Error(`ROUNDS must be a positive integer, but got ${rounds}`)
-  const [server, ...others] = await Promise.all([redisServer(), redisServer(), redisServer()])
+  const servers = await Promise.all(Array.from({ length: 6 }, () => redisServer()))
+  const [first, second] = [servers[0], servers[3]] as [RedisServer, RedisServer]
   try {
-    const baseline = await record('raw', server)
+    const baseline = await record('raw', first)
+    const single = await record('holdfast', first)
+    const member = await record('holdfast', first, servers.slice(1, 3))
+    const otherMember = await record('holdfast', second, servers.slice(4))
     const cases = [
-      { name: `Baseline, ${CONNECTIONS} connections`, recording: baseline, isPipelined: false },
-      { name: 'Baseline, fully pipelined', recording: baseline, isPipelined: true },
-      { name: 'holdfast, one server', recording: await record('holdfast', server), isPipelined: true },
-      { name: 'holdfast, quorum member', recording: await record('holdfast', server, others), isPipelined: true },
+      { name: `Baseline, ${CONNECTIONS} connections`, recordings: [baseline], isPipelined: false },
+      { name: 'Baseline, fully pipelined', recordings: [baseline], isPipelined: true },
+      { name: 'holdfast, one server', recordings: [single], isPipelined: true },
+      { name: 'holdfast, a member of one quorum', recordings: [member], isPipelined: true },
+      { name: 'holdfast, a member of each of two quorums', recordings: [member, otherMember], isPipelined: true },
     ].map((each) => ({ ...each, results: [] as { perSecond: number; cpuUs: number }[] }))
     for (let round = 0; round < Number(rounds); round++)
-      for (const each of cases) each.results.push(await replay(server, each.recording, each.isPipelined))
-    const median = (values: number[]) => formatNumber(medianOf(values).median)
-    const rows = cases.map(({ name, results }) => [
-      name,
-      median(results.map(({ perSecond }) => perSecond)),
-      median(results.map(({ cpuUs }) => cpuUs)),
-      median(results.map(({ cpuUs }, round) => (cases[0]?.results[round]?.cpuUs ?? Number.NaN) / cpuUs)),
-    ])
-    console.log(table(['', 'Leases/s', 'Server CPU per lease, µs', 'Leases per CPU second, × the first row'], rows))
+      for (const each of cases) each.results.push(await replay(each.recordings, each.isPipelined))
+    const median = (values: number[]) => medianOf(values).median
+    const rows = cases.map(({ name, recordings, results }) => {
+      const rate = median(results.map(({ perSecond }) => perSecond))
+      const clientCpuUs = sum(recordings.map((each) => each.clientCpuUs)) / recordings.length
+      const figures = [rate, median(results.map(({ cpuUs }) => cpuUs)), clientCpuUs, (rate * clientCpuUs) / 1e6]
+      return [name, ...figures.map((figure) => formatNumber(figure))]
+    })
+    console.log(table(['Replayed requests', 'Leases/s', 'Server CPU, µs', 'Client CPU, µs', 'Client cores'], rows))
   } finally {
-    await Promise.all([server, ...others].map((each) => each.end()))
+    await Promise.all(servers.map((each) => each.end()))
   }
 }
