@@ -26,7 +26,7 @@ export class SharedState {
 
   /**
    * Lets the worker follow the application's clock. The offset grows with each system suspend, which only the
-   * application measures: two estimates would differ. The worker's clock is therefore never ahead (invariant I1).
+   * application measures: two estimates would differ. The worker's clock is therefore never ahead (invariant I21).
    */
   publishClock({ clock, host }: Environment): void {
     // The order of the readings and the rounding both make the offset too small.

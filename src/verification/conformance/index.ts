@@ -1,3 +1,4 @@
+import { AssertionError } from 'node:assert'
 import type { StoreTraits } from '../../store.js'
 import type { Check } from './check.js'
 import { acquireChecks } from './checks/acquire.js'
@@ -109,11 +110,19 @@ async function runCheck(check: Check, harness: Harness, traits: StoreTraits): Pr
     try {
       return await check.run(context)
     } catch (error) {
+      if (check.invariant && error instanceof AssertionError) prefixMessage(error, `${check.invariant}: `)
       if (!(error instanceof InconclusiveError) || ttlFactor === MAX_TTL_FACTOR) throw error
     } finally {
       await context.close()
     }
   }
+}
+
+/** Some test runners print the message, and others the stack. */
+function prefixMessage(error: Error, prefix: string): void {
+  const { message, stack = '' } = error
+  error.message = prefix + message
+  error.stack = stack.replace(message, () => error.message)
 }
 
 function validateSkips(reasons: ReadonlyMap<string, string>): void {

@@ -59,7 +59,7 @@ describe('a lease on MySQL', () => {
     })
   }
 
-  test('B120: an unreachable holder loses its lease before the server frees the key', async (t) => {
+  test('I20 B120: an unreachable holder loses its lease before the server frees the key', async (t) => {
     const { stoppedMs, nextMs } = await cutOff(fixture.server.database, 2 * TTL_MS)
     t.diagnostic(`lost after ${stoppedMs.toFixed(0)} ms, taken over after ${nextMs.toFixed(0)} ms`)
     assert.ok(stoppedMs < nextMs)

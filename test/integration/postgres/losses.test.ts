@@ -31,7 +31,7 @@ describe('a lease on PostgreSQL', () => {
     assert.equal(await lease.release(), 'lost')
   })
 
-  test('a slow renewal loses none of 50 leases, and a closed connection loses them all', async (t) => {
+  test('I20: a slow renewal loses none of 50 leases, and a closed connection loses them all', async (t) => {
     const proxy = await fixture.proxy(t)
     const leases = fixture.leases(
       t,

@@ -19,7 +19,7 @@ describe('takeover on PostgreSQL', () => {
     })
   }
 
-  test('B120: an unreachable holder loses its lease before the server frees the key', async (t) => {
+  test('I20 B120: an unreachable holder loses its lease before the server frees the key', async (t) => {
     const { stoppedMs, nextMs } = await cutOff(fixture.server.database, TTL_MS)
     t.diagnostic(`lost after ${stoppedMs.toFixed(0)} ms, taken over after ${nextMs.toFixed(0)} ms`)
     assert.ok(stoppedMs < nextMs)

@@ -63,7 +63,7 @@ test('B110, B193: on a shared clock, expiry is exact and an old row is taken imm
   })
 })
 
-test('foreign clock: takeover requires observing one version for its whole term', async () => {
+test('I15: foreign clock: takeover requires observing one version for its whole term', async () => {
   await withHosts(async (path, open) => {
     // The clocks are far apart, so comparing them would free the lease immediately or never.
     for (const [name, at] of [
@@ -87,7 +87,7 @@ test('foreign clock: takeover requires observing one version for its whole term'
   })
 })
 
-test('foreign clock: a renewal restarts the observation period', async () => {
+test('I15: foreign clock: a renewal restarts the observation period', async () => {
   await withHosts(async (path, open) => {
     const [here, there] = [new Host('here'), new Host('there', 77)]
     const [holder, contender] = [open(here), open(there)]

@@ -20,7 +20,7 @@ const here = { host: 'boot 1', pidNamespace: 'pid:[1]' }
 const life = (...pids: number[]): RecordedLife => ({ ...here, processes: pids.map((pid) => ({ pid, started: '100' })) })
 const running: ProcessView = { started: '100', state: 'S', threads: 8 }
 
-test('a holder is dead only if all of its processes are certainly dead', () => {
+test('I14: a holder is dead only if all of its processes are certainly dead', () => {
   const cases: [string, ProcessView, boolean][] = [
     ['no such process', 'gone', true],
     ['hidden by hidepid, or another user', 'hidden', false],
@@ -49,7 +49,7 @@ test('a holder is dead only if all of its processes are certainly dead', () => {
   }
 })
 
-test('death is not inferred across boots, time namespaces or PID namespaces, or without a record', () => {
+test('I14: death is not inferred across boots, time namespaces or PID namespaces, or without a record', () => {
   const gone = () => 'gone' as const
   assert.equal(areAllDead(life(7), here, gone), true, 'the control')
   assert.equal(areAllDead(life(7), { ...here, host: 'boot 2' }, gone), false)
@@ -134,35 +134,39 @@ test(
   },
 )
 
-test('all recorded processes must be dead; a stopped process is alive and a zombie is dead', LINUX_ONLY, async () => {
-  await withSandbox(async (directory, actor) => {
-    const [one, two] = [await actor(), await actor()]
-    const pids = [one.process.pid ?? 0, two.process.pid ?? 0]
-    const store = sqliteStore({ path: `${directory}/leases.db` })
-    await store.acquire(claim({ ttlMs: 60_000, life: { pids } }), call())
-    await one.kill()
-    assert.equal((await store.acquire(claim(), call())).kind, 'held')
-    await two.kill('SIGSTOP')
-    assert.equal((await store.acquire(claim(), call())).kind, 'held')
-    await two.kill()
-    assert.equal((await store.acquire(claim({ name: 'k' }), call())).kind, 'granted')
-    // A shell that does not reap: its child stays behind as a zombie.
-    const { spawn } = await import('node:child_process')
-    const shell = spawn('sh', ['-c', 'sleep 600 & echo $!; exec sleep 600'], { stdio: ['ignore', 'pipe', 'ignore'] })
-    const pid = Number(await new Promise((resolve) => shell.stdout.once('data', resolve)))
-    try {
-      await store.acquire(claim({ name: 'zombie', ttlMs: 60_000, life: { pids: [pid] } }), call())
-      assert.equal((await store.acquire(claim({ name: 'zombie' }), call())).kind, 'held')
-      await until('the shell can no longer reap it', async () => statOf(shell.pid ?? 0)?.name === 'sleep')
-      process.kill(pid, 'SIGKILL')
-      await until('the process is a zombie', async () => statOf(pid)?.state === 'Z')
-      assert.equal((await store.acquire(claim({ name: 'zombie' }), call())).kind, 'granted')
-    } finally {
-      shell.kill('SIGKILL')
-      await store.close()
-    }
-  })
-})
+test(
+  'I14: all recorded processes must be dead; a stopped process is alive and a zombie is dead',
+  LINUX_ONLY,
+  async () => {
+    await withSandbox(async (directory, actor) => {
+      const [one, two] = [await actor(), await actor()]
+      const pids = [one.process.pid ?? 0, two.process.pid ?? 0]
+      const store = sqliteStore({ path: `${directory}/leases.db` })
+      await store.acquire(claim({ ttlMs: 60_000, life: { pids } }), call())
+      await one.kill()
+      assert.equal((await store.acquire(claim(), call())).kind, 'held')
+      await two.kill('SIGSTOP')
+      assert.equal((await store.acquire(claim(), call())).kind, 'held')
+      await two.kill()
+      assert.equal((await store.acquire(claim({ name: 'k' }), call())).kind, 'granted')
+      // A shell that does not reap: its child stays behind as a zombie.
+      const { spawn } = await import('node:child_process')
+      const shell = spawn('sh', ['-c', 'sleep 600 & echo $!; exec sleep 600'], { stdio: ['ignore', 'pipe', 'ignore'] })
+      const pid = Number(await new Promise((resolve) => shell.stdout.once('data', resolve)))
+      try {
+        await store.acquire(claim({ name: 'zombie', ttlMs: 60_000, life: { pids: [pid] } }), call())
+        assert.equal((await store.acquire(claim({ name: 'zombie' }), call())).kind, 'held')
+        await until('the shell can no longer reap it', async () => statOf(shell.pid ?? 0)?.name === 'sleep')
+        process.kill(pid, 'SIGKILL')
+        await until('the process is a zombie', async () => statOf(pid)?.state === 'Z')
+        assert.equal((await store.acquire(claim({ name: 'zombie' }), call())).kind, 'granted')
+      } finally {
+        shell.kill('SIGKILL')
+        await store.close()
+      }
+    })
+  },
+)
 
 test('a lease with an invalid or nonexistent PID is not freed early', LINUX_ONLY, async () => {
   await withSandbox(async (directory) => {

@@ -141,7 +141,7 @@ test('waiters are served in the order of their reservations, and leave none behi
   })
 })
 
-test('a reservation holds back only callers that wait for the same key, and only for its lifetime', async () => {
+test('I17: a reservation holds back only callers that wait for the same key, and only for its lifetime', async () => {
   await withStores(async (path, open) => {
     let now = 0
     const environment = { ...systemEnvironment(), host: { identity: 'one', now: () => now } }
@@ -163,7 +163,7 @@ test('a reservation holds back only callers that wait for the same key, and only
 })
 
 for (const signal of ['SIGKILL', 'SIGSTOP'] as const) {
-  test(`a waiter that gets ${signal} delays the others only briefly`, async () => {
+  test(`I17: a waiter that gets ${signal} delays the others only briefly`, async () => {
     await withStores(async (path, open) => {
       const store = open()
       const held = await hold(store, longClaim({ key }))

@@ -171,7 +171,7 @@ test('heartbeat: false leaves renewals to the caller, and list() can end early',
   await list.return()
 })
 
-test('a crash ends every lease without a turn of the event loop, and an election recovers', async () => {
+test('I21: a crash ends every lease without a turn of the event loop, and an election recovers', async () => {
   await using here = await open({ ttlMs: 30_000 })
   const terms: unknown[] = []
   const election = here.leases.elect('leader', async ({ signal }) => {
@@ -202,7 +202,7 @@ test('a thread that runs out of memory ends its leases, and its pending calls ha
   assert.equal(lease.signal.reason.reason, 'session')
 })
 
-test('the thread follows the clock of the application through a system suspend', async () => {
+test('I21: the thread follows the clock of the application through a system suspend', async () => {
   const system = systemEnvironment()
   let suspendedMs = 0
   const clock = {

@@ -51,7 +51,7 @@ const CODES: Record<Loss, number | null> = {
   all: null,
 }
 
-describe('B208, B210: the process tree is dead before the next command starts', { concurrency: 3 }, () => {
+describe('I16, B208, B210: the process tree is dead before the next command starts', { concurrency: 3 }, () => {
   for (const [loss, what] of Object.entries(LOSSES) as [Loss, string][]) {
     if (loss === 'all') continue
     isolatedTest(what, async (cli) => {

@@ -8,7 +8,7 @@ import { awaitResponse } from '../../../src/util/cancellation.js'
 import type { LossyLink } from '../../../src/verification/conformance/index.js'
 import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { collect } from './collect.js'
-import { wrong } from './wrong-stores.js'
+import { releasesWhenCancelled } from './wrong-stores.js'
 
 const background = { signal: new AbortController().signal }
 const NO_REPLY = new Promise<never>(() => {})
@@ -71,16 +71,7 @@ test('control: a store whose release hangs after a lost reply, until the lease h
 })
 
 test('control: a store that releases the token when a request is cancelled', async () => {
-  const { failed } = await collect(
-    wrong((right) => ({
-      async acquire(claim, call) {
-        const outcome = await right.acquire(claim, call)
-        if (!call.signal.aborted) return outcome
-        await right.release(claim, background)
-        throw new StoreError('cancelled, so the lease was released', 'released')
-      },
-    })),
-  )
+  const { failed } = await collect(releasesWhenCancelled)
   assert.deepEqual(
     [...failed.keys()],
     ['cancellation: an acquire that is cancelled after its retry was sent leaves the grant alone'],

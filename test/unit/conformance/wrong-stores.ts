@@ -1,3 +1,4 @@
+import { StoreError } from '../../../src/errors.js'
 import type { Claim, HeldRef, Key, Store } from '../../../src/store.js'
 import type { Clients } from './collect.js'
 
@@ -159,4 +160,14 @@ export const renewalDropsLockDelay = wrong((right) => ({
 export const keepMsEndsAnothers = wrong((right, memo) => ({
   acquire: remember(right, memo, (claim) => id(claim.key)),
   release: (ref, call) => right.release(call.keepMs ? (memo.get(id(ref.key)) ?? ref) : ref, call),
+}))
+
+/** Releases the owner token when a request is cancelled, although a retry may have been granted. */
+export const releasesWhenCancelled = wrong((right) => ({
+  async acquire(claim, call) {
+    const outcome = await right.acquire(claim, call)
+    if (!call.signal.aborted) return outcome
+    await right.release(claim, { signal: new AbortController().signal })
+    throw new StoreError('cancelled, so the lease was released', 'released')
+  },
 }))

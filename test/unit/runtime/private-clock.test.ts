@@ -29,7 +29,7 @@ test('only the hrtime of Node.js, counting from before its start, is taken for t
     assert.deepEqual(hostAfter(setup), { identity: null, isPrivate: true }, setup)
 })
 
-test("the thread follows the application's clock from below, and catches up with a fresh reading", () => {
+test("I21: the thread follows the application's clock from below, and catches up with a fresh reading", () => {
   for (const [isAppPrivate, isWorkerPrivate] of [
     [true, true],
     [true, false],

@@ -30,6 +30,7 @@ export const acquireChecks: readonly Check[] = [
   },
   {
     name: 'acquire: a losing attempt changes nothing for the holder (B090, B188)',
+    invariant: 'I10',
     async run(context) {
       const [store, other] = [await context.open(), await context.open()]
       const [watched, control] = [
@@ -76,6 +77,7 @@ export const acquireChecks: readonly Check[] = [
   },
   {
     name: 'acquire: asking again with the same owner restores the TTL',
+    invariant: 'I3',
     async run(context) {
       const store = await context.open()
       const hold = await context.holdBriefly(store, context.key())

@@ -28,38 +28,41 @@ export const ambiguityChecks: readonly Check[] = [
       assert.equal((await context.renew(link.store, hold)).kind, 'renewed')
     },
   ),
-  lossyCheck(
-    'ambiguity: an acquire that fails after its retry was sent leaves the grant alone',
-    async (context, link, retry) => {
-      const claim = context.claim(context.key())
-      const cancel = new AbortController()
-      let wasReleased = false
-      const send = (call: CallOptions) =>
-        link.store.acquire(claim, call).catch((error: unknown) => {
-          if (!(error instanceof StoreError && error.effect === 'released')) throw error
-          wasReleased = true
-          return null
-        })
-      link.lose()
-      const first = Promise.allSettled([send({ signal: cancel.signal })])
-      await context.wait(CALL_TIMEOUT_MS)
-      link.heal()
-      const outcome = await retry(async (call) => {
-        // The core sends no further request once it knows of a release.
-        const pending = wasReleased ? null : send(call)
-        cancel.abort()
-        return pending
-      }).catch((error) => (wasReleased ? null : Promise.reject(error)))
-      await context.during(first)
-      // A store that has released the token is right to refuse it.
-      if (wasReleased && outcome?.kind !== 'granted') return
-      await context.assertKept(
-        link.store,
-        context.held(claim, outcome as AcquireOutcome),
-        'after the first request failed',
-      )
-    },
-  ),
+  {
+    invariant: 'I22',
+    ...lossyCheck(
+      'ambiguity: an acquire that fails after its retry was sent leaves the grant alone',
+      async (context, link, retry) => {
+        const claim = context.claim(context.key())
+        const cancel = new AbortController()
+        let wasReleased = false
+        const send = (call: CallOptions) =>
+          link.store.acquire(claim, call).catch((error: unknown) => {
+            if (!(error instanceof StoreError && error.effect === 'released')) throw error
+            wasReleased = true
+            return null
+          })
+        link.lose()
+        const first = Promise.allSettled([send({ signal: cancel.signal })])
+        await context.wait(CALL_TIMEOUT_MS)
+        link.heal()
+        const outcome = await retry(async (call) => {
+          // The core sends no further request once it knows of a release.
+          const pending = wasReleased ? null : send(call)
+          cancel.abort()
+          return pending
+        }).catch((error) => (wasReleased ? null : Promise.reject(error)))
+        await context.during(first)
+        // A store that has released the token is right to refuse it.
+        if (wasReleased && outcome?.kind !== 'granted') return
+        await context.assertKept(
+          link.store,
+          context.held(claim, outcome as AcquireOutcome),
+          'after the first request failed',
+        )
+      },
+    ),
+  },
   lossyCheck('ambiguity: an acquire without an answer can be given back (B060, B173)', async (context, link, retry) => {
     const claim = context.claim(context.key())
     await callAndDropReply(context, link, (call) => link.store.acquire(claim, call))

@@ -38,6 +38,7 @@ export const cancellationChecks: readonly Check[] = [
   },
   {
     name: 'cancellation: an acquire that is cancelled after its retry was sent leaves the grant alone',
+    invariant: 'I22',
     async run(context) {
       const store = await context.open()
       await store.inspect(context.key(), context.call)

@@ -42,6 +42,7 @@ export const expiryChecks: readonly Check[] = [
   },
   {
     name: 'expiry: never before the TTL has passed',
+    invariant: 'I3',
     async run(context) {
       const store = await context.open()
       const hold = await context.holdBriefly(store, context.key())
@@ -57,6 +58,7 @@ export const expiryChecks: readonly Check[] = [
   },
   {
     name: 'expiry: the lock delay comes after the TTL, of a grant and of a renewal',
+    invariant: 'I3',
     applies: supportsLockDelay,
     async run(context) {
       const store = await context.open()

@@ -11,6 +11,7 @@ const FLOOR_OFFSET = 1_000n
 export const fencingChecks: readonly Check[] = [
   {
     name: 'fencing: every grant of a key has a greater fence than all before it',
+    invariant: 'I6',
     applies: fences,
     async run(context) {
       const stores = [await context.open(), await context.open(), await context.open()]

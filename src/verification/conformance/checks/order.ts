@@ -61,6 +61,7 @@ export const orderChecks: readonly Check[] = [
   },
   {
     name: 'order: the place of a waiter that went away expires',
+    invariant: 'I17',
     applies: isFifo,
     async run(context) {
       const { holder, release } = await setUpQueue(context)

@@ -33,6 +33,7 @@ export const releaseChecks: readonly Check[] = [
   },
   {
     name: "release: never frees another's lease (B025, B224)",
+    invariant: 'I7',
     async run(context) {
       const [store, other] = [await context.open(), await context.open()]
       const key = context.key()
@@ -71,6 +72,7 @@ export const releaseChecks: readonly Check[] = [
   },
   {
     name: 'release: a kept key matches nobody, its former owner least of all',
+    invariant: 'I9',
     applies: keeps,
     async run(context) {
       const store = await context.open()

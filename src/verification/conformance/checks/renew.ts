@@ -6,6 +6,7 @@ import { type CheckContext, formatValue, type Hold } from '../context.js'
 export const renewChecks: readonly Check[] = [
   {
     name: 'renew: the owner is renewed with the fence of its grant, and its TTL is restored',
+    invariant: 'I3',
     async run(context) {
       const store = await context.open()
       const hold = await context.holdBriefly(store, context.key())
@@ -34,6 +35,7 @@ export const renewChecks: readonly Check[] = [
   },
   {
     name: 'renew: only for its owner, whoever knows the fence',
+    invariant: 'I7',
     async run(context) {
       const [store, other] = [await context.open(), await context.open()]
       const hold = await context.hold(store, context.key())
@@ -46,6 +48,7 @@ export const renewChecks: readonly Check[] = [
   },
   {
     name: 'renew: only with the fence of the grant',
+    invariant: 'I5',
     applies: (store) => store.traits.fencing !== 'none',
     async run(context) {
       const store = await context.open()
@@ -59,6 +62,7 @@ export const renewChecks: readonly Check[] = [
   },
   {
     name: 'renew: never re-creates or revives what is gone',
+    invariant: 'I5',
     async run(context) {
       for (const [ending, end] of waysToEnd(context)) {
         const ttlMs = ending === 'expired' ? context.ttlMs : context.longTtlMs

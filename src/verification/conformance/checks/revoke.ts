@@ -10,6 +10,7 @@ const hasRevokeTrait = (what: Store['traits']['revoke']) => (store: Store) =>
 export const revokeChecks: readonly Check[] = [
   {
     name: 'revoke: plain refuses renewals, and the key stays taken until its holder lets go',
+    invariant: 'I9',
     applies: hasRevokeTrait('refuses-renewal'),
     async run(context) {
       const [store, admin] = [await context.open(), await context.open()]
