@@ -1,3 +1,4 @@
+/** Runs the work of `run()` under a lease. Tested in `test/unit/core/run.test.ts`. */
 import type { ActiveLease } from './active-lease.js'
 import { warnIfLazy } from './lazy-result.js'
 import { Lease, type LeaseCore, type ReleaseResult } from './lease.js'

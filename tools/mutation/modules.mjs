@@ -14,6 +14,7 @@ export const MODULES = {
   renewer: core('renewer'),
   deadline: core('deadline'),
   release: core('release'),
+  run: core('run'),
 
   'quorum-acquire': quorum('acquire'),
   'quorum-renew': quorum('renew'),

@@ -41,7 +41,8 @@ function readOptions() {
     const unknown = positionals.find((name) => !Object.hasOwn(MODULES, name))
     if (unknown) throw new Error(`There is no module "${unknown}".`)
     if (!/^[1-9]\d*$/.test(values.concurrency)) throw new Error('--concurrency must be a positive integer.')
-    if (values.lines !== undefined && (!/^\d+-\d+$/.test(values.lines) || values.again || positionals.length !== 1))
+    const [, from, to] = /^([1-9]\d*)-(\d+)$/.exec(values.lines)?.map(Number) ?? []
+    if (values.lines !== undefined && (!(from <= to) || values.again || positionals.length !== 1))
       throw new Error('--lines needs one module and a range such as 10-40, and cannot be used with --again.')
     const names = positionals.length > 0 ? positionals : Object.keys(MODULES)
     return { ...values, names, concurrency: Number(values.concurrency) }
@@ -75,6 +76,7 @@ async function examine(name, { again, lines, concurrency }) {
   const ranges = again ? readJson(lastRun) : lines && [lines]
   if (again && !ranges) fail(`There is no earlier run of ${name} to repeat.`, 64)
   const mutants = ranges?.length === 0 ? [] : await mutate(MODULES[name], ranges, concurrency)
+  if (lines && mutants.length === 0) fail(`Lines ${lines} of ${MODULES[name].source} have no mutants.`, 64)
   const survivors = mutants.filter(({ isCaught }) => !isCaught)
   mkdirSync(join(HOME, 'dist'), { recursive: true })
   if (!lines) writeFileSync(lastRun, JSON.stringify([...new Set(survivors.map(({ range }) => range))]))

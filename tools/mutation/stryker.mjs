@@ -32,6 +32,13 @@ function describe({ location: { start, end }, replacement, status, statusReason 
 /** Returns the module's mutants. `ranges` limits them to parts of the file, in Stryker's notation. */
 export async function mutate({ source, tests }, ranges, concurrency) {
   const copy = mkdtempSync(join(tmpdir(), 'holdfast-mutation-'))
+  function removeCopy() {
+    process.chdir(ROOT)
+    rmSync(copy, { recursive: true, force: true })
+  }
+  // Stryker answers Ctrl-C by exiting. Its own listener, which restores the copy, has to run first.
+  const onInterrupt = () => process.once('exit', removeCopy)
+  process.once('SIGINT', onInterrupt)
   try {
     for (const path of COPIED) cpSync(join(ROOT, path), join(copy, path), { recursive: true })
     symlinkSync(join(ROOT, 'node_modules'), join(copy, 'node_modules'), 'junction')
@@ -57,7 +64,7 @@ export async function mutate({ source, tests }, ranges, concurrency) {
     }).runMutationTest()
     return mutants.filter(({ status }) => status !== 'Ignored').map((mutant) => describe(mutant, lines))
   } finally {
-    process.chdir(ROOT)
-    rmSync(copy, { recursive: true, force: true })
+    process.off('SIGINT', onInterrupt)
+    removeCopy()
   }
 }

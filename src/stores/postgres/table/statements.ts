@@ -120,8 +120,9 @@ function recordTimeline(fences: string): string {
  *    promotions add to the clock. That is null until the latest promotion has been recorded.
  * 2. `wanted` picks the first remaining request for each key, because an upsert cannot change a row twice. It also
  *    limits the lock waits of the next two stages.
- * 3. `counter` allocates the fencing tokens. It raises each bucket's counter by at least one, and at least to the
- *    shifted clock and the highest floor. The keys of one batch that share a counter get the same token.
+ * 3. `counter` allocates the fencing tokens. Keys whose IDs have the same first byte share a counter, called a bucket.
+ *    The stage raises each counter by at least one, and at least to the shifted clock and the highest floor. The keys
+ *    of one batch that share a counter get the same token.
  * 4. `granted` writes the leases, and makes the commit durable. It replaces a row only if that has expired, or belongs
  *    to the same owner and is not revoked. A retry of a live lease keeps its token and never shortens it.
  *

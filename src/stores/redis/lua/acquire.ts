@@ -17,7 +17,8 @@ export const RISING = '+'
 
 /**
  * Grants free keys with one SET each, if they have the same parameters. Each gets the batch's shared token, or its
- * floor if that is higher. Tokens need only increase for each key, and a batch grants a key at most once.
+ * floor if that is higher. A floor is the lowest fencing token that a request accepts. Tokens need only increase for
+ * each key, and a batch grants a key at most once.
  *
  * It handles only a counter and floors that have as many digits as the clock, so that they compare as strings.
  *
