@@ -4,7 +4,6 @@ import { coreOf, type Lease } from '../../core/lease.js'
 import { graceWarningOf } from '../../core/messages.js'
 import type { AcquireRequest } from '../../core/options.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
-import { BoundedMap } from '../../util/bounded-map.js'
 import { LazyAbortController, onAbort } from '../../util/cancellation.js'
 import { shortFormOf, shortMessage } from '../../util/short-form.js'
 import * as check from '../../util/validate.js'
@@ -26,7 +25,8 @@ import { ScheduleGroup } from './group.js'
 import { HistoryView } from './history-view.js'
 import { warnOfMistakes } from './mistakes.js'
 import { resolveOptions, type ScheduledRun, type ScheduleOptions } from './options.js'
-import { type PlannedTime, planTime } from './planned-time.js'
+import type { PlannedTime } from './planned-time.js'
+import { RecentTimes } from './recent-times.js'
 import { Registrar } from './registrar.js'
 import { type Schedule, windowEnd } from './schedule.js'
 import { Skips } from './skips.js'
@@ -72,7 +72,6 @@ interface StartedRun {
 
 /** While the same run holds the key, the history is read only once in this many tries. */
 const TRIES_PER_READ = 16
-const MAX_REMEMBERED_TIMES = 64
 /** A try usually reads or writes the history. If it has done so this recently, the upkeep need not read it again. */
 const JUST_SEEN_MS = 1_000
 
@@ -86,8 +85,7 @@ export class ScheduledJob implements AsyncDisposable {
   readonly #alerts: AlertMonitor | undefined
   readonly #stop = new AbortController()
   readonly #finished: Promise<void>
-  /** Several, because the wall clock can step back. */
-  readonly #times = new BoundedMap<number, PlannedTime>(MAX_REMEMBERED_TIMES)
+  readonly #times: RecentTimes
   readonly #upkeep: Upkeep
   readonly #sleeper: Sleeper
   readonly #queue: StartQueue
@@ -124,6 +122,7 @@ export class ScheduledJob implements AsyncDisposable {
     }
     const recording = { request, recordErrors: timing.recordErrors, unsavedEnds, onSaved }
     this.#context = Object.assign(schedule, { history, registrar, skips, ended, recording })
+    this.#times = new RecentTimes(schedule)
     this.#triggers = new Triggers(this.#context)
     this.#failures = new FailureStreak(request.options)
     this.#alerts = onAlert && new AlertMonitor(this.#context, this.#times, onAlert)
@@ -233,7 +232,7 @@ export class ScheduledJob implements AsyncDisposable {
       isPoll: (trigger ? this.#triggerTries : this.#timeTries).count > 0,
     })
     const error = waitMs > 0 && isOpen && this.#queue.obstacle
-    if (error) registrar.misses.obstacles.set(time.at, { error })
+    if (error) registrar.misses.noteObstacle(time.at, { error })
     const untilLateMs = waitMs > 0 && isOpen ? this.#reportIfLate(time, wallMs) : Number.POSITIVE_INFINITY
     return Math.min(waitMs, untilLateMs, calendar.next(wallMs) - wallMs)
   }
@@ -255,8 +254,7 @@ export class ScheduledJob implements AsyncDisposable {
   #timeAt(wallMs: number): PlannedTime {
     const at = this.#context.calendar.latest(wallMs)
     if (this.#current?.at === at) return this.#current
-    this.#current = this.#times.get(at) ?? planTime(this.#context, at)
-    this.#times.set(at, this.#current)
+    this.#current = this.#times.moveTo(at)
     this.#timeTries.reset()
     if (!this.#isOpen(this.#current, wallMs) || sleepsWhenIdle(this.#context.idlePollMs)) this.#upkeep.request()
     return this.#current
@@ -287,10 +285,10 @@ export class ScheduledJob implements AsyncDisposable {
       failed(error) {
         const summary = shorten(summarize(error))
         time.sawFailure(summary)
-        registrar.misses.obstacles.set(time.at, { error: summary })
+        registrar.misses.noteObstacle(time.at, { error: summary })
       },
       held(holder) {
-        registrar.misses.obstacles.set(time.at, { holder: shorten(holder ?? 'another process') })
+        registrar.misses.noteObstacle(time.at, { holder: shorten(holder ?? 'another process') })
         time.sawHolder(holder, context.jobs.clock)
         if (time.state === 'due') void context.skips.refused(time.at, count === 0)
       },

@@ -13,11 +13,11 @@ const MAX_COUNTED = 1_000
 const MAX_OBSTACLES = 8
 
 export class Misses {
-  /** What last kept this process from starting each recent planned time. */
-  readonly obstacles = new BoundedMap<number, Obstacle>(MAX_OBSTACLES)
   readonly #schedule: Schedule
   readonly #skips: Skips
   readonly #createdAt: number
+  /** What last kept this process from starting each recent planned time. */
+  #obstacles: BoundedMap<number, Obstacle> | undefined
   /** The latest missed time that this process has reported. */
   #reported = Number.NaN
   /** When a restart grace period last refused a start, before this schedule had stored anything. */
@@ -28,6 +28,11 @@ export class Misses {
     this.#schedule = schedule
     this.#skips = skips
     this.#createdAt = Math.floor(schedule.jobs.clock.wall())
+  }
+
+  noteObstacle(time: number, obstacle: Obstacle): void {
+    this.#obstacles ??= new BoundedMap(MAX_OBSTACLES)
+    this.#obstacles.set(time, obstacle)
   }
 
   /** The times that a new schedule misses while it waits for a new server are recorded, but need no second warning. */
@@ -43,7 +48,7 @@ export class Misses {
     let through: number | undefined
     this.#hasWritten = true
     const flush = () => {
-      record.addMisses(missed, before, wallMs, this.obstacles.get(missed.at(-1) ?? Number.NaN))
+      record.addMisses(missed, before, wallMs, this.#obstacles?.get(missed.at(-1) ?? Number.NaN))
       this.#report(missed, record)
       missed = []
     }
@@ -86,7 +91,7 @@ export class Misses {
     const [from, to] = [unreported[0] ?? latest, latest].map((time) => new Date(time).toISOString())
     const count = `${unreported.length >= MAX_COUNTED ? 'at least ' : ''}${unreported.length}`
     const runs = from === to ? `its run at ${to}` : `${count} runs, from ${from} to ${to}`
-    const cause = this.obstacles.get(latest)?.error
+    const cause = this.#obstacles?.get(latest)?.error
     const advice = this.#skips.adviceFor(latest, record)
     const message =
       `The job ${JSON.stringify(key)} missed ${runs}: the store has no record of a start ` +

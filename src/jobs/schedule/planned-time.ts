@@ -126,3 +126,10 @@ export function planTime(schedule: Schedule, at: number): PlannedTime {
   const limitMs = Math.min(schedule.jitterMs, (windowEnd(schedule, at) - at) / 2)
   return new Time(at, Math.floor(schedule.jobs.host.settings.environment.random.next() * limitMs))
 }
+
+/** Stands for a time of which only the ending is remembered. */
+export function finishedTime(at: number, ending: Ending): PlannedTime {
+  const time = new Time(at, 0)
+  time.finish(ending)
+  return time
+}

@@ -8,31 +8,36 @@ import type { ScheduleContext } from './context.js'
 
 export class Triggers {
   readonly #context: ScheduleContext
-  /** The triggers that have started here or elsewhere, have expired or were withdrawn. */
-  readonly #finished = new Set<string>()
-  /** Those that this process has seen before their expiry. */
-  readonly #awaited = new Set<string>()
+  /** Most jobs never have a trigger, so the set is created on first use. */
+  #finishedIds: Set<string> | undefined
+  /** The triggers that could still start when `next()` last looked. */
+  #awaited: readonly StoredTrigger[] = []
 
   constructor(context: ScheduleContext) {
     this.#context = context
+  }
+
+  /** The triggers that have started here or elsewhere, have expired or were withdrawn. */
+  get #finished(): Set<string> {
+    this.#finishedIds ??= new Set()
+    return this.#finishedIds
   }
 
   /** Returns the oldest trigger that may still start. */
   next(): StoredTrigger | undefined {
     const { jobs, key } = this.#context
     const { triggers } = jobs.controls.known(key)
-    for (const ids of [this.#finished, this.#awaited])
-      for (const id of ids) if (!triggers.some((each) => each.id === id)) ids.delete(id)
+    for (const id of this.#finishedIds ?? []) if (!triggers.some((each) => each.id === id)) this.#finished.delete(id)
     for (const { id, withdrawn } of triggers) if (withdrawn) this.#finished.add(id)
     const open = triggers.filter((trigger) => !this.#finished.has(trigger.id) && !this.#hasExpired(trigger))
-    for (const { id } of open) this.#awaited.add(id)
+    this.#awaited = open
     return open[0]
   }
 
   #hasExpired(trigger: StoredTrigger): boolean {
     if (this.#context.jobs.clock.wall() <= trigger.expiresAt) return false
     this.#finished.add(trigger.id)
-    if (this.#awaited.has(trigger.id)) void this.#warnUnlessStarted(trigger)
+    if (this.#awaited.some(({ id }) => id === trigger.id)) void this.#warnUnlessStarted(trigger)
     return true
   }
 

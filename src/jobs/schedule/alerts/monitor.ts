@@ -7,7 +7,7 @@ import type { HistoryRecord } from '../../history/record.js'
 import type { JobRun } from '../../history/status.js'
 import { Alarm } from '../../tasks.js'
 import type { ScheduleContext } from '../context.js'
-import type { PlannedTime } from '../planned-time.js'
+import type { RecentTimes } from '../recent-times.js'
 import { MISS_DELAY_MS, windowEnd } from '../schedule.js'
 import { Expiries } from './expiries.js'
 import { alertOf, type FailureId, idOf, type JobAlert } from './failure.js'
@@ -47,8 +47,8 @@ interface Check {
 
 export class AlertMonitor {
   readonly #context: ScheduleContext
-  readonly #times: ReadonlyMap<number, PlannedTime>
-  readonly #reporter: Reporter
+  readonly #times: RecentTimes
+  readonly #listener: AlertListener
   readonly #outage: Outage
   readonly #expiries: Expiries
   readonly #horizon: number
@@ -62,15 +62,22 @@ export class AlertMonitor {
   #working: Promise<void> = Promise.resolve()
   #isReportQueued = false
   #deferredAt: number | undefined
+  /** Created at the first failure. */
+  #lazyReporter: Reporter | undefined
 
-  constructor(context: ScheduleContext, times: ReadonlyMap<number, PlannedTime>, listener: AlertListener) {
+  constructor(context: ScheduleContext, times: RecentTimes, listener: AlertListener) {
     this.#context = context
     this.#times = times
-    this.#reporter = new Reporter(context, listener)
+    this.#listener = listener
     this.#outage = new Outage(context.jobs.clock)
     this.#expiries = new Expiries(context)
     this.#horizon = context.jobs.clock.wall() - LOOK_BACK_MS
     this.#nextCheck = new Alarm(context.jobs.clock, context.ended, () => this.#enqueue(() => this.#check()))
+  }
+
+  get #reporter(): Reporter {
+    this.#lazyReporter ??= new Reporter(this.#context, this.#listener)
+    return this.#lazyReporter
   }
 
   /** Plans a check if the history has something new other than a success. */
@@ -114,7 +121,7 @@ export class AlertMonitor {
   /** Reports the times that a failing store kept from starting here. Another replica may have run them. */
   historyFailed(): void {
     const { key, registrar, skips } = this.#context
-    for (const time of this.#times.values()) {
+    for (const time of this.#times.detailed()) {
       if (!time.error || time.state !== 'due' || !this.#isClosed(time.at)) continue
       time.finish('unreachable')
       if (!skips.excuses(time.at) && !registrar.isPassed(time.at)) this.#outage.add(time.at, time.error)
@@ -130,7 +137,7 @@ export class AlertMonitor {
   }
 
   #isSettled(id: FailureId): boolean {
-    return id === this.#ownRun || this.#ownSuccesses.includes(id) || this.#reporter.has(id)
+    return id === this.#ownRun || this.#ownSuccesses.includes(id) || !!this.#lazyReporter?.has(id)
   }
 
   #addOwn(id: FailureId, alert: JobAlert): void {

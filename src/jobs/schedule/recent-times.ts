@@ -1,0 +1,45 @@
+import { type Ending, finishedTime, type PlannedTime, planTime } from './planned-time.js'
+import { MISS_DELAY_MS, type Schedule, windowEnd } from './schedule.js'
+
+const MAX_TIMES = 64
+
+/** The latest planned times of a schedule. It keeps several, because the wall clock can step back. */
+export class RecentTimes {
+  readonly #schedule: Schedule
+  /** Oldest first. Two arrays take a quarter of the memory of a map. */
+  readonly #ats: number[] = []
+  /** A finished time is reduced to its ending once its window has closed. */
+  readonly #entries: (PlannedTime | Ending)[] = []
+
+  constructor(schedule: Schedule) {
+    this.#schedule = schedule
+  }
+
+  get(at: number): PlannedTime | undefined {
+    const entry = this.#entries[this.#ats.indexOf(at)]
+    return typeof entry === 'string' ? finishedTime(at, entry) : entry
+  }
+
+  /** Returns the times that have not been reduced, which include all unfinished ones. */
+  detailed(): PlannedTime[] {
+    return this.#entries.filter((entry) => typeof entry !== 'string')
+  }
+
+  /** Call this when another time has become the current one. No other is changed after it has finished. */
+  moveTo(at: number): PlannedTime {
+    const time = this.get(at) ?? planTime(this.#schedule, at)
+    this.#reduce()
+    if (!this.#ats.includes(at)) this.#ats.push(at)
+    this.#entries[this.#ats.indexOf(at)] = time
+    if (this.#ats.length > MAX_TIMES) for (const list of [this.#ats, this.#entries]) list.shift()
+    return time
+  }
+
+  /** Until a window has closed, an alert can depend on the attempts of its time. */
+  #reduce(): void {
+    const wallMs = this.#schedule.jobs.clock.wall()
+    for (const { at, aliveAt, ending } of this.detailed())
+      if (ending && wallMs > windowEnd(this.#schedule, at, aliveAt) + MISS_DELAY_MS)
+        this.#entries[this.#ats.indexOf(at)] = ending
+  }
+}
