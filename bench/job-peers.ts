@@ -6,7 +6,8 @@ import { type Minute, measureMinute, REPLICAS, ROUND_TRIP_MS, type Scenario } fr
 import { formatNumber, table } from './support/table.js'
 
 export const summary =
-  'schedules beside BullMQ, Graphile Worker and pg-boss: [--jobs idle,1000,10000] [--only ID,...] [--profile DIRECTORY]'
+  'schedules beside BullMQ, Graphile Worker and pg-boss: ' +
+  '[--jobs idle,1000,10000] [--only ID,...] [--warm-up 2] [--profile DIRECTORY]'
 
 const IDS = Object.keys(SCHEDULERS) as SchedulerId[]
 const FIGURES = { CPU: 'cpuMs', 'last start': 'lastStartMs', memory: 'residentBytes' } as const
@@ -41,6 +42,7 @@ function parse(args: readonly string[]) {
     options: {
       jobs: { type: 'string', default: 'idle,1000,10000' },
       only: { type: 'string' },
+      'warm-up': { type: 'string', default: '2' },
       profile: { type: 'string' },
     },
   })
@@ -53,7 +55,10 @@ function parse(args: readonly string[]) {
     if (IDS.includes(id as SchedulerId)) return id as SchedulerId
     throw new Error(`--only must name some of ${IDS.join(', ')}, but got ${JSON.stringify(id)}`)
   })
-  return { scenarios, only, profile: values.profile }
+  const warmUp = values['warm-up']
+  if (!/^[1-9]\d*$/.test(warmUp))
+    throw new Error(`--warm-up must be a positive integer, but got ${JSON.stringify(warmUp)}`)
+  return { scenarios, only, warmUps: Number(warmUp), profile: values.profile }
 }
 
 function printResults(results: readonly Result[]): void {
@@ -82,7 +87,7 @@ function printRatios(results: readonly Result[]): void {
 }
 
 export async function run(args: readonly string[]): Promise<void> {
-  const { scenarios, only, profile } = parse(args)
+  const { scenarios, only, warmUps, profile } = parse(args)
   if ((only ?? IDS).some((id) => !id.startsWith('holdfast'))) installSchedulers()
   if (profile) mkdirSync(profile, { recursive: true })
   const results: Result[] = []
@@ -90,7 +95,7 @@ export async function run(args: readonly string[]): Promise<void> {
     const measure = async (id: SchedulerId): Promise<Result> => {
       console.error(`${nameOf(id)}; jobs: ${jobsOf(scenario)}`)
       const path = profile && resolve(profile, `${id}-${scenario}`)
-      return { scenario, id, ...(await measureMinute(id, scenario, path)) }
+      return { scenario, id, ...(await measureMinute(id, scenario, warmUps, path)) }
     }
     const ids = only ?? defaultIds(scenario)
     // Idle contestants do not compete for the cores.

@@ -9,13 +9,18 @@ export interface Workload {
   ran(key: string): void
 }
 
-interface Scheduler {
+export interface Scheduler {
   readonly name: string
   readonly server: 'Redis' | 'PostgreSQL'
   /** How it differs from the library's defaults. */
   readonly settings: string
   /** Starts one replica, which declares every schedule. */
   start(workload: Workload): Promise<void>
+  /** Present if a run reads and writes records of earlier runs. The replicas of the peers load none. */
+  readonly records?: {
+    fill(url: string, keys: readonly string[], cron: string): Promise<void>
+    assertFull(url: string, keys: readonly string[]): Promise<void>
+  }
 }
 
 interface BullMq {
@@ -39,18 +44,25 @@ const { load, installPeers, versionOf } = peersIn('tools/schedulers')
 
 export const installSchedulers = installPeers
 
+export const jobKeys = (count: number): string[] => Array.from({ length: count }, (_, index) => `job${index}`)
+
 const QUEUE = 'jobs'
 
 function holdfast(server: Scheduler['server'], query: string): Scheduler {
+  const records = () => import('../support/full-records.js')
   return {
     name: 'holdfast',
     server,
-    settings: `\`?${query}\``,
+    settings: `\`?${query}\`, with full records`,
+    records: {
+      fill: async (url, keys, cron) => (await records()).fillRecords(`${url}?${query}`, keys, cron),
+      assertFull: async (url, keys) => (await records()).assertFullRecords(`${url}?${query}`, keys),
+    },
     async start({ url, keys, cron, ran }) {
       const { connect } = await import('../../src/connect/index.js')
       const { schedule } = await import('../../src/jobs/schedule/index.js')
       const leases = await connect(`${url}?${query}`)
-      for (const key of keys) schedule(leases, key, { cron }, () => ran(key))
+      for (const key of keys) schedule(leases, key, { cron, timeZone: 'UTC' }, () => ran(key))
     },
   }
 }

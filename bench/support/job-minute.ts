@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { tcpProxy } from '../../src/verification/faults/index.js'
 import { establishedPostgres } from '../../test/support/servers/postgres.js'
 import { redisServer } from '../../test/support/servers/redis.js'
-import { SCHEDULERS, type SchedulerId } from '../contestants/schedulers.js'
+import { jobKeys, SCHEDULERS, type Scheduler, type SchedulerId } from '../contestants/schedulers.js'
 import type { Report, Setup } from './job-replica.js'
 import { medianOf } from './median.js'
 
@@ -61,31 +61,38 @@ class Replica {
   }
 }
 
-/** `profile` applies to the first replica. */
-export async function measureMinute(id: SchedulerId, scenario: Scenario, profile?: string): Promise<Minute> {
+/** `warmUps` planned times precede the measured one. `profile` applies to the first replica. */
+export async function measureMinute(
+  id: SchedulerId,
+  scenario: Scenario,
+  warmUps: number,
+  profile?: string,
+): Promise<Minute> {
   const isIdle = scenario === 'idle'
-  const server = await (SCHEDULERS[id].server === 'Redis' ? redisServer() : establishedPostgres())
+  const jobs = isIdle ? 1 : scenario
+  const scheduler: Scheduler = SCHEDULERS[id]
+  const server = await (scheduler.server === 'Redis' ? redisServer() : establishedPostgres())
   const proxy = await tcpProxy({ port: server.port, latencyMs: ROUND_TRIP_MS })
   const traffic = () => proxy.counts.requestBytes + proxy.counts.replyBytes
   const url = server.url().replace(`:${server.port}`, `:${proxy.port}`)
   const cron = isIdle ? `30 ${(new Date().getUTCHours() + 12) % 24} * * *` : '* * * * *'
   const replicas: Replica[] = []
   try {
+    await scheduler.records?.fill(server.url(), jobKeys(jobs), cron)
     // One at a time, because the first creates the tables.
     for (let index = 0; index < REPLICAS; index++) {
-      const jobs = isIdle ? 1 : scenario
       const replica = new Replica({ id, url, jobs, cron, profile: index === 0 ? profile : undefined })
       replicas.push(replica)
       await replica.reply()
     }
-    // The first planned time warms up, and the second is measured.
-    const plannedAt = (Math.ceil(Date.now() / MINUTE_MS) + 1) * MINUTE_MS
+    const plannedAt = (Math.ceil(Date.now() / MINUTE_MS) + warmUps) * MINUTE_MS
     await sleep(isIdle ? IDLE_SETTLE_MS : plannedAt - LEAD_MS - Date.now())
     await Promise.all(replicas.map((replica) => replica.ask('begin')))
     const trafficBefore = traffic()
     await sleep(MINUTE_MS)
     const trafficBytes = traffic() - trafficBefore
     const reports = (await Promise.all(replicas.map((replica) => replica.ask('end')))) as Report[]
+    await scheduler.records?.assertFull(server.url(), jobKeys(jobs))
     return { ...summarize(reports, isIdle ? 0 : scenario, plannedAt), trafficBytes }
   } finally {
     await Promise.all(replicas.map((replica) => replica.end()))

@@ -2,7 +2,7 @@
 import { writeFileSync } from 'node:fs'
 import { Session } from 'node:inspector/promises'
 import { writeHeapSnapshot } from 'node:v8'
-import { SCHEDULERS, type SchedulerId } from '../contestants/schedulers.js'
+import { jobKeys, SCHEDULERS, type SchedulerId } from '../contestants/schedulers.js'
 
 export interface Setup {
   readonly id: SchedulerId
@@ -49,6 +49,6 @@ async function end(): Promise<Report> {
 
 process.on('disconnect', () => process.exit())
 process.on('message', async (request) => process.send?.(await (request === 'begin' ? begin() : end())))
-const keys = Array.from({ length: jobs }, (_, index) => `job${index}`)
+const keys = jobKeys(jobs)
 await SCHEDULERS[id].start({ url, keys, cron, ran: (key) => void runs.push({ key, at: Date.now() }) })
 process.send?.('ready')
