@@ -135,7 +135,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     history('current-status', '.filter(({ mayStillRun }) => mayStillRun)', '.slice()'),
   ],
   ['no alert', 'only the runner reports', ['crash later'], cron('job', 'this.#alerts?.examine(record)', '{}')],
-  ['needless alert', 'every replica reports', ['throw'], cron('alerts/reporter', 'this.#learn(stored)', '{}'), 3],
+  ['needless alert', 'every replica reports', ['throw'], cron('alerts/reporter', 'this.#learn(stored)', 'void 0'), 3],
   ['stalled', 'a schedule waits for work that hangs', ['hang'], cron('index', 'if (lease.lost)', 'if (false)')],
   ['unreported', 'a loss is not passed to onError', ['hang'], cron('index', 'active, reject)', 'active, resolve)')],
   [

@@ -87,7 +87,7 @@ describe('work that throws', () => {
     assert.equal((await failWith(new Error(), leaseThat({ release: 'lost' }))).releaseError.reason, 'missing')
   })
 
-  test('an unconfirmed release is attached with its cause, as a property that is hidden but can be changed', async () => {
+  test('an unconfirmed release is attached with its cause, as a hidden property that can be changed', async () => {
     for (const unconfirmed of [{ error: new Error('reset') }, null]) {
       const error = await failWith(new Error(), leaseThat({ release: 'unknown', unconfirmed }))
       const { value, ...attributes } = Object.getOwnPropertyDescriptor(error, 'releaseError')
