@@ -28,8 +28,12 @@ export function fingerprint(): string {
   return `${files.length} ${newestOf(files)}`
 }
 
-/** What shows that a test runs the CLI, the package or the heartbeat thread, or reads the output of `tsc`. */
-const USES_BUNDLES = /bundle\/|\.bin\.holdfast|from 'holdfast|heartbeat: 'thread'|readEntryPoints|dist\/src/
+/**
+ * What shows that a test runs the CLI, the package or the heartbeat thread, or reads the output of `tsc`. The launchers
+ * of Redis servers use the bundled driver.
+ */
+const USES_BUNDLES =
+  /bundle\/|\.bin\.holdfast|from 'holdfast|heartbeat: 'thread'|readEntryPoints|dist\/src|torture\/servers\/re(?:dis|sp)/
 
 /** Examines the given test files, and the helpers and child programs that they name. Paths end in `.ts`. */
 export function needsBundles(tests: readonly string[]): boolean {
