@@ -64,6 +64,12 @@ describe('the request', () => {
     assert.deepEqual([call.lease.key, call.lease.owner, call.lease.fence, call.lease.isHeld], ['k', 'A', 7n, true])
   })
 
+  test('a grant reaches the caller without waiting for the queue of microtasks to empty', async () => {
+    const call = scripted([], { store: { acquire: async () => GRANTED } }).acquire()
+    for (let turn = 0; turn < 10; turn++) await null
+    assert.equal(call.state, 'granted')
+  })
+
   test("the claim carries the call's options, and asks for a place in the queue only if the call waits", () => {
     const scene = scripted([SILENCE], { lockDelayMs: 30, fenceFloor: 5n })
     scene.acquire({ minHoldMs: 40, label: 'report' })
@@ -159,6 +165,7 @@ describe('whether a grant counts', () => {
       [after(60, SHORT_GRANT), 'granted', ['acquire A', 'release A', 'acquire B']],
       [after(500, SHORT_GRANT), 'failed', ['acquire A', 'release A']],
       [HELD, 'busy', ['acquire A']],
+      [NOT_READY, 'failed', ['acquire A']],
       [REFUSED, 'failed', ['acquire A']],
     ]) {
       const scene = scripted([reply, GRANTED], options)
@@ -166,6 +173,9 @@ describe('whether a grant counts', () => {
       await scene.until(600)
       assert.deepEqual([call.state, scene.sent], [state, sent])
     }
+    const queued = scripted([{ ...QUEUED, uncertain: true }, after(60, SHORT_GRANT), GRANTED], options)
+    await queued.run({ waitMs: 0 })
+    assert.deepEqual(queued.sent.slice(0, 4), ['acquire A', 'acquire A', 'release A', 'acquire B'])
   })
 })
 
@@ -497,7 +507,7 @@ describe('timeouts', () => {
   test('timeouts of a store that has never responded are retried for 3 s', async () => {
     const options = { ttlMs: 10_000, callTimeoutMs: 1500 }
     assert.deepEqual(ending(await scripted([SILENCE], options).run()), ['failed', 3000])
-    const scene = scripted([SILENCE, SILENCE, GRANTED], { ...options, callTimeoutMs: 1400 })
+    const scene = scripted([SILENCE, SILENCE, GRANTED], { ...options, callTimeoutMs: 1400, ...tuned({}) })
     assert.equal((await scene.run()).state, 'granted')
   })
 
@@ -542,6 +552,13 @@ describe('queueing behind other waiters of the instance', () => {
         ['second', 'third'],
       ],
     )
+  })
+
+  test('the limit is 64 waiters unless the store sets another', async () => {
+    const scene = scripted([HELD, SILENCE])
+    for (let index = 0; index < 65; index++) scene.acquire({ waitMs: index === 0 ? 5 : 1000 })
+    await scene.until(20)
+    assert.deepEqual(scene.times(), [...Array(64).fill(0), 10])
   })
 
   test('a call that does not wait skips the queue, and neither it nor a cancelled waiter frees a place', async () => {
@@ -699,6 +716,21 @@ describe('queueing behind other requests to the store', () => {
     ])
   })
 
+  test('a call that was cancelled during the wake-up sets no timer afterwards', async () => {
+    const scene = scripted([GRANTED], tuned({ maxWaitersPerKey: 1 }))
+    scene.registry.reference('k').enter({})
+    const call = scene.acquire({ waitMs: 20 })
+    let wake = () => {}
+    scene.registry.dispatcher.waking = new Promise((resolve) => {
+      wake = resolve
+    })
+    await scene.until(50)
+    call.cancel('stop')
+    wake()
+    await scene.registry.dispatcher.waking
+    assert.deepEqual([ending(call), scene.clock.pendingTimers], [['failed', 50], 0])
+  })
+
   test('a call that is held back by renewals for 10 s warns of the overload', async () => {
     const scene = scripted([GRANTED])
     const { dispatcher } = scene.registry
@@ -825,6 +857,19 @@ describe('taking over from a holder in the same instance', () => {
     void first.lease.release()
     await scene.until(600)
     assert.deepEqual(scene.times(), [0, 30, 340, 540])
+  })
+
+  test('it sends nothing if it is cancelled while the release is being sent', async () => {
+    const release = async () => {
+      waiter.cancel('stop')
+      return { kind: 'released' }
+    }
+    const scene = scripted([HELD, GRANTED], { store: { ...AWAITS_HOLDER.store, release } })
+    const [holder, waiter] = [scene.acquire(), scene.acquire()]
+    await scene.until(50)
+    const released = holder.lease.release()
+    await scene.until(51)
+    assert.deepEqual([await Promise.race([released, 'pending']), scene.times()], ['released', [0, 30]])
   })
 
   test('waitMs still applies meanwhile', async () => {
@@ -1000,6 +1045,11 @@ describe('events and traces', () => {
     await scene.until(50)
     storage.disable()
     assert.deepEqual(seen, ['caller', 'other'])
+  })
+
+  test('no event is prepared if nobody observes it', async () => {
+    const contextOf = () => assert.fail('the context is needed only for an event')
+    assert.equal((await scripted([HELD]).run({ waitMs: 0, extras: { contextOf } })).state, 'busy')
   })
 
   test('async hooks see the call as a resource of type HoldfastLease', () => {
