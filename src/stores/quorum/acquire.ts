@@ -234,7 +234,7 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       if (vote.ttlMs < ttlMs) ttlMs = vote.ttlMs
     }
     const fence = state.selectFence(isFenced ? highest : 0n)
-    if (!isFenced) return this.#win(fence, ttlMs)
+    if (!isFenced) return this.#win(fence, ttlMs, grantors)
     let lagging = 0
     let missing = members.majority
     for (const member of members.all) {
@@ -245,11 +245,11 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       // A member that has yet to answer the retry can confirm its earlier grant instead.
       else if (grantors & member.bit || this.#votes.get(member) === null) lagging |= member.bit
     }
-    if (missing <= 0) return this.#win(fence, ttlMs)
+    if (missing <= 0) return this.#win(fence, ttlMs, grantors)
     this.#phase = 'writing-back'
     this.#split?.stop()
     void this.#writeBack(fence, members.select(lagging), missing).then((isStored) => {
-      if (isStored) this.#win(fence, ttlMs)
+      if (isStored) this.#win(fence, ttlMs, grantors)
       else if (state.isAcquired) this.#failRetry()
       else this.#lose()
     })
@@ -284,12 +284,12 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
     })
   }
 
-  #win(fence: bigint, ttlMs: number): void {
+  #win(fence: bigint, ttlMs: number, grantors: number): void {
     const now = this.#now()
     // Check the clock last: the grants may have expired during the attempt.
     if (now - this.#startedAt >= ttlMs) return this.#lose()
     // Another attempt with this owner token, or a member itself, may have released grants that this one has counted.
-    if (this.#state.isReleased || (this.#state.spent && !this.#hasMajority(fence))) return this.#lose()
+    if (this.#state.isReleased || (this.#state.spent && !this.#hasMajority(fence, grantors))) return this.#lose()
     this.#finish()
     this.#state.markAcquired()
     this.#state.leaveQueue()
@@ -297,11 +297,14 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
     this.#resolve({ kind: 'granted', fence, ttlMs })
   }
 
-  /** A grant above `fence` does not count, because it may follow another owner's lease. */
-  #hasMajority(fence: bigint): boolean {
+  /**
+   * Only the votes that were counted can make the majority: a later grant may be shorter, or from an excluded member. A
+   * grant above `fence` does not count either, because it may follow another owner's lease.
+   */
+  #hasMajority(fence: bigint, grantors: number): boolean {
     const { members, isFenced } = this.#context
     const counts = (member: Member) => !isFenced || (this.#state.fenceAt(member) as bigint) <= fence
-    return members.select(this.#state.granted).filter(counts).length >= members.majority
+    return members.select(this.#state.granted & grantors).filter(counts).length >= members.majority
   }
 
   #lose(verdict: Verdict = 'held'): void {

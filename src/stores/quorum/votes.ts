@@ -193,7 +193,9 @@ export function explainDefeat(
   }
   // An attempt can lose despite a majority of grants, for example if the fencing token write-back times out.
   const summary = granted.length >= majority ? 'no majority in time' : undefined
-  throw noMajorityError(votes.map(reportVote), majority, wasReleased ? 'released' : undefined, summary)
+  // An attempt releases nothing if another with the same owner token has won or may still win.
+  const effect = wasReleased ? 'released' : granted.length > 0 || all.includes(null) ? 'unknown' : undefined
+  throw noMajorityError(votes.map(reportVote), majority, effect, summary)
 }
 
 const isReady = ({ kind }: Vote): boolean => kind === 'granted' || kind === 'held'

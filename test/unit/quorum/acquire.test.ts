@@ -974,6 +974,38 @@ describe('two attempts with one owner token', () => {
     assert.ok(earlier.error instanceof StoreError)
   })
 
+  test('I18: nor can a late grant from an excluded member, or one with a shorter TTL', async () => {
+    for (const isExcluded of [true, false]) {
+      const { earlier, a, b, c } = await overlapping()
+      await a.grant(7n)
+      await b.grant(5n)
+      await a.fail('released')
+      if (isExcluded) c.member.exclusionReason = 'its clock is ahead'
+      await c.reply('acquire', granted(7n, isExcluded ? TTL_MS : TTL_MS / 2))
+      await b.confirm(5n)
+      assert.ok(earlier.error instanceof StoreError)
+    }
+  })
+
+  test('I18: a member that was counted no longer counts once it has made a higher grant', async () => {
+    const { earlier, a, b, c } = await overlapping()
+    await c.fail('released')
+    await a.grant(7n)
+    await b.grant(5n)
+    await a.grant(9n)
+    await b.confirm(5n)
+    assert.ok(earlier.error instanceof StoreError)
+  })
+
+  test('I8: the earlier one does not report that it had no effect while it leaves a grant behind', async () => {
+    const { earlier, sent, a, b, c } = await overlapping()
+    await a.grant()
+    await b.fail('none')
+    await c.fail('none')
+    assertFails(earlier, 'unknown')
+    assert.deepEqual(sent(), [])
+  })
+
   test('a release by one member does not prevent a win at the others', async () => {
     for (const isFenced of [true, false]) {
       const { earlier, a, b, c } = await overlapping({ isFenced })

@@ -297,6 +297,11 @@ describe('the outcome of a defeat', () => {
     assert.equal(defeat('granted failed failed', { wasReleased: true }).effect, 'released')
     assert.equal(defeat('failed failed failed').effect, 'none')
   })
+
+  test('I8: without a release, the effect is unknown if a member has granted or may still do so', () => {
+    for (const ballot of ['granted failed failed', 'pending failed failed'])
+      assert.equal(defeat(ballot).effect, 'unknown', ballot)
+  })
 })
 
 describe('the error for an operation without a majority', () => {
