@@ -7,6 +7,8 @@ import { virtualEnvironment } from '../../../src/verification/simulation/index.j
 import { createFleet, DAY, MINUTE } from '../../support/simulation/fleet.js'
 
 const SEED = 'damage'
+/** `clearHistory()` of 0.6.0 writes this if the record of alerts vanishes during the call. */
+const CLEARED_ALERTS = '{}'
 const OPTIONS = { cron: '* * * * *', retries: 1, catchUpMs: 30_000, onError() {} }
 const KINDS = {
   slots: /^job$/,
@@ -89,13 +91,31 @@ const { stored, now, last } = await record()
 for (const [kind, pattern] of Object.entries(KINDS))
   test(`a damaged record is called damaged: ${kind}`, async () => {
     const name = [...stored.keys()].find((each) => pattern.test(each))
-    for (const [what, value] of damage(stored.get(name), virtualEnvironment(SEED).random))
+    for (const [what, value] of damage(stored.get(name), virtualEnvironment(SEED).random)) {
+      if (kind === 'alerts' && value === CLEARED_ALERTS) continue
       await check(kind, new Map(stored).set(name, value)).catch((cause) => {
         throw new Error(`with the seed "${SEED}" and ${what}: ${cause.message}`, { cause })
       })
+    }
   })
 
 test('the intact records are in order', () => check('intact', stored))
+
+test('the empty record of alerts that 0.6.0 can leave is not damaged, and the next alert replaces it', async () => {
+  const fleet = createFleet('2030-01-01T00:00:30Z', { roundTripMs: 0 })
+  const name = 'job#holdfast-alerts'
+  await using leases = createLeases(fleet.server.connect(), { environment: fleet.env })
+  await leases.run(name, (lease) => coreOf(lease).writeRecord({ value: CLEARED_ALERTS, retainMs: DAY }))
+  const alerts = []
+  const onAlert = ({ plannedAt }) => alerts.push(+plannedAt)
+  for (const { schedule } of [fleet.replica(), fleet.replica()])
+    schedule({ cron: '1 0 * * *', catchUpMs: MINUTE, onError() {}, onAlert }, fail)
+  await fleet.env.advance(2 * MINUTE)
+  assert.deepEqual(fleet.messages, [])
+  assert.deepEqual(alerts, [Date.parse('2030-01-01T00:01Z')])
+  const [value] = await leases.run(name, (lease) => coreOf(lease).readRecord())
+  assert.deepEqual(JSON.parse(value).reported, alerts)
+})
 
 async function check(kind: string, values: Map<string, string>) {
   const fleet = createFleet(new Date(now).toISOString(), { roundTripMs: 0 })

@@ -194,6 +194,8 @@ const isValid = objectOf({ reported: listOf(isId) }, { undelivered: listOf(tuple
 
 /** Returns `null` for a damaged value, which can only cause a second report. */
 function parse(value: string): StoredAlerts | null {
+  // Version 0.6.0 writes this if the record vanishes during `clearHistory()`.
+  if (value === '{}') return { reported: [], undelivered: [] }
   try {
     const stored = JSON.parse(value)
     return stored.alerts === 1 && isValid(stored) ? { undelivered: [], ...stored } : null
