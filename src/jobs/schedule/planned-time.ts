@@ -8,8 +8,9 @@ import { type Schedule, windowEnd } from './schedule.js'
 /** After an outage, a live runner stores its end within this time, even if a stale lease holds the history for 10 s. */
 const RECOVERY_MS = 15_000
 
+const ENDINGS = ['succeeded', 'used', 'rerun', 'stopped', 'paused', 'skipped', 'passed', 'unreachable'] as const
 /** Why nothing more will start. `docs/internals/jobs.md` describes each state. */
-export type Ending = 'succeeded' | 'used' | 'rerun' | 'stopped' | 'paused' | 'skipped' | 'passed' | 'unreachable'
+export type Ending = (typeof ENDINGS)[number]
 
 class Time {
   readonly at: number
@@ -127,9 +128,16 @@ export function planTime(schedule: Schedule, at: number): PlannedTime {
   return new Time(at, Math.floor(schedule.jobs.host.settings.environment.random.next() * limitMs))
 }
 
-/** Stands for a time of which only the ending is remembered. */
-export function finishedTime(at: number, ending: Ending): PlannedTime {
+/** Packs into one small integer what a finished time needs if the wall clock steps back to it. */
+export function packTime({ attempts, isSlotUsed }: PlannedTime, ending: Ending): number {
+  return (attempts * 2 + Number(isSlotUsed)) * ENDINGS.length + ENDINGS.indexOf(ending)
+}
+
+export function unpackTime(at: number, packed: number): PlannedTime {
   const time = new Time(at, 0)
-  time.finish(ending)
+  const rest = Math.floor(packed / ENDINGS.length)
+  time.state = ENDINGS[packed % ENDINGS.length] as Ending
+  time.isSlotUsed = rest % 2 === 1
+  time.attempts = Math.floor(rest / 2)
   return time
 }

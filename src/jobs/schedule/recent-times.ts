@@ -1,4 +1,4 @@
-import { type Ending, finishedTime, type PlannedTime, planTime } from './planned-time.js'
+import { type PlannedTime, packTime, planTime, unpackTime } from './planned-time.js'
 import { MISS_DELAY_MS, type Schedule, windowEnd } from './schedule.js'
 
 const MAX_TIMES = 64
@@ -8,8 +8,8 @@ export class RecentTimes {
   readonly #schedule: Schedule
   /** Oldest first. Two arrays take a quarter of the memory of a map. */
   readonly #ats: number[] = []
-  /** A finished time is reduced to its ending once its window has closed. */
-  readonly #entries: (PlannedTime | Ending)[] = []
+  /** A finished time is reduced to a number once its window has closed. */
+  readonly #entries: (PlannedTime | number)[] = []
 
   constructor(schedule: Schedule) {
     this.#schedule = schedule
@@ -17,12 +17,12 @@ export class RecentTimes {
 
   get(at: number): PlannedTime | undefined {
     const entry = this.#entries[this.#ats.indexOf(at)]
-    return typeof entry === 'string' ? finishedTime(at, entry) : entry
+    return typeof entry === 'number' ? unpackTime(at, entry) : entry
   }
 
   /** Returns the times that have not been reduced, which include all unfinished ones. */
   detailed(): PlannedTime[] {
-    return this.#entries.filter((entry) => typeof entry !== 'string')
+    return this.#entries.filter((entry) => typeof entry !== 'number')
   }
 
   /** Call this when another time has become the current one. No other is changed after it has finished. */
@@ -35,11 +35,11 @@ export class RecentTimes {
     return time
   }
 
-  /** Until a window has closed, an alert can depend on the attempts of its time. */
+  /** Until a window has closed, an alert can depend on when its time was last alive. */
   #reduce(): void {
     const wallMs = this.#schedule.jobs.clock.wall()
-    for (const { at, aliveAt, ending } of this.detailed())
-      if (ending && wallMs > windowEnd(this.#schedule, at, aliveAt) + MISS_DELAY_MS)
-        this.#entries[this.#ats.indexOf(at)] = ending
+    for (const time of this.detailed())
+      if (time.ending && wallMs > windowEnd(this.#schedule, time.at, time.aliveAt) + MISS_DELAY_MS)
+        this.#entries[this.#ats.indexOf(time.at)] = packTime(time, time.ending)
   }
 }

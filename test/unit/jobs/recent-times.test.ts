@@ -1,4 +1,4 @@
-/** A schedule keeps only the ending of an old planned time, and that is enough. */
+/** A schedule reduces an old planned time to a number, and that is enough. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Calendar } from '../../../src/jobs/schedule/calendar.js'
@@ -22,7 +22,7 @@ function recentTimes() {
   return { times, moveTo }
 }
 
-test('of 64 finished times, only the two whose windows have not closed keep more than their ending', () => {
+test('of 64 finished times, only the two whose windows have not closed are not reduced', () => {
   const { times, moveTo } = recentTimes()
   for (const at of minutes(0, 99)) moveTo(at).finish(at === minute(50) ? 'rerun' : 'succeeded')
   assert.deepEqual(
@@ -48,6 +48,22 @@ test('an unfinished time keeps its attempts, and a finished one can still be rer
   moveTo(minute(1)).finish('rerun')
   moveTo(minute(10))
   assert.equal(times.get(minute(1)).ending, 'rerun')
+})
+
+test('an old time keeps its ending, its attempts and whether its slot is used', () => {
+  for (const ending of ['succeeded', 'used', 'rerun', 'stopped', 'paused', 'skipped', 'passed', 'unreachable'])
+    for (const attempts of [0, 1, 2, 101])
+      for (const isSlotUsed of [false, true]) {
+        const { times, moveTo } = recentTimes()
+        const time = moveTo(minute(0))
+        time.sawAttempt(attempts)
+        time.sawFreeKey(isSlotUsed, { now: () => 0 })
+        time.finish(ending)
+        moveTo(minute(9))
+        assert.ok(!times.detailed().includes(time))
+        const old = moveTo(minute(0))
+        assert.deepEqual([old.ending, old.attempts, old.isSlotUsed], [ending, attempts, isSlotUsed])
+      }
 })
 
 for (const [name, options, work, hasHistory] of [
