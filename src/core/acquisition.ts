@@ -3,7 +3,7 @@
  * states, in the order of this file:
  *
  * 1. `queued`: too many waiters of this `Leases` instance already compete for the key. Most calls skip this state.
- * 2. `deferring`: this instance holds the key, so the first attempt is saved for its release. Few stores ask for this.
+ * 2. `deferring`: this instance holds the key, so the first attempt waits for its release. Few stores ask for this.
  * 3. `attempting`: an `Attempt` is in flight, or waits for its turn in the dispatcher. A grant that counts leads to
  *    `done`. `verdict.ts` decides that, and what becomes of the owner token.
  * 4. `pausing`: the store refused, and asked the call to stand back for a rival.
@@ -30,7 +30,7 @@ import { attemptLimitMs, isRetryable, requestTimeoutMs } from './patience.js'
 import type { Registry } from './registry.js'
 import { RetryScheduler } from './retry-scheduler.js'
 import type { WaitTrace } from './tracing.js'
-import { judge, release, retire } from './verdict.js'
+import { judge, retire, retireAndRelease } from './verdict.js'
 
 /** How many attempts a call that does not wait makes, if the store is unsure of each refusal. */
 const MAX_UNCERTAIN_ATTEMPTS = 3
@@ -148,7 +148,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     const isInDispatcher = this.#state === 'attempting'
     if (isInDispatcher) this.attempts--
     const { lastFailure, holder } = this.localKey
-    // If the store has not even accepted this call's first request, an earlier refusal does not prove a holder.
+    // If this call never got to send its request, it does not report an older refusal. That holder may be gone.
     const isOldRefusal = lastFailure?.kind === 'held' && lastFailure === before.lastFailure
     const isStale = isOldRefusal && isInDispatcher && this.attempts === 0 && !holder?.isHeld
     if (lastFailure && !isStale) return this.fail(lastFailure)
@@ -235,7 +235,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     const verdict = judge(this, owner, result, this.#hasQueueEntry)
     if (!('kind' in verdict)) return this.#accept(owner, verdict)
     if (verdict.kind === 'held') return this.#onHeld(verdict)
-    // If a shard was still waking up and used up the TTL of a grant, even a call that does not wait asks again.
+    // If a grant expired while one of the store's servers was waking up, even a call that does not wait asks again.
     const isExpiredGrant = result.kind === 'response' && verdict.kind === 'unavailable'
     if (isExpiredGrant && this.now() < this.registry.dispatcher.shardsWakeBy) return this.#startAttempt()
     this.#retryOrFail(verdict)
@@ -262,7 +262,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
       this.localKey.failQueued(failure)
       return this.fail(failure)
     }
-    // If all contenders took an uncertain refusal for an answer, none of them would do the work.
+    // An uncertain refusal may be due to a rival that also gives up. Without a retry, nobody would get the key.
     if (failure.kind === 'held' && failure.uncertain && this.request.waitMs === 0) {
       if (this.attempts < MAX_UNCERTAIN_ATTEMPTS) return this.#startAttempt()
       this.#warnings.onStillUncertain()
@@ -361,14 +361,14 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
 
   /** The store has granted or queued a token that was already retired (invariant I11). */
   onLateGrant(owner: Owner): void {
-    release(this, owner)
+    retireAndRelease(this, owner)
   }
 
   /** The store has released the current token, which may undo whatever it was granted (invariant I4). */
   onLateRelease(error: unknown): void {
     if (this.#lease) this.#lease.end('missing')
     else if (this.#state === 'attempting') (this.#attempt as Attempt).fail(error)
-    else release(this, this.#owner as Owner)
+    else retireAndRelease(this, this.#owner as Owner)
   }
 
   get context(): AsyncResource {

@@ -18,7 +18,7 @@ export function judge(
 ): Grant | Failure {
   if (result.kind === 'unavailable') {
     // A failed call yields no lease, but the store may have executed it (invariant I8).
-    if (result.needsRelease) release(call, owner)
+    if (result.needsRelease) retireAndRelease(call, owner)
     // A quorum that reports an unsafe condition has sent releases for this token, which could free a later grant.
     else if (result.error instanceof StoreUnsafeError) retire(call, owner, hadQueueEntry)
     return result
@@ -32,12 +32,12 @@ export function judge(
     const receivedAt = call.now()
     if (receivedAt < deadline)
       return { sentAt, receivedAt, ttlMs, fence, waitedMs: sentAt - call.startedAt, attempts: call.attempts }
-    release(call, owner)
+    retireAndRelease(call, owner)
     return { kind: 'unavailable', error: lateResponseError() }
   }
 
-  // A store that refuses a token may have sent a release for it, as a quorum does on the members that granted it. The
-  // token can therefore be used again only while it is certain to have its queue entry (invariant I4).
+  // The token is used again only if it is certainly still queued. Otherwise the store may have sent a release for it,
+  // as a quorum does to the members that granted it. That release could free a later grant (invariant I4).
   const keepsQueueEntry = outcome.kind === 'held' ? outcome.queued : hadQueueEntry && !owner.needsRelease
   if (!keepsQueueEntry) retire(call, owner, false)
   return outcome
@@ -45,11 +45,11 @@ export function judge(
 
 /** Ends the use of the token. A grant that still arrives for it is then released (invariant I11). */
 export function retire(call: AcquisitionView, owner: Owner, hasQueueEntry: boolean): void {
-  if (hasQueueEntry || owner.needsRelease) release(call, owner)
+  if (hasQueueEntry || owner.needsRelease) retireAndRelease(call, owner)
   else owner.retired = true
 }
 
-/** Retires the token, and releases it in the background. */
-export function release({ registry, options }: AcquisitionView, owner: Owner): void {
+/** The release runs in the background. */
+export function retireAndRelease({ registry, options }: AcquisitionView, owner: Owner): void {
   registry.retire(owner, options.callTimeoutMs)
 }
