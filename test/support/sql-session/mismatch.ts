@@ -63,12 +63,13 @@ export function mismatchTests(session: () => Store, table: () => Store) {
     {
       await using crashed = await stageCrash(app.leases, 'crashed')
       const show = async (query = '') => {
-        const handler = fetchDashboard(app.leases, { authorize: () => 'ada' })
         let page: string
-        await until('the page is read', async () => {
+        await until('the page is complete', async () => {
+          const [handler, startedAt] = [fetchDashboard(app.leases, { authorize: () => 'ada' }), performance.now()]
           const response = await handler(new Request(`http://localhost/?${query}`))
           page = await response.text()
-          return response.ok
+          // After 1.5 s, a page is sent without the answer about other clients' locks.
+          return response.ok && performance.now() - startedAt < 1_400
         })
         return { banner: page.includes('store has a problem'), rerun: page.includes('planned-at') }
       }

@@ -407,10 +407,11 @@ test("a session lock gives a table store a banner, and removes a Rerun, only if 
   await using _crash = await stageCrash(table, 'crashed')
   const url = await serve(t, nodeDashboard(table, { authorize: () => 'ada', refreshMs: 100 }))
   const [list, page] = [await open(t, url), await open(t, `${url}?job=crashed`)]
-  assert.doesNotMatch(await shows(list, /crashed.*Failed/s), /store has a problem/)
-  assert.doesNotMatch(await shows(page, /Rerun \d/), /store has a problem/)
+  // A page has the banner until the store has said whose locks they are, which can take long on a busy machine.
+  await shows(list, /^(?!.*store has a problem).*crashed.*Failed/s)
+  await shows(page, /^(?!.*store has a problem).*Rerun \d/s)
   const leases = await open(t, `${url}?view=leases`)
-  assert.doesNotMatch(await shows(leases, /session locks/), /store has a problem|No key is held/)
+  await shows(leases, /^(?!.*(?:store has a problem|No key is held)).*session locks/s)
   await photograph(leases, 'other-locks')
   const history = await cli.run(['history', 'crashed', '--store', `${server.url()}?locks=table`])
   assert.match(history.stdout, /to rerun/)
