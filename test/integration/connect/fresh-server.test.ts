@@ -15,12 +15,13 @@ const cli = cliFixture()
 /** Returns the library's warning and error, the CLI's error, and the finding of `doctor`. */
 async function messagesOf(...urls: string[]): Promise<string[]> {
   const warnings = new Map<string, string>()
-  await using leases = await connect(urls, { onWarning: ({ code, message }) => warnings.set(code, message) })
+  const onWarning = ({ code, message }) => warnings.set(code, message)
+  await using leases = await connect(urls, { ttlMs: 30_000, onWarning })
   const error = await leases.tryAcquire('k').catch((error) => error)
   assert.equal(error.code, 'ERR_LEASE_NOT_READY')
   const stores = urls.flatMap((url) => ['--store', url])
   const [run, doctor] = await Promise.all([
-    cli.run(['run', ...stores, '-n', 'k', '--', 'true']),
+    cli.run(['run', ...stores, '--ttl', '30s', '-n', 'k', '--', 'true']),
     cli.run(['doctor', ...stores, '--json']),
   ])
   assert.equal(run.code, 75, run.stderr)

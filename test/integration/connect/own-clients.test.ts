@@ -32,8 +32,8 @@ test('a MySQL table commits its leases although the server turns autocommit off'
   const url = `mysql://ordinary@127.0.0.1:${server.port}/test?locks=table`
   for (const settings of ['autocommit = 0', "autocommit = 1, global init_connect = 'set autocommit = 0'"]) {
     await server.sql(`set global ${settings}`)
-    await using holder = await connect(url)
-    await using other = await connect(url)
+    await using holder = await connect(url, { ttlMs: 30_000 })
+    await using other = await connect(url, { ttlMs: 30_000 })
     assert.equal(await other.inspect('k'), null)
     await holder.run('k', async (lease) => {
       await lease.renew()

@@ -13,7 +13,7 @@ const DAMAGED = { code: 'ERR_LEASE_BAD_RECORD', message: /damaged/ }
 
 test('only the job with a foreign record is unreadable, and its slot does not repeat', async () => {
   const warnings: string[] = []
-  await using leases = await connect(url, { onWarning: ({ message }) => warnings.push(message) })
+  await using leases = await connect(url, { ttlMs: 30_000, onWarning: ({ message }) => warnings.push(message) })
   await leases.once('intact', { slot: 'a' }, () => {})
   const keys: string[] = []
   for (const [name, [command, ...args]] of Object.entries(DAMAGE))
