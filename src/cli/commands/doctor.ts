@@ -57,10 +57,11 @@ function examine(target: Target): Promise<Omit<Report, 'target'>> {
     const path = leaseFilePath(target)
     if (path !== null && !existsSync(path)) return { probe, findings, trial: { kind: 'none' } }
     const trial = await runTrial(examination)
-    if ('findings' in trial)
-      return { probe, trial, findings: [...(await findingsWithMembers(examination, probe)), ...trial.findings] }
     // A quorum's error already includes the error of each member.
-    return { probe, trial, findings: [...findings, { level: trial.kind, message: trial.error.message }] }
+    if (!('findings' in trial))
+      return { probe, trial, findings: [...findings, { level: trial.kind, message: trial.error.message }] }
+    const all = { findings: [...(await findingsWithMembers(examination, probe)), ...trial.findings] }
+    return { probe, trial: unsafeFindings(all).length > 0 ? { kind: 'unsafe' } : trial, ...all }
   })
 }
 

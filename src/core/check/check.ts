@@ -139,22 +139,27 @@ async function examine(
   const probe = await probeStore(examination).catch((error) => {
     throw error instanceof StoreUnsafeError ? error : unavailableError(store, 'be checked', error)
   })
-  const unsafe = unsafeFindings(probe).map(({ message }) => message)
-  if (unsafe.length > 0) throw new StoreUnsafeError(unsafe.join('; '))
+  assertSafe(probe.findings)
   const startedAt = environment.clock.now()
   const trial = await runTrial(examination)
   if (trial.kind !== 'granted' && (trial.kind !== 'not-ready' || !trial.graceWarning)) throw trial.error
   progress.isUsable = true
-  // The rest can only warn, so a member that hangs must not use up the time limit.
+  // A majority works, so a member that hangs must not use up the time limit.
   const leftMs = endsAt - environment.clock.now()
   const timeoutMs = Math.max(Math.min(MEMBER_TIMEOUT_MS, leftMs / 3), 1)
   const brief = { ...examination, timeoutMs, leaseCallTimeoutMs: undefined }
   const found = await Promise.all([findingsWithMembers(brief, probe), trial.findings, checkPlainKeys(brief)])
   if (examination.signal.aborted) throw examination.signal.reason
+  assertSafe(found[0])
   const grace = trial.kind === 'not-ready' ? trial : undefined
   const elapsedMs = environment.clock.now() - startedAt
   const readyInMs = grace ? Math.max(Math.ceil(grace.retryAfterMs - elapsedMs), 1) : 0
   return { findings: reportFindings(store, host.settings.warn, found.flat(), grace), readyInMs }
+}
+
+function assertSafe(findings: readonly Finding[]): void {
+  const unsafe = unsafeFindings({ findings }).map(({ message }) => message)
+  if (unsafe.length > 0) throw new StoreUnsafeError(unsafe.join('; '))
 }
 
 /**

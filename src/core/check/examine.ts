@@ -46,7 +46,8 @@ export type Trial =
   /** The `cause` of an `unavailable` error is the store's own. */
   | { readonly kind: 'unavailable' | 'unsafe'; readonly error: Error }
 
-export const unsafeFindings = ({ findings }: Probe): Finding[] => findings.filter(({ level }) => level === 'unsafe')
+export const unsafeFindings = ({ findings }: Pick<Probe, 'findings'>): Finding[] =>
+  findings.filter(({ level }) => level === 'unsafe')
 
 /** Rejects with the store's own error. */
 export async function probeStore(examination: Examination): Promise<Probe> {

@@ -7,6 +7,7 @@ import { redisStore } from '../../../src/stores/redis.js'
 import { DURABLE_ARGS } from '../../../src/verification/torture/servers/redis.js'
 import { redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
 import { sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
+import { cliFixture } from '../../support/cli/fixture.js'
 import { establishedServers } from '../../support/redis/quorum.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { MINIMUM_ACL } from '../../support/servers/redis-acl.js'
@@ -23,6 +24,7 @@ import {
   throughProxies,
 } from './startup-checks.js'
 
+const cli = cliFixture()
 const [members, fresh, set, cluster] = await Promise.all([
   establishedServers(3),
   // The grace period must outlast this file.
@@ -175,9 +177,22 @@ describe('a quorum', () => {
     await evicting([members[0]], async () => assert.equal((await check(urls)).warned(/noeviction/).length, 1))
     await evicting(members.slice(1), () => refused(urls, /noeviction/))
     await throughProxies([urls[0], urls[1]], async ([twin, other], [, proxy]) => {
-      // The probe waits only for a majority, which must consist of these two addresses.
+      // The majority then consists of these two addresses.
       proxy.hole()
       await refused([urls[0], other, twin], /are the same server/)
+    })
+  })
+
+  test('a second address of a server that answers long after the majority', async () => {
+    await throughProxies(urls[0], async ([twin], [proxy]) => {
+      proxy.delay({ requests: 75, replies: 75 })
+      await refused([urls[0], urls[1], twin], /are the same server/)
+      const { code, stdout, stderr } = await cli.run([
+        'doctor',
+        ...[urls[0], urls[1], twin].map((url) => `--store=${url}`),
+      ])
+      assert.match(stdout + stderr, /are the same server/)
+      assert.equal(code, 78)
     })
   })
 })
