@@ -19,6 +19,7 @@ const IN_FLIGHT = 256
 const CONNECTIONS = 64
 /** Keeps the proposed tokens of a replay ahead of the server's clock, as those of a live client are. */
 const LEAD_MS = 5_000
+const REPLAY_MS = 1_500
 
 interface Recording {
   readonly server: RedisServer
@@ -63,24 +64,30 @@ function byConnection(commands: readonly Command[]): Command[][] {
 
 const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0)
 
-/** Returns a function that sends the recording to its server. The slow encoding is done by then. */
-async function prepare({ server, commands, startedAt }: Recording, isPipelined: boolean) {
+/** Encodes the recording, and returns a function that sends it again and again until `REPLAY_MS` have passed. */
+function prepare({ server, commands, leases, startedAt }: Recording, isPipelined: boolean) {
   const shiftMs = Date.now() - startedAt + LEAD_MS
   const groups = isPipelined ? [commands] : byConnection(commands)
   const encoded = groups.map((group) => group.map((command) => encode(shiftTimes(command, shiftMs))))
-  await server.send('SET', 'holdfast:fence', `${Date.now() * 1000}`)
-  return () => Promise.all(encoded.map((group) => (isPipelined ? replayPipelined : replayInTurn)(server.port, group)))
+  const send = isPipelined ? replayPipelined : replayInTurn
+  return async () => {
+    const [cpuUs, from] = [await serverCpuUs(server), performance.now()]
+    let total = 0
+    for (; performance.now() - from < REPLAY_MS; total += leases) {
+      await server.send('SET', 'holdfast:fence', `${Date.now() * 1000}`)
+      await Promise.all(encoded.map((group) => send(server.port, group)))
+    }
+    const perSecond = (total * 1000) / (performance.now() - from)
+    return { perSecond, cpuUs: ((await serverCpuUs(server)) - cpuUs) / total }
+  }
 }
 
-/** Replays the recordings at the same time. The rate counts until the slowest server has finished. */
+/** Replays the recordings at the same time, and adds up their rates. */
 async function replay(recordings: readonly Recording[], isPipelined: boolean) {
-  const senders = await Promise.all(recordings.map((recording) => prepare(recording, isPipelined)))
-  const totalCpuUs = async () => sum(await Promise.all(recordings.map(({ server }) => serverCpuUs(server))))
-  const leases = sum(recordings.map((recording) => recording.leases))
-  const [cpuUs, from] = [await totalCpuUs(), performance.now()]
-  await Promise.all(senders.map((send) => send()))
-  const perSecond = (leases * 1000) / (performance.now() - from)
-  return { perSecond, cpuUs: ((await totalCpuUs()) - cpuUs) / leases }
+  const replays = recordings.map((recording) => prepare(recording, isPipelined))
+  const results = await Promise.all(replays.map((start) => start()))
+  const cpuUs = sum(results.map((result) => result.cpuUs)) / results.length
+  return { perSecond: sum(results.map(({ perSecond }) => perSecond)), cpuUs }
 }
 
 export async function run([rounds = '7']: readonly string[]): Promise<void> {
