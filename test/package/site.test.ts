@@ -32,7 +32,7 @@ after(() => rmSync(directory, { recursive: true, force: true }))
 function copyProject(name: string, additions: Record<string, string>): string {
   const project = join(directory, name)
   const filter = (path: string) => !['node_modules', 'dist'].includes(basename(path))
-  const pages = readdirSync(ROOT).filter((path) => path.endsWith('.md'))
+  const pages = [...readdirSync(ROOT).filter((path) => path.endsWith('.md')), 'src/core/README.md']
   for (const path of [...pages, 'LICENSE', 'package.json', 'docs', 'examples', 'results', 'tools/site']) {
     cpSync(join(ROOT, path), join(project, path), { recursive: true, filter })
   }
