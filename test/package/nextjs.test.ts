@@ -1,4 +1,4 @@
-/** Builds and runs `examples/nextjs` with the tarball. A sample leaves out development and the other builds. */
+/** Builds and runs `examples/nextjs` with the tarball. */
 import assert from 'node:assert/strict'
 import { cpSync, existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -8,7 +8,6 @@ import { freePort } from '../../src/verification/torture/servers/ports.js'
 import { cliFixture } from '../support/cli/fixture.js'
 import { assertSharedAndDrained, unpack } from '../support/frameworks/project.js'
 import { consumerTool, pack, ROOT, run, writeFiles } from '../support/host/packaging.js'
-import { IS_SAMPLE } from '../support/host/sample.js'
 import { establishedRedis } from '../support/servers/redis.js'
 
 const cli = cliFixture()
@@ -18,7 +17,6 @@ const deployed = join(cli.directory, 'deployed')
 const NEXT = join(source, 'node_modules/next/dist/bin/next')
 const NO_TELEMETRY = { NEXT_TELEMETRY_DISABLED: '1' }
 const redis = await establishedRedis()
-const slowTest = IS_SAMPLE ? () => {} : test
 
 /** Next.js does not follow a link out of the project. */
 function copyPackage(from: string, name: string): void {
@@ -109,7 +107,7 @@ test('a job that outlasts the drain is aborted, and its key is released', async 
   assert.equal(await leases.inspect('report'), null)
 })
 
-slowTest('in development, edits add no instance and no schedule', async () => {
+test('in development, edits add no instance and no schedule', async () => {
   edit('lib/leases.js', 'connect(process', "console.log('connecting') ?? connect(process")
   edit('lib/leases.js', '  return ', "  console.log('version 0')\n  return ")
   const server = await serve({}, [NEXT, 'dev', '--hostname', '127.0.0.1'], source)
@@ -130,12 +128,12 @@ slowTest('in development, edits add no instance and no schedule', async () => {
   assert.doesNotMatch(stderr, /SCHEDULE_DUPLICATE/)
 })
 
-slowTest('the example also works with webpack', async () => {
+test('the example also works with webpack', async () => {
   await build('--webpack')
   await checkReplicas()
 })
 
-slowTest('if a traced build lacks the driver or the heartbeat thread, the advice works', async () => {
+test('if a traced build lacks the driver or the heartbeat thread, the advice works', async () => {
   edit('lib/leases.js', 'registerDrivers({ ioredis })', '')
   edit('lib/leases.js', "import * as ioredis from 'ioredis'", '')
   edit('lib/leases.js', 'LOCK_URL', 'LOCK_URL, { heartbeat: process.env.HEARTBEAT }')

@@ -18,6 +18,7 @@ import { createInterface } from 'node:readline'
 import { after, before, describe, test } from 'node:test'
 import { launchBrowser } from '../support/host/browser.js'
 import { ROOT, run } from '../support/host/packaging.js'
+import { IS_SAMPLE } from '../support/host/sample.js'
 import { anchors } from '../support/repository/markdown.js'
 
 const BASE = '/some/base/'
@@ -48,7 +49,7 @@ const filesBelow = (path: string, extension: string) =>
 
 const manual = filesBelow(join(ROOT, 'docs'), '.md').filter((path) => !path.startsWith('internals/'))
 
-test('control: dead links and a page that the contents omit fail the build', async () => {
+test('planted dead links and an omitted page fail the build, and nothing else does', async () => {
   const project = copyProject('broken', {
     'docs/guides/locks.md': '[a](gone.md) [b](fencing.md#gone) [c](../../examples/gone.ts) ![d](../images/gone.svg)',
     'docs/guides/forgotten.md': '# Forgotten',
@@ -57,11 +58,12 @@ test('control: dead links and a page that the contents omit fail the build', asy
     for (const href of ['gone.md', 'fencing.md#gone', '../../examples/gone.ts', '../images/gone.svg']) {
       assert.ok(message.includes(`docs/guides/locks.md: dead link to ${href}:`), message)
     }
+    assert.equal(message.match(/dead link to|is not listed/g).length, 5, message)
     return message.includes('docs/guides/forgotten.md is not listed in docs/README.md')
   })
 })
 
-describe('the site', () => {
+describe('the site', { skip: IS_SAMPLE && 'the slow tier builds the whole site' }, () => {
   const BRACES = 'Text with {{ 1 + 1 }} and `${{ github.ref }}` and {braces}'
   const project = copyProject('whole', { 'docs/guides/locks.md': BRACES })
   const output = join(project, 'tools/site/dist/site')

@@ -9,6 +9,7 @@ import { keyPath } from '../../../src/stores/zookeeper/keys.js'
 import { type ZookeeperOptions, zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { conformance } from '../../../src/verification/conformance/index.js'
 import { plainClaim } from '../../support/core/claims.js'
+import { IS_SAMPLE } from '../../support/host/sample.js'
 import { zookeeperEnsemble } from '../../support/servers/zookeeper-ensemble.js'
 import { until } from '../../support/waiting/until.js'
 import { zookeeperHarness } from '../../support/zookeeper/harness.js'
@@ -39,7 +40,8 @@ const checks: [string, () => Promise<void>][] = []
 const harness = zookeeperHarness('three members', direct, { ...storeOptions, sessionTimeoutMs: 20_000 })
 await conformance({ ...harness, ttlMs: 3_000, slackMs: 1_000, test: (name, run) => checks.push([name, run]) })
 describe('conformance', { concurrency: 8 }, () => {
-  for (const [name, run] of checks) it(name, run)
+  // A sample runs every fourth check. conformance.test.ts runs all of them on one server.
+  for (const [name, run] of checks.filter((_, index) => !IS_SAMPLE || index % 4 === 0)) it(name, run)
 })
 
 test('other users cannot access the znodes', async () => {
