@@ -11,7 +11,6 @@ import { cliFixture, eventually } from '../support/cli/fixture.js'
 import { unpack } from '../support/frameworks/project.js'
 import { readSpans, tracedEnv } from '../support/frameworks/spans.js'
 import { consumerTool, pack, ROOT } from '../support/host/packaging.js'
-import { IS_SAMPLE } from '../support/host/sample.js'
 import { TESTS_A_DEADLINE } from '../support/host/stalls.js'
 import { relay } from '../support/network/relay.js'
 import { codeBlocks } from '../support/repository/markdown.js'
@@ -232,9 +231,7 @@ test('three replicas serve orders and run their job through a deploy, a crash an
   assert.deepEqual(pathsOf(/^INSERT INTO reports/), ['holdfast.hold'])
 })
 
-const LONG_DEADLINE = IS_SAMPLE ? { skip: 'takes half a minute' } : TESTS_A_DEADLINE
-
-test('a replica exits within 30 s although its job hangs and PostgreSQL falls silent', LONG_DEADLINE, async (t) => {
+test('a replica exits within 30 s although its job hangs and PostgreSQL falls silent', TESTS_A_DEADLINE, async (t) => {
   let isSilent = false
   const link = await relay(postgres.port, (chunk, client) => isSilent || client.write(chunk))
   const replica = await startReplica(link.port)

@@ -4,12 +4,11 @@ import assert from 'node:assert/strict'
 import { symlinkSync } from 'node:fs'
 import { test } from 'node:test'
 import { explain } from '../../src/display/job-reasons.js'
-import { IS_SAMPLE } from '../support/host/sample.js'
 import { runChild } from '../support/processes/child.js'
 import { checkJob, newTally } from '../support/simulation/job-rules.js'
-import { BUILT, editedText, mutate } from '../support/simulation/mutants.js'
+import { mutate } from '../support/simulation/mutants.js'
 
-const HISTORIES = IS_SAMPLE ? 40 : 200
+const HISTORIES = 200
 
 test(`in ${HISTORIES} random histories, jobs --check agrees with what happened`, async () => {
   // The hooks of the test runner would double the time.
@@ -269,11 +268,6 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
   ['over the limit', 'a job does not wait for its place', ['limit', 'slow'], cron('job', ' || sleepMs > 0', '')],
 ])
   test(`mutant, ${rule}: ${name}`, async (t) => {
-    // A mutant tests the rules, not the product. A sample keeps the history that the unmodified code must pass.
-    if (IS_SAMPLE && rule !== 'dropped') {
-      for (const each of [edit].flat()) assert.ok(editedText(BUILT, each).includes(each.to))
-      return assert.deepEqual(await checkJob(firstSeed, newTally(), { only }), [])
-    }
     const { module, end } = await mutate([edit].flat())
     t.after(end)
     symlinkSync(new URL('../../../node_modules', import.meta.url), new URL('../../../node_modules', module))

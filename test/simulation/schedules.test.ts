@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { ASSUMPTIONS, check, play, type Setting, scheduleOf } from '../../src/verification/simulation/index.js'
-import { IS_SAMPLE } from '../support/host/sample.js'
 import { simulate } from '../support/simulation/simulated-schedules.js'
 
 describe('random faults never break mutual exclusion or token order', () => {
@@ -12,7 +11,6 @@ describe('random faults never break mutual exclusion or token order', () => {
       // The mutants use this setting, so the unmodified code must pass every seed that catches one.
       const schedules = members === 3 && memory === 'lost' ? 500 : 50
       // The quick tests run the first 300 of these.
-      if (IS_SAMPLE && schedules === 500) continue
       test(`${members} members, data ${memory} on restart: ${schedules} schedules`, async () => {
         const { leases, refused, overlaps } = await simulate({ members, memory }, schedules)
         assert.ok(leases > 5 * schedules && refused > schedules / 5, 'the schedules exercised too little')
@@ -46,7 +44,7 @@ describe('a broken assumption causes overlaps, but fencing rejects every stale w
 test('the history is determined by the seed', async () => {
   const setting: Setting = { members: 3, memory: 'lost' }
   const historyOf = async (seed: number) => (await play(scheduleOf(seed, setting), true)).history
-  for (let seed = 1; seed <= (IS_SAMPLE ? 5 : 20); seed++) {
+  for (let seed = 1; seed <= 20; seed++) {
     const [one, two, next] = [await historyOf(seed), await historyOf(seed), await historyOf(seed + 1)]
     assert.deepEqual(two.moments, one.moments)
     assert.equal(two.fingerprint, one.fingerprint)

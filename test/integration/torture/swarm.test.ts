@@ -1,15 +1,12 @@
 /** A fixed sample of `npm run soak -- swarm`. These seeds draw unequal workers, long timeouts and no server fault. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { IS_SAMPLE } from '../../support/host/sample.js'
 import { sample } from '../../support/torture/swarm.js'
 
-const ROUNDS = [
+for (const [kind, seed] of [
   ['redis', 356],
   ['postgres', 289],
-] as const
-
-for (const [kind, seed] of IS_SAMPLE ? ROUNDS.slice(-1) : ROUNDS) {
+] as const) {
   test(`a drawn round on ${kind} passes`, async (t) => {
     const { verdict, report, history } = await sample(t, kind, seed)
     assert.equal(verdict, 'pass', report)
