@@ -11,6 +11,7 @@ import { SCHEMA_RULE } from './postgres/schema.js'
 import { postgresTableBackend } from './postgres/table/backend.js'
 import { adaptClient, type PostgresQueryable } from './postgres/table/client.js'
 import { PostgresWaitQueue } from './postgres/wait-queue.js'
+import { withBoundMethods } from './shared/bound-methods.js'
 import { sessionTraits } from './sql-session/options.js'
 import { SessionStore } from './sql-session/store.js'
 import { resolveTableOptions, type TableStoreOptions, tableTraits } from './sql-table/options.js'
@@ -43,15 +44,17 @@ export function postgresStore(connect: Connect, options: AllowUndefined<Postgres
   const validConnect = validateConnect(connect)
   const settings = resolveOptions(options)
   const { clock } = settings.environment
-  return new SessionStore({
-    backend: postgresBackend(validConnect, settings),
-    traits: sessionTraits(settings),
-    location: settings.location,
-    clock,
-    lockOf,
-    createQueue: (getSession, _sessions, heldLocks) => new PostgresWaitQueue(clock, getSession, heldLocks),
-    createAdmin: (heldLocks, release) => new PostgresAdmin(clock, heldLocks, release),
-  })
+  return withBoundMethods(
+    new SessionStore({
+      backend: postgresBackend(validConnect, settings),
+      traits: sessionTraits(settings),
+      location: settings.location,
+      clock,
+      lockOf,
+      createQueue: (getSession, _sessions, heldLocks) => new PostgresWaitQueue(clock, getSession, heldLocks),
+      createAdmin: (heldLocks, release) => new PostgresAdmin(clock, heldLocks, release),
+    }),
+  )
 }
 
 export interface PostgresTableOptions extends TableStoreOptions {
@@ -92,7 +95,9 @@ export function postgresTableStore(pool: PostgresQueryable, options: AllowUndefi
   const settings = resolveTableOptions('postgresTableStore', options, { schema: SCHEMA_RULE, prepare: OFF_BY_DEFAULT })
   const client = adaptClient(pool, settings.prepare)
   const connectTimeoutMs = settings.connectTimeoutMs ?? (client.pool?.isDedicated ? undefined : connectTimeoutOf(pool))
-  return new TableStore(postgresTableBackend(client, settings.schema, settings), { ...settings, connectTimeoutMs })
+  return withBoundMethods(
+    new TableStore(postgresTableBackend(client, settings.schema, settings), { ...settings, connectTimeoutMs }),
+  )
 }
 
 function connectTimeoutOf(pool: object): number | undefined {

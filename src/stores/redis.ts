@@ -13,6 +13,7 @@ import { plainKeyName } from './redis/plain-key/key.js'
 import { withKeyPrefixWarning } from './redis/plain-key/key-prefix.js'
 import { RedisStore } from './redis/store.js'
 import { Subscriber } from './redis/subscriber.js'
+import { withBoundMethods } from './shared/bound-methods.js'
 
 export type { RedisClientLike } from './redis/drivers/driver.js'
 export { type RedisOptions, redisTraits } from './redis/options.js'
@@ -57,5 +58,8 @@ function createStore(client: RedisClientLike, settings: Settings): Store {
   const keys = new KeySpace(settings.prefix, settings.hashTag ? SINGLE_TAG : undefined)
   const mismatch = new MismatchCheck(source.location, settings)
   const connections = new ConnectionManager(source, settings, keys.counter, mismatch)
-  return new RedisStore(source, settings, keys, connections, new Subscriber(source, settings), mismatch)
+  return withBoundMethods(
+    new RedisStore(source, settings, keys, connections, new Subscriber(source, settings), mismatch),
+    ['renew', 'adopt', 'inspect', 'revoke', 'revokeGrant'],
+  )
 }

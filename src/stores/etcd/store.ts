@@ -81,28 +81,31 @@ export class EtcdStore implements Store {
     return this.#client.location
   }
 
-  readonly acquire = (claim: Claim, call: CallOptions): Promise<AcquireOutcome> =>
-    this.#readAhead.keep(claim, this.#handovers.acquire(claim, call))
+  acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
+    return this.#readAhead.keep(claim, this.#handovers.acquire(claim, call))
+  }
 
   renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome> {
     return renew(this.#claims, held, cancellationOf(call))
   }
 
-  readonly release = (ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> => {
+  release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
     this.#readAhead.forget(ref.owner)
     return this.#handovers.release(ref, call)
   }
 
-  readonly readRecord = (held: HeldRef, call: ReadOptions): Promise<ReadRecordOutcome> =>
-    this.#readAhead.read(held, call, () => readRecord(this.#claims, held, cancellationOf(call)))
+  readRecord(held: HeldRef, call: ReadOptions): Promise<ReadRecordOutcome> {
+    return this.#readAhead.read(held, call, () => readRecord(this.#claims, held, cancellationOf(call)))
+  }
 
-  readonly writeRecord = (held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> => {
+  writeRecord(held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
     this.#readAhead.forget(held.owner)
     return writeRecord(this.#claims, held, record, cancellationOf(call))
   }
 
-  readonly peekRecord = (key: Key, call: ReadOptions): Promise<readonly string[]> =>
-    this.#readAhead.peek(key, call, () => peekRecord(this.#claims, key, cancellationOf(call)))
+  peekRecord(key: Key, call: ReadOptions): Promise<readonly string[]> {
+    return this.#readAhead.peek(key, call, () => peekRecord(this.#claims, key, cancellationOf(call)))
+  }
 
   listRecords(filter: RecordFilter, call: CallOptions): AsyncIterable<string> {
     return listRecords(this.#claims, filter, call)

@@ -143,26 +143,33 @@ export class RedisStore implements Store {
     })
   }
 
-  readonly acquire = (claim: Claim, call: CallOptions): Promise<AcquireOutcome> =>
-    (this.#plainKeys ?? this.#leases).acquire(claim, call)
+  acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
+    return (this.#plainKeys ?? this.#leases).acquire(claim, call)
+  }
 
-  readonly renew = (held: HeldRef, call: CallOptions): Promise<RenewOutcome> =>
-    (this.#plainKeys ?? this.#leases).renew(held, call)
+  renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome> {
+    return (this.#plainKeys ?? this.#leases).renew(held, call)
+  }
 
-  readonly release = (ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> =>
-    (this.#plainKeys ?? this.#leases).release(ref, call)
+  release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
+    return (this.#plainKeys ?? this.#leases).release(ref, call)
+  }
 
-  readonly adopt = (adoption: Adoption, call: CallOptions): Promise<RenewOutcome> =>
-    (this.#plainKeys ?? this.#leases).adopt(adoption, call)
+  adopt(adoption: Adoption, call: CallOptions): Promise<RenewOutcome> {
+    return (this.#plainKeys ?? this.#leases).adopt(adoption, call)
+  }
 
-  readonly inspect = (key: Key, call: CallOptions): Promise<Holding | null> =>
-    (this.#plainKeys ?? this.#leases).inspect(key, call)
+  inspect(key: Key, call: CallOptions): Promise<Holding | null> {
+    return (this.#plainKeys ?? this.#leases).inspect(key, call)
+  }
 
-  readonly revoke = (key: Key, how: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome> =>
-    (this.#plainKeys ?? this.#leases).revoke(key, how, call)
+  revoke(key: Key, how: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome> {
+    return (this.#plainKeys ?? this.#leases).revoke(key, how, call)
+  }
 
-  readonly revokeGrant = (key: Key, fence: bigint, call: CallOptions): Promise<RevokeOutcome> =>
-    (this.#plainKeys ?? this.#leases).revokeGrant(key, fence, call)
+  revokeGrant(key: Key, fence: bigint, call: CallOptions): Promise<RevokeOutcome> {
+    return (this.#plainKeys ?? this.#leases).revokeGrant(key, fence, call)
+  }
 
   /** These act on holdfast's own keys. */
   readonly #leases: LeaseMethods = {
@@ -188,16 +195,18 @@ export class RedisStore implements Store {
     revokeGrant: (key, fence, call) => this.#request(this.#operations.revokeGrant, key, fence, call),
   }
 
-  readonly readRecord = (held: HeldRef, call: ReadOptions): Promise<ReadRecordOutcome> =>
-    this.#readAhead.read(held, call, () => this.#request(this.#operations.readRecord, held.key, held, call))
+  readRecord(held: HeldRef, call: ReadOptions): Promise<ReadRecordOutcome> {
+    return this.#readAhead.read(held, call, () => this.#request(this.#operations.readRecord, held.key, held, call))
+  }
 
-  readonly writeRecord = (held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> => {
+  writeRecord(held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
     this.#readAhead.forget(held.owner)
     return this.#request(this.#operations.writeRecord, held.key, { ...held, ...record }, call)
   }
 
-  readonly peekRecord = (key: Key, call: ReadOptions): Promise<readonly string[]> =>
-    this.#readAhead.peek(key, call, () => this.#peekRecord(key, call))
+  peekRecord(key: Key, call: ReadOptions): Promise<readonly string[]> {
+    return this.#readAhead.peek(key, call, () => this.#peekRecord(key, call))
+  }
 
   /** Has no restart check, so that it works in a restart grace period and needs only the permission to read. */
   async #peekRecord(key: Key, call: CallOptions): Promise<readonly string[]> {

@@ -32,8 +32,6 @@ interface Kept {
 /**
  * A store passes its acquisitions and reads through this, and calls `forget()` before each record write and release.
  * Each record answers one read, so a repeated read reaches the server.
- *
- * Applications may call those five methods without their object, so a class defines them as arrow functions.
  */
 export class ReadAhead {
   readonly #byOwner = new BoundedMap<string, Kept>(MAX_KEPT)

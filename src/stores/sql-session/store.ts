@@ -153,8 +153,9 @@ export class SessionStore implements Store {
     return this.#sessions.location ?? this.#location
   }
 
-  readonly acquire = (claim: Claim, call: CallOptions): Promise<AcquireOutcome> =>
-    this.#readAhead.keep(claim, this.#acquire(claim, call))
+  acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
+    return this.#readAhead.keep(claim, this.#acquire(claim, call))
+  }
 
   async #acquire(claim: Claim, call: CallOptions): Promise<OutcomeWithRecords> {
     const outcome = await this.#limits.observe(this.#acquirer.acquire(claim, cancellationOf(call), call.timeoutMs))
@@ -196,8 +197,9 @@ export class SessionStore implements Store {
     return { kind: 'renewed', fence, ttlMs: ref.ttlMs }
   }
 
-  readonly readRecord = (held: HeldRef, call: ReadOptions): Promise<ReadRecordOutcome> =>
-    this.#readAhead.read(held, call, () => this.#readRecord(held, call))
+  readRecord(held: HeldRef, call: ReadOptions): Promise<ReadRecordOutcome> {
+    return this.#readAhead.read(held, call, () => this.#readRecord(held, call))
+  }
 
   async #readRecord(ref: HeldRef, call: CallOptions): Promise<ReadRecordOutcome> {
     const signal = cancellationOf(call)
@@ -207,7 +209,7 @@ export class SessionStore implements Store {
     return values && this.#heldLocks.isCurrent(held) ? { kind: 'read', values } : this.#explainLoss(held, signal)
   }
 
-  readonly writeRecord = async (ref: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> => {
+  async writeRecord(ref: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
     this.#readAhead.forget(ref.owner)
     const signal = cancellationOf(call)
     const held = this.#findHeld(ref, signal)
@@ -221,8 +223,9 @@ export class SessionStore implements Store {
     }
   }
 
-  readonly peekRecord = (key: Key, call: ReadOptions): Promise<readonly string[]> =>
-    this.#readAhead.peek(key, call, () => this.#peekRecord(key, call))
+  peekRecord(key: Key, call: ReadOptions): Promise<readonly string[]> {
+    return this.#readAhead.peek(key, call, () => this.#peekRecord(key, call))
+  }
 
   async #peekRecord(key: Key, call: CallOptions): Promise<readonly string[]> {
     const signal = cancellationOf(call)
@@ -245,7 +248,7 @@ export class SessionStore implements Store {
     return { kind: 'lost', reason: this.#heldLocks.reasonFor(held, held.lock) }
   }
 
-  readonly release = async (ref: ClaimRef, call: CallOptions): Promise<ReleaseOutcome> => {
+  async release(ref: ClaimRef, call: CallOptions): Promise<ReleaseOutcome> {
     this.#readAhead.forget(ref.owner)
     const signal = cancellationOf(call)
     if (signal.aborted) throw cancelledError(signal)

@@ -153,8 +153,9 @@ export class TableStore implements Store {
       )
   }
 
-  readonly acquire = (claim: Claim, call: CallOptions): Promise<AcquireOutcome> =>
-    this.#readAhead.keep(claim, this.#handovers.acquire(claim, call))
+  acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
+    return this.#readAhead.keep(claim, this.#handovers.acquire(claim, call))
+  }
 
   #handOver({ ref, releaseCall, claim, acquireCall }: Handover): [Promise<ReleaseOutcome>, Promise<AcquireOutcome>] {
     if (cancellationOf(releaseCall).aborted || !this.#checks.hasRecent || !this.#contention.continuesStreak(ref.key)) {
@@ -229,12 +230,13 @@ export class TableStore implements Store {
     return outcome
   }
 
-  readonly readRecord = (held: HeldRef, call: ReadOptions): Promise<ReadRecordOutcome> =>
-    this.#readAhead.read(held, call, () =>
+  readRecord(held: HeldRef, call: ReadOptions): Promise<ReadRecordOutcome> {
+    return this.#readAhead.read(held, call, () =>
       this.#runOnRow(held.key, call, (each) => this.#recordReads.submit(held, each)),
     )
+  }
 
-  readonly writeRecord = async (held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> => {
+  async writeRecord(held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
     this.#readAhead.forget(held.owner)
     const write = { ...held, ...record }
     const outcome = await this.#runOnRow(held.key, call, (each) => this.#recordWrites.submit(write, each))
@@ -242,14 +244,15 @@ export class TableStore implements Store {
     return outcome
   }
 
-  readonly peekRecord = (key: Key, call: ReadOptions): Promise<readonly string[]> =>
-    this.#readAhead.peek(key, call, () => this.#read(call, (each) => this.#peek(key, each)))
+  peekRecord(key: Key, call: ReadOptions): Promise<readonly string[]> {
+    return this.#readAhead.peek(key, call, () => this.#read(call, (each) => this.#peek(key, each)))
+  }
 
   listRecords(filter: RecordFilter, call: CallOptions): AsyncIterable<string> {
     return this.#scan(call, (sql, range) => sql.records.page({ ...filter, ...range }))
   }
 
-  readonly release = (ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> => {
+  release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
     this.#readAhead.forget(ref.owner)
     this.#poller.onRelease(ref.key)
     this.#connections.extra?.onRelease(ref)
