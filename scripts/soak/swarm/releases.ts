@@ -5,6 +5,9 @@ import { CAS_KINDS, type Client } from './clients.js'
 import { loader, optionsOf } from './library.js'
 import type { Plan, WorkerPlan } from './plan.js'
 
+const repeatsHighTokens = ({ kind, losesServer, leases }: WorkerPlan): boolean =>
+  kind === 'mysql-table' && losesServer && BigInt(`${leases.fenceFloor ?? 0}`) > Date.now() * 1_000
+
 /** Where a release has a fault that the changelog lists as corrected. */
 const KNOWN_FAULTS: Readonly<Record<string, Readonly<Record<string, (plan: WorkerPlan) => unknown>>>> = {
   a59c0fd: {
@@ -25,10 +28,15 @@ const KNOWN_FAULTS: Readonly<Record<string, Readonly<Record<string, (plan: Worke
     'starves other processes': ({ kind, isEager }) => CAS_KINDS.includes(kind) && isEager,
     'loses leases on a saturated pool': ({ poolSize }) => poolSize,
     'has no quorum of Clusters': ({ kind }) => kind === 'redlock-cluster',
+    'repeats tokens that are ahead of the clock': repeatsHighTokens,
   },
   '0e28a0b': {
     'grants a slot that has left a restarted master': ({ kind, fault }) =>
       kind === 'redlock-cluster' && fault === 'restart-empty',
+    'repeats tokens that are ahead of the clock': repeatsHighTokens,
+  },
+  '9f88d8d': {
+    'repeats tokens that are ahead of the clock': repeatsHighTokens,
   },
 }
 
