@@ -1,14 +1,11 @@
 import type { Entry } from './contestant.js'
-import { ETCD } from './etcd.js'
 import { holdfast, holdfastNodeRedis, holdfastRun } from './holdfast.js'
-import { MYSQL } from './mysql.js'
 import { POSTGRES } from './postgres.js'
 import { raw, rawPipelined } from './raw.js'
 import { rawQueue } from './raw-queue.js'
 import { redisSemaphore } from './redis-semaphore.js'
 import { redlock4, redlock5, sesamecare } from './redlock.js'
 import { redlockUniversal } from './redlock-universal.js'
-import { ZOOKEEPER } from './zookeeper.js'
 
 /** The Redis contestants, keyed by their `--only` names, in table order. */
 export const CONTESTANTS = {
@@ -28,5 +25,5 @@ export const CONTESTANTS = {
 export type Id = keyof typeof CONTESTANTS
 
 /** The contestants for all stores. */
-export const ALL_CONTESTANTS = { ...CONTESTANTS, ...POSTGRES, ...MYSQL, ...ETCD, ...ZOOKEEPER }
+export const ALL_CONTESTANTS = { ...CONTESTANTS, ...POSTGRES }
 export type AnyId = keyof typeof ALL_CONTESTANTS

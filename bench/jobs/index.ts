@@ -1,9 +1,8 @@
 /** The jobs that a worker process can run. */
 import { contend } from './contend.js'
 import { cycles } from './cycles.js'
-import { inherit } from './inherit.js'
 import { keep, rest } from './keep.js'
 import { storm } from './storm.js'
 
-export const JOBS = { contend, cycles, inherit, keep, rest, storm }
+export const JOBS = { contend, cycles, keep, rest, storm }
 export type Jobs = typeof JOBS

@@ -1,15 +1,12 @@
-/** The uncontended, handoff and crash benchmarks for stores other than Redis. */
-import { setTimeout as sleep } from 'node:timers/promises'
-import type { Setup } from '../contestants/contestant.js'
+/** The uncontended and handoff benchmarks on a SQL server. */
 import type { AnyId } from '../contestants/index.js'
 import { summarizeHandoffs } from './handoffs.js'
 import { hostNow } from './host-clock.js'
-import { ascending, quantile } from './quantile.js'
 import { inRounds, middle, nameOf, ratioToBaseline } from './rounds.js'
 import { formatNumber, table } from './table.js'
 import { Worker } from './workers.js'
 
-export const TTL_MS = 10_000
+const TTL_MS = 10_000
 
 interface DatabasePort {
   readonly port: number
@@ -87,33 +84,4 @@ export async function handoff(
   ])
   console.log(`\nHandoff: ${what}\n`)
   console.log(table(['', 'acquisitions/s', 'gap p50 ms', 'gap p99 ms', 'longest wait ms', 'overlaps'], rows))
-}
-
-const CRASH_TTL_MS = 2_000
-const KEYS = 10
-
-/** Kills a process that holds several keys, and measures how soon a waiting process acquires them. */
-export async function crash({ port }: DatabasePort, compared: Compared, rounds: number): Promise<void> {
-  let used = 0
-  const results = await inRounds(rounds, compared, 'crash of the holder', async (id) => {
-    const setup: Setup = { ports: [port], ttlMs: CRASH_TTL_MS }
-    const [holder, waiter] = [new Worker(id, setup), new Worker(id, setup)]
-    const keys = Array.from({ length: KEYS }, () => `crash ${++used}`)
-    try {
-      await holder.run('keep', { keys, spreadMs: CRASH_TTL_MS / 3 })
-      const inherited = waiter.run('inherit', { keys })
-      await sleep(1_000 + Math.random() * CRASH_TTL_MS)
-      const killedAt = Date.now()
-      await holder.end()
-      return (await inherited).map((at) => at - killedAt)
-    } finally {
-      await Promise.all([holder.end(), waiter.end()])
-    }
-  })
-  const rows = [...results].map(([id, all]) => {
-    const after = ascending(all.flat())
-    return [nameOf(id), `${after.length}`, formatNumber(quantile(after, 0.5)), formatNumber(after.at(-1) ?? Number.NaN)]
-  })
-  console.log(`\nTime from SIGKILL to takeover, TTL ${CRASH_TTL_MS} ms\n`)
-  console.log(table(['', 'leases', 'p50 ms', 'max ms'], rows))
 }

@@ -1,4 +1,4 @@
-/** Data passes through a command unchanged. `npm run bench throughput` measures the speed. */
+/** Data passes through a command unchanged. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { cliFixture, MAIN } from '../../support/cli/fixture.js'
