@@ -25,11 +25,11 @@ const PATIENT = { ttlMs: 30_000, callTimeoutMs: 10_000, waitForStore: true, quor
 let copies = 0
 
 /** Loads a copy of the recipe, with its own connections, as each process would. */
-async function startProcess(t, fenceFloor = 0n) {
-  const source = recipe
+async function startProcess(t, { fenceFloor = 0n, options = PATIENT, text = recipe } = {}) {
+  const source = text
     .replace('holdfast/connect', new URL('../../../src/connect/index.js', import.meta.url).href)
     .replaceAll(/redis:\/\/lock(\d)/g, (_, number) => urls[number - 1])
-    .replaceAll("'])", `'], { ...${JSON.stringify(PATIENT)}, fenceFloor: ${fenceFloor}n })`)
+    .replaceAll("'])", `'], { ...${JSON.stringify(options)}, fenceFloor: ${fenceFloor}n })`)
   const { code } = transformSync(source, { loader: 'ts' })
   const module = await import(`data:text/javascript,${encodeURIComponent(code)}//${copies++}`)
   t.after(module.close)
@@ -94,9 +94,54 @@ test('a key that moves needs a stop and a floor, and leaves its job record behin
 
   const counters = await Promise.all(quorum.servers.map((server) => server.send('GET', 'holdfast:fence')))
   const highest = BigInt(Math.max(...counters.map(Number)))
-  const moved = (await startProcess(t, highest + 1n)).leasesFor(key)
+  const moved = (await startProcess(t, { fenceFloor: highest + 1n })).leasesFor(key)
   const repeated = await moved.once(key, { slot: 'monday', waitMs: 30_000 }, (lease) => write(lease, 'new'))
   assert.equal(repeated.ran, true)
   await assert.rejects(write(former.value, 'late'), { code: 'ERR_LEASE_STALE_FENCE' })
   assert.equal(await data.get('report'), 'new')
+})
+
+test('a quorum survives the loss of one server, and the loss of two stops only its own keys', async (t) => {
+  const [healthy, failing] = ['shop-0:orders', 'shop-4:orders']
+  const take = ({ leasesFor }, key, waitMs = 30_000) => leasesFor(key).run(key, { waitMs }, (lease) => lease.fence)
+  const options = { ...PATIENT, waitForStore: false }
+  const UNAVAILABLE = { code: 'ERR_LEASE_UNAVAILABLE', message: /no majority/ }
+  function lose(proxy) {
+    proxy.refuse()
+    proxy.cut()
+  }
+  // The servers return only for the cleanup, so that close() does not wait for them.
+  t.after(() => {
+    for (const proxy of proxies) proxy.heal()
+  })
+  const running = await startProcess(t, { options })
+  const first = await take(running, failing)
+
+  lose(proxies[3])
+  const second = await take(running, failing)
+  const third = await take(await startProcess(t, { options }), failing)
+  assert.ok(first < second && second < third)
+
+  lose(proxies[4])
+  const stop = new AbortController()
+  const waiting = running
+    .leasesFor(failing)
+    .run(failing, { signal: stop.signal }, () => 'granted')
+    .catch((error) => error)
+  await assert.rejects(running.leasesFor(failing).tryRun('shop-4:stock', assert.fail), UNAVAILABLE)
+  await assert.rejects(take(running, 'shop-4:exports', 500), UNAVAILABLE)
+  const before = await take(running, healthy)
+
+  // This copy keeps the errors of its checks, as the page suggests for a program that must start anyway.
+  const text = recipe.replace('await Promise.all(', 'export const checks = await Promise.allSettled(')
+  const late = await startProcess(t, { options, text })
+  assert.deepEqual(
+    late.checks.map(({ reason }) => reason?.code),
+    [undefined, UNAVAILABLE.code],
+  )
+  assert.ok((await take(late, healthy)) > before)
+
+  // The call that has no time limit has been waiting all along.
+  stop.abort(new Error('stopped waiting'))
+  assert.equal(await waiting, stop.signal.reason)
 })
