@@ -88,13 +88,73 @@ for (const key of ['high', 'never used'])
     assert.deepEqual(witness.warnings, [])
   })
 
-test('the skip finds a floor on the last page of a large table', async () => {
+const INSERT = 'INSERT INTO holdfast_leases (id, namespace, name, version, expires_at, fence_floor)'
+/** Puts a row with the floor at the start of the table, or at its end. */
+const addFloor = (digit: '0' | 'f') =>
+  pool.query(`${INSERT} VALUES (UNHEX(REPEAT('${digit}', 64)), 'n', '${digit}', '', 9e15, ${FLOOR})`)
+
+async function fill(rows: number) {
   await client().grant('low')
-  const into = 'INSERT INTO holdfast_leases (id, namespace, name, version, expires_at, fence_floor)'
-  await pool.query(`${into} SELECT UNHEX(SHA2(seq, 256)), 'n', seq, '', 9e15, 0 FROM seq_1_to_20100`)
-  await pool.query(`${into} VALUES (UNHEX(REPEAT('f', 64)), 'n', 'last', '', 9e15, ${FLOOR})`)
+  await pool.query(`${INSERT} SELECT UNHEX(RPAD(HEX(seq + 1e6), 64, 0)), 'n', seq, '', 9e15, 0 FROM seq_1_to_${rows}`)
+}
+
+test('the skip finds a floor on the last page of a large table', async () => {
+  await fill(20_100)
+  await addFloor('f')
   await promote()
   assert.equal(skipsIn(await client().grant('low')), 1n)
+})
+
+/** The table needs six pages, and this process ends after five, as one does whose call has timed out. */
+async function grantBriefly(): Promise<bigint | undefined> {
+  let pages = 0
+  const ended = new AbortController()
+  async function query(text, values) {
+    if (text.includes(') scanned') && ++pages > 5) ended.abort()
+    ended.signal.throwIfAborted()
+    return pool.query(text, values)
+  }
+  const granted = client(undefined, { query }).leases.run(
+    'low',
+    { ...WAIT, signal: ended.signal },
+    (each) => each.fence,
+  )
+  return granted.catch((error) => (ended.signal.aborted ? undefined : Promise.reject(error)))
+}
+
+test('processes that end during the scan continue it, unless another server has become the primary', async () => {
+  await fill(100_100)
+  await addFloor('0')
+  await promote()
+  assert.equal(await grantBriefly(), undefined)
+  assert.equal(skipsIn(await grantBriefly()), 1n)
+
+  for (const [change, skips] of [
+    ['+ 1', 11n],
+    ['- 1', 21n],
+  ]) {
+    await promote()
+    assert.equal(await grantBriefly(), undefined)
+    // The next primary, which is a third server or the former one, has a higher floor in a page that was scanned.
+    await pool.query(
+      `UPDATE holdfast_leases SET fence_floor = ${FLOOR + (skips - 1n) * SKIP} WHERE id = UNHEX(REPEAT(0, 64))`,
+    )
+    await server.sql(`SET GLOBAL server_id = @@global.server_id ${change}`)
+    assert.equal(skipsIn(await client().grant('low')), skips)
+  }
+})
+
+test('at 60 ms, several busy stores finish the scan of a large table together', async (t) => {
+  await fill(200_100)
+  await addFloor('f')
+  const { open, warnings } = tableClients(t, mysqlDatabase(server))
+  const clients = await Promise.all([1, 2, 3].map(() => open({ roundTripMs: 60, ttlMs: 30_000 })))
+  const grantAll = (key: string) =>
+    Promise.all(clients.map(({ leases }, index) => leases.run(`${key} ${index}`, WAIT, ({ fence }) => fence)))
+  await grantAll('before')
+  await promote()
+  for (const key of ['a', 'b', 'c']) assert.deepEqual((await grantAll(key)).map(skipsIn), [1n, 1n, 1n])
+  assert.equal(warnings.filter(({ code }) => code === 'HOLDFAST_FENCE_WENT_BACK').length, 0)
 })
 
 test('a handover to a local waiter skips', async () => {

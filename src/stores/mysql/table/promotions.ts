@@ -18,6 +18,8 @@ import * as sql from './statements.js'
 /** Ten minutes. A grant reads the server's clock before it writes, so even an ordinary token is a little ahead. */
 const CLOCK_MARGIN_US = 600_000_000n
 const SCANNED_ROWS = 20_000
+/** A scan stores its position this often, so that it does not depend on any one call or process to finish. */
+const PAGES_PER_STEP = 5
 
 export interface Promotions {
   readonly count: bigint
@@ -32,17 +34,34 @@ export const NO_PROMOTIONS: Promotions = { count: 0n, floor: 0n }
 const max = (a: bigint, b: bigint): bigint => (a > b ? a : b)
 const min = (a: bigint, b: bigint): bigint => (a < b ? a : b)
 
-/** Older releases raise the row's count without a skip, so the label has the count for which the skip was made. */
-function latestSkip({ label }: sql.LeaseRow): Promotions {
-  const [, count = 0, floor = 0] = /^(\d+) (\d+)$/.exec(label) ?? []
-  return { count: BigInt(count), floor: BigInt(floor) }
+/** A search of the lease table for the highest token. */
+interface Scan {
+  readonly highest: bigint
+  /** The last ID that has been read. It is empty before the first page, and after the last. */
+  readonly after: string
+}
+
+interface Label {
+  /** Older releases raise the row's count without a skip, so this has the count for which the skip was made. */
+  readonly skip: Promotions
+  /** An unfinished scan. It is valid only for the count and the server ID in `promotion`. */
+  readonly scan: (Scan & { readonly promotion: string }) | undefined
+}
+
+function parseLabel({ label }: sql.LeaseRow): Label {
+  const [, count = 0, floor = 0, promotion, highest = 0, after = ''] =
+    /^(\d+) (\d+)(?: (\d+ \d+) (\d+) ([0-9A-F]{64}))?$/.exec(label) ?? []
+  return {
+    skip: { count: BigInt(count), floor: BigInt(floor) },
+    scan: promotion ? { promotion, highest: BigInt(highest), after } : undefined,
+  }
 }
 
 /** Returns `undefined` unless the row was read from the writable server that it names, and no skip is due. */
 export function knownPromotions(row: sql.LeaseRow | undefined): Promotions | undefined {
   if (!row || row.fenceFloor !== row.serverId) return undefined
-  const skip = latestSkip(row)
-  return skip.count === row.fence ? skip : undefined
+  const { skip, scan } = parseLabel(row)
+  return skip.count === row.fence && !scan ? skip : undefined
 }
 
 export const withFloor = <T extends Claim>(claim: T, { floor }: Promotions): T =>
@@ -58,35 +77,54 @@ export async function recordPrimary(
   clock: Clock,
   claims: readonly Claim[],
 ): Promise<Promotions> {
-  for (let attempts = 0, isLate = false; ; attempts++) {
+  for (let attempts = 0, isLate = false, label = ''; ; attempts++) {
     await pauseAfterConflict(clock, attempts)
     const [row] = (await executor.select(sql.readWithServerId([sql.PRIMARY_ID], 'FOR UPDATE'))).map(sql.parseRow)
     if (row?.serverId === undefined) return NO_PROMOTIONS
     const known = knownPromotions(row)
     if (known) return { ...known, isLate }
+    // A new label means that this client or another has advanced the scan, which is no conflict.
+    if (row.label !== label) attempts = 0
+    label = row.label
     isLate = row.fenceFloor === row.serverId
     const isCounted = isLate || row.fenceFloor === sql.NO_SERVER || row.fence >= MAX_PROMOTIONS
     const count = isCounted ? row.fence : row.fence + 1n
-    const label = count > 0n ? `${count} ${await nextFloor(executor, latestSkip(row), count, claims)}` : ''
-    await executor.write(sql.updatePrimary(row, count, row.serverId, label))
-    // Another client may have been first. Only the stored floor counts, because the next promotion continues from it.
-    if (count === 0n) return NO_PROMOTIONS
+    if (count === 0n) {
+      await executor.write(sql.updatePrimary(row, count, row.serverId, ''))
+      return NO_PROMOTIONS
+    }
+    // Another client may be first. Only the stored floor counts, because the next promotion continues from it.
+    await advanceSkip(executor, row, { count, serverId: row.serverId }, claims)
   }
 }
 
-/** Each promotion since the latest skip adds its share, in case a former primary's own skip was not replicated. */
-async function nextFloor(executor: TableExecutor, latest: Promotions, count: bigint, claims: readonly Claim[]) {
-  let highest = claims.map(({ fenceFloor }) => fenceFloor).reduce(max, latest.floor)
-  let after = ''
+/** Scans the next part of the table. Stores the promotion and its floor if that was the last, or else the position. */
+async function advanceSkip(
+  executor: TableExecutor,
+  row: sql.LeaseRow,
+  { count, serverId }: { readonly count: bigint; readonly serverId: bigint },
+  claims: readonly Claim[],
+): Promise<unknown> {
+  const { skip, scan } = parseLabel(row)
+  const promotion = `${count} ${serverId}`
+  let { highest, after }: Scan = scan?.promotion === promotion ? scan : { highest: skip.floor, after: '' }
+  highest = claims.map(({ fenceFloor }) => fenceFloor).reduce(max, highest)
+  let pages = 0
   do {
     const [[fence = 0, end = ''] = []] = await executor.select(sql.highestFence({ after, rows: SCANNED_ROWS }))
     highest = max(highest, BigInt(fence))
     after = end
-  } while (after)
+  } while (after && ++pages < PAGES_PER_STEP)
+  if (after) {
+    const label = `${skip.count} ${skip.floor} ${promotion} ${highest} ${after}`
+    return executor.write(sql.updatePrimary(row, row.fence, row.fenceFloor, label))
+  }
   // This is read last, so that it covers the rows that were pruned during the scan.
   const [[pruned = 0] = []] = await executor.select(sql.READ_PRUNED_FENCE)
-  const skips = max(count - latest.count, 1n)
-  return max(highest, BigInt(pruned)) + min(skips, MAX_SKIPS) * SKIPPED_TOKENS
+  // Each promotion since the latest skip adds its share, in case a former primary's own skip was not replicated.
+  const skips = min(max(count - skip.count, 1n), MAX_SKIPS)
+  const floor = max(highest, BigInt(pruned)) + skips * SKIPPED_TOKENS
+  return executor.write(sql.updatePrimary(row, count, serverId, `${count} ${floor}`))
 }
 
 /** Warns once if tokens are so far ahead that the clock cannot advance them, and the skip has missed some. */
