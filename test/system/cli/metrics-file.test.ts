@@ -191,14 +191,25 @@ describe('every outcome, with its exit code', () => {
 describe('many runs', () => {
   const run = (job: Job, script: string) => job.run(['--ttl', '5s', job.name, '--', 'sh', '-c', script])
 
+  /** A run on a free key has no wait time. */
+  async function runAfterWaiting(job: Job, script: string) {
+    const holder = cli.start(['run', job.name, '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
+    await holder.waitForOutput(/up/)
+    const waiter = cli.start(job.args('--ttl', '5s', job.name, '--', 'sh', '-c', script))
+    await waiter.waitForOutput(/waiting/)
+    holder.process.stdin?.end()
+    await Promise.all([holder.ended, waiter.ended])
+  }
+
   test('counters accumulate, the last success survives failures, and no temporary file remains', async () => {
     const job = new Job()
-    await run(job, 'sleep 0.5')
+    await runAfterWaiting(job, 'sleep 0.5')
     const success = job.value('holdfast_last_success_timestamp_seconds')
     const [wait, renewals, hold] = ['acquire_wait', 'heartbeat_latency', 'lease_hold'].map((name) =>
       job.value(`holdfast_${name}_seconds_sum`),
     )
-    await run(job, 'exit 4')
+    assert.ok((wait ?? 0) > 0)
+    await runAfterWaiting(job, 'exit 4')
     await run(job, 'exit 4')
     assert.deepEqual(job.outcomes(), { completed: 1, failed: 2 })
     assert.equal(job.value('holdfast_last_success_timestamp_seconds'), success)
