@@ -19,6 +19,8 @@ const EXPLAINED: Readonly<Record<string, (plan: WorkerPlan, isStarting: boolean)
   HOLDFAST_CONFIG_MISMATCH: ({ round }) => round % ROUNDS_PER_SITE > 0,
   // A renewal can wait for another statement, and take two round trips itself. Processing adds a little to those four.
   HOLDFAST_SLOW_HEARTBEAT: ({ latencyMs, ttlMs }) => 4 * latencyMs >= ttlMs / 10,
+  // A call can draw a TTL that is a little shorter than its client's, which can be one second.
+  HOLDFAST_SHORT_TTL: ({ calls, ttlMs }) => Number(calls.ttlMs ?? ttlMs) < 1_000,
   // Two callers of one process share these keys, and some holds outlast a TTL.
   HOLDFAST_SELF_DEADLOCK: ({ workloads }) => workloads.includes('keys'),
   // With skewed clocks, the `once` workload passes `everyMs`, and calls at any point of a period.

@@ -132,6 +132,14 @@ test('a slow heartbeat is explained only if four round trips take a tenth of the
   assert.deepEqual([count(99), count(100)], [1, 0])
 })
 
+test('a warning about a short TTL is explained only if the calls have a TTL below a second', () => {
+  const count = (calls) => {
+    const plan = { ...PLAN, clients: PLAN.clients.map((client) => ({ ...client, ttlMs: 1_000, calls })) }
+    return unexplainedWarnings(plan, [{ worker: 0, at: 2_000, code: 'HOLDFAST_SHORT_TTL', message: '' }], 0).length
+  }
+  assert.deepEqual([count({}), count({ ttlMs: 1_000 }), count({ ttlMs: 900 })], [1, 1, 0])
+})
+
 test('a hold keeps its key for minHoldMs, and ends at maxHoldMs', () => {
   const count = (first, next) =>
     brokenLimits(PLAN, [
