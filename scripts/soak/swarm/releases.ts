@@ -3,10 +3,13 @@ import type { SeededRandom } from '../../../src/verification/simulation/random.j
 import { pick } from './choices.js'
 import { CAS_KINDS, type Client } from './clients.js'
 import { loader, optionsOf } from './library.js'
-import type { Plan, WorkerPlan } from './plan.js'
+import { type Plan, ROUNDS_PER_SITE, type WorkerPlan } from './plan.js'
 
-const repeatsHighTokens = ({ kind, losesServer, leases }: WorkerPlan): boolean =>
-  kind === 'mysql-table' && losesServer && BigInt(`${leases.fenceFloor ?? 0}`) > Date.now() * 1_000
+/** An earlier round on the same servers can also have put the tokens ahead of the clock. */
+const repeatsHighTokens = ({ kind, losesServer, leases, round }: WorkerPlan): boolean =>
+  kind === 'mysql-table' &&
+  losesServer &&
+  (round % ROUNDS_PER_SITE > 0 || BigInt(`${leases.fenceFloor ?? 0}`) > Date.now() * 1_000)
 
 /** Where a release has a fault that the changelog lists as corrected. */
 const KNOWN_FAULTS: Readonly<Record<string, Readonly<Record<string, (plan: WorkerPlan) => unknown>>>> = {
