@@ -144,11 +144,13 @@ test('processes that end during the scan continue it, unless another server has 
   }
 })
 
-test('at 60 ms, several busy stores finish the scan of a large table together', async (t) => {
+test("at 60 ms, stores from a URL and on the application's pool finish a long scan together", async (t) => {
   await fill(200_100)
   await addFloor('f')
   const { open, warnings } = tableClients(t, mysqlDatabase(server))
-  const clients = await Promise.all([1, 2, 3].map(() => open({ roundTripMs: 60, ttlMs: 30_000 })))
+  const clients = await Promise.all(
+    [false, true, true].map((isShared) => open({ roundTripMs: 60, isShared, ttlMs: 30_000 })),
+  )
   const grantAll = (key: string) =>
     Promise.all(clients.map(({ leases }, index) => leases.run(`${key} ${index}`, WAIT, ({ fence }) => fence)))
   await grantAll('before')

@@ -77,15 +77,15 @@ export async function recordPrimary(
   clock: Clock,
   claims: readonly Claim[],
 ): Promise<Promotions> {
-  for (let attempts = 0, isLate = false, label = ''; ; attempts++) {
+  for (let attempts = 0, isLate = false, previousLabel = ''; ; attempts++) {
     await pauseAfterConflict(clock, attempts)
     const [row] = (await executor.select(sql.readWithServerId([sql.PRIMARY_ID], 'FOR UPDATE'))).map(sql.parseRow)
     if (row?.serverId === undefined) return NO_PROMOTIONS
     const known = knownPromotions(row)
     if (known) return { ...known, isLate }
     // A new label means that this client or another has advanced the scan, which is no conflict.
-    if (row.label !== label) attempts = 0
-    label = row.label
+    if (row.label !== previousLabel) attempts = 0
+    previousLabel = row.label
     isLate = row.fenceFloor === row.serverId
     const isCounted = isLate || row.fenceFloor === sql.NO_SERVER || row.fence >= MAX_PROMOTIONS
     const count = isCounted ? row.fence : row.fence + 1n
