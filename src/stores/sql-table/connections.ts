@@ -104,10 +104,12 @@ export class Connections<Reply = unknown> {
     return start()
   }
 
-  /** Names a lock or the application's pool, if it may be what a call is waiting for. */
+  /** Names a lock, the backend's own work or the application's pool, if it may be what a call is waiting for. */
   explainTimeout(): string | undefined {
     if (this.clock.now() < this.#lockedAt + LONG_LOCK_WAIT.explainsMs)
       return ['another transaction has locked a lease table', this.#backend.lockHint].filter(Boolean).join('. ')
+    const ownWork = this.#backend.explainTimeout?.()
+    if (ownWork) return ownWork
     const { pool, isPoolExhausted } = this.#backend.client
     if (pool) {
       const isCause = !pool.isDedicated && pool.isFull() && this.#waiting > 0 && this.#borrowed < pool.size

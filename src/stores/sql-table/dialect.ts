@@ -79,6 +79,9 @@ export function markWrongServer<E extends Error>(error: E): E {
 
 export const isWrongServer = (error: unknown): boolean => wrongServerErrors.has(error as object)
 
+/** Ends a long acquisition's turn on the extra connection. No lease has been written, and the request is sent again. */
+export class TurnEnded extends Error {}
+
 const readableErrors = new WeakSet<object>()
 
 /** Marks a refusal that concerns only writes: the server has the current leases and records. */
@@ -108,6 +111,8 @@ export interface TableBackend<Reply = unknown> {
   isLockWait(error: unknown): boolean
   /** Returns such an error if the backend already knows that a lock is in the way of the key. */
   knownLock?(key: Key): Error | undefined
+  /** Names the backend's own work, if that is what calls are waiting for. */
+  explainTimeout?(): string | undefined
   /** Subscribes to the warnings of the backend's own checks. The store reports each code once. */
   readonly onWarning?: Store['onWarning']
 }

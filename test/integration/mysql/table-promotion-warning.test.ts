@@ -4,10 +4,13 @@ import { EventEmitter, once } from 'node:events'
 import { after, afterEach, beforeEach, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases } from '../../../src/index.js'
+import { systemEnvironment } from '../../../src/runtime/environment.js'
 import { mysqlTableStore } from '../../../src/stores/mysql.js'
 import { deferred } from '../../../src/util/async.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { mysqlDatabase, tableClients } from '../../support/checks/table-liveness.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
+import { until } from '../../support/waiting/until.js'
 
 const server = await mariadbServer()
 const pool = server.pool()
@@ -157,6 +160,66 @@ test("at 60 ms, stores from a URL and on the application's pool finish a long sc
   await promote()
   for (const key of ['a', 'b', 'c']) assert.deepEqual((await grantAll(key)).map(skipsIn), [1n, 1n, 1n])
   assert.equal(warnings.filter(({ code }) => code === 'HOLDFAST_FENCE_WENT_BACK').length, 0)
+})
+
+test('a call that times out during the scan names it, and a timeout after the scan does not', async (t) => {
+  await fill(20_100)
+  await promote()
+  let pages = 0
+  let stall = { applies: (text: string) => text.includes(') scanned') && ++pages > 1, end: deferred() }
+  t.after(() => stall.end.resolve())
+  async function query(text, values) {
+    if (stall.applies(text)) await stall.end.promise
+    return pool.query(text, values)
+  }
+  // The store explains only by a recent page, so its clock stands still.
+  const system = systemEnvironment()
+  const now = system.clock.now()
+  const clock = { now: () => now, wall: () => system.clock.wall(), timer: (...args) => system.clock.timer(...args) }
+  const store = mysqlTableStore({ query }, { environment: { ...system, clock } })
+  const leases = createLeases(store, { ttlMs: 30_000, callTimeoutMs: 3_000, onWarning() {} })
+  opened.push(leases)
+  await assert.rejects(leases.tryAcquire('low'), /timed out.*a replica was promoted.* whole lease table.*try again/)
+  stall.end.resolve()
+  await leases.run('low', WAIT, () => {})
+
+  stall = { applies: () => true, end: deferred() }
+  await assert.rejects(
+    leases.tryAcquire('low'),
+    ({ message }) => /timed out/.test(message) && !/promoted/.test(message),
+  )
+  stall.end.resolve()
+})
+
+test('at 60 ms on a full pool, the scan that a job starts with its history lets renewals pass', async (t) => {
+  await fill(400_100)
+  const proxy = await tcpProxy({ port: server.port, latencyMs: 60 })
+  const shared = server.pool({ port: proxy.port, connectionLimit: 2 })
+  const options = { ttlMs: 60_000, callTimeoutMs: 15_000, waitForStore: true, onWarning() {} }
+  const leases = createLeases(mysqlTableStore(shared), options)
+  const borrowed: { release(): void }[] = []
+  t.after(async () => {
+    for (const connection of borrowed) connection.release()
+    await leases.close()
+    await shared.end()
+    await proxy.close()
+  })
+  const isScanning = async () =>
+    String(await server.sql("SELECT label FROM test.holdfast_leases WHERE name = 'primary'")).split(' ').length > 2
+  const operator = client().leases
+  await using lease = await leases.acquire('held', WAIT)
+  const job = leases.once('job', { slot: 'only', ...WAIT }, async () => {
+    await until('the start is recorded', async () => (await operator.history('job'))?.runs.length === 1)
+    await until('the lease on the history has ended', async () => !(await operator.inspect('job#holdfast-history')))
+    borrowed.push(...(await Promise.all([shared.getConnection(), shared.getConnection()])))
+    await promote()
+  })
+  await until('the scan has begun', isScanning, 30_000)
+  await lease.renew()
+  assert.ok(await isScanning(), 'the renewal waited for the whole scan')
+  await job
+  assert.equal((await operator.history('job')).runs[0].outcome, 'succeeded')
+  assert.ok(lease.held)
 })
 
 test('a handover to a local waiter skips', async () => {

@@ -21,7 +21,7 @@ export function mysqlTableBackend(
   const gaps = client.pool && new LockedGaps(client.pool, environment.clock)
   const lastPoll = new LastPoll(environment.clock)
   const inspector = new TableServerInspector(isDedicated, environment.clock)
-  const promotionWatch = new PromotionWatch(location)
+  const promotionWatch = new PromotionWatch(location, environment.clock)
   const shared = { environment, lastPoll, promotionWatch, running, isDedicated, gaps, inspector }
   return {
     name: 'mysql-table',
@@ -35,6 +35,7 @@ export function mysqlTableBackend(
     isConnectionLimit: isServerLimit,
     isLockWait,
     knownLock: (key) => gaps?.knownLock(key),
+    explainTimeout: () => promotionWatch.explainTimeout(),
     onWarning: promotionWatch.warnings.subscribe,
   }
 }

@@ -139,7 +139,7 @@ export class MysqlTableDialect implements TableDialect {
       const writers = selectWriters(undecided(), rows)
       if (writers.size === 0) break
       await pauseAfterConflict(this.#environment.clock, rounds)
-      promotions ??= await this.#recordPrimary(primary, batch)
+      promotions ??= await this.#recordPrimary(primary, batch, this.#connection?.isExtra)
       const version = await this.#writeGrants([...writers.values()], rows, promotions)
       if (undecided().length === 0) break
       const seen = rows
@@ -154,9 +154,13 @@ export class MysqlTableDialect implements TableDialect {
         this.#promotionWatch.onGrant(key, result.fence, primary, promotions ?? NO_PROMOTIONS)
   }
 
-  async #recordPrimary(primary: sql.LeaseRow | undefined, claims: readonly Claim[]): Promise<Promotions> {
+  async #recordPrimary(
+    primary: sql.LeaseRow | undefined,
+    claims: readonly Claim[],
+    mustGiveWay = false,
+  ): Promise<Promotions> {
     if (!primary) await this.#executor.write(sql.insertPrimary(this.#newVersion()))
-    return recordPrimary(this.#executor, this.#environment.clock, claims)
+    return recordPrimary(this.#executor, this.#environment.clock, this.#promotionWatch, claims, mustGiveWay)
   }
 
   #readBack(ids: readonly string[], primary: sql.LeaseRow | undefined): Promise<Map<string, sql.LeaseRow>> {

@@ -11,6 +11,7 @@ import type { Claim, Key } from '../../../store.js'
 import { optionName } from '../../../util/message-style.js'
 import { StoreWarnings } from '../../../util/warnings.js'
 import { pauseAfterConflict } from '../../shared/conflict-retry.js'
+import { TurnEnded } from '../../sql-table/dialect.js'
 import { MAX_PROMOTIONS, MAX_SKIPS, PROMOTION_US, SKIPPED_TOKENS } from '../../sql-table/promotions.js'
 import type { TableExecutor } from './executor.js'
 import * as sql from './statements.js'
@@ -20,6 +21,8 @@ const CLOCK_MARGIN_US = 600_000_000n
 const SCANNED_ROWS = 20_000
 /** A scan stores its position this often, so that it does not depend on any one call or process to finish. */
 const PAGES_PER_STEP = 5
+/** If a scan has received no page for this long, a timeout probably has another cause. */
+const SCAN_EXPLAINS_MS = 3_000
 
 export interface Promotions {
   readonly count: bigint
@@ -71,11 +74,15 @@ export const withFloor = <T extends Claim>(claim: T, { floor }: Promotions): T =
  * Records this server as the primary. Unlike an ordinary read, which a proxy may have sent to a replica, these
  * statements reach the primary. They contain its ID as a literal, so that a replica which executes them again stores
  * the same one. The skip also passes the floors of `claims`, in case the replica has missed every grant with them.
+ *
+ * @throws TurnEnded if `mustGiveWay` is set, and one step has not finished the scan.
  */
 export async function recordPrimary(
   executor: TableExecutor,
   clock: Clock,
+  watch: PromotionWatch,
   claims: readonly Claim[],
+  mustGiveWay: boolean,
 ): Promise<Promotions> {
   for (let attempts = 0, isLate = false, previousLabel = ''; ; attempts++) {
     await pauseAfterConflict(clock, attempts)
@@ -94,17 +101,22 @@ export async function recordPrimary(
       return NO_PROMOTIONS
     }
     // Another client may be first. Only the stored floor counts, because the next promotion continues from it.
-    await advanceSkip(executor, row, { count, serverId: row.serverId }, claims)
+    const isFinished = await advanceSkip(executor, watch, row, { count, serverId: row.serverId }, claims)
+    if (!isFinished && mustGiveWay) throw new TurnEnded()
   }
 }
 
-/** Scans the next part of the table. Stores the promotion and its floor if that was the last, or else the position. */
+/**
+ * Scans the next part of the table, and returns whether that was the last. If so, it stores the promotion and its
+ * floor, and otherwise the position.
+ */
 async function advanceSkip(
   executor: TableExecutor,
+  watch: PromotionWatch,
   row: sql.LeaseRow,
   { count, serverId }: { readonly count: bigint; readonly serverId: bigint },
   claims: readonly Claim[],
-): Promise<unknown> {
+): Promise<boolean> {
   const { skip, scan } = parseLabel(row)
   const promotion = `${count} ${serverId}`
   let { highest, after }: Scan = scan?.promotion === promotion ? scan : { highest: skip.floor, after: '' }
@@ -114,32 +126,55 @@ async function advanceSkip(
     const [[fence = 0, end = ''] = []] = await executor.select(sql.highestFence({ after, rows: SCANNED_ROWS }))
     highest = max(highest, BigInt(fence))
     after = end
+    watch.onScannedPage()
   } while (after && ++pages < PAGES_PER_STEP)
   if (after) {
     const label = `${skip.count} ${skip.floor} ${promotion} ${highest} ${after}`
-    return executor.write(sql.updatePrimary(row, row.fence, row.fenceFloor, label))
+    await executor.write(sql.updatePrimary(row, row.fence, row.fenceFloor, label))
+    return false
   }
   // This is read last, so that it covers the rows that were pruned during the scan.
   const [[pruned = 0] = []] = await executor.select(sql.READ_PRUNED_FENCE)
   // Each promotion since the latest skip adds its share, in case a former primary's own skip was not replicated.
   const skips = min(max(count - skip.count, 1n), MAX_SKIPS)
   const floor = max(highest, BigInt(pruned)) + skips * SKIPPED_TOKENS
-  return executor.write(sql.updatePrimary(row, count, serverId, `${count} ${floor}`))
+  await executor.write(sql.updatePrimary(row, count, serverId, `${count} ${floor}`))
+  return true
 }
 
-/** Warns once if tokens are so far ahead that the clock cannot advance them, and the skip has missed some. */
+/**
+ * Tells the user about the effects of a promotion. It explains the timeouts that a scan causes. It also warns once if
+ * tokens are so far ahead that the clock cannot advance them, and the skip has missed some.
+ */
 export class PromotionWatch {
   readonly warnings = new StoreWarnings()
   readonly #location: string
+  readonly #clock: Clock
   /** Only later promotions give a warning. The former primaries of earlier ones are presumably gone. */
   #countAtFirstGrant: bigint | undefined
+  #scannedAt = Number.NEGATIVE_INFINITY
 
-  constructor(location: string) {
+  constructor(location: string, clock: Clock) {
     this.#location = location
+    this.#clock = clock
+  }
+
+  onScannedPage(): void {
+    this.#scannedAt = this.#clock.now()
+  }
+
+  explainTimeout(): string | undefined {
+    if (this.#clock.now() >= this.#scannedAt + SCAN_EXPLAINS_MS) return undefined
+    return (
+      'a replica was promoted, so the store must read its whole lease table once before it grants a lease. ' +
+      'It saves its progress, so try again'
+    )
   }
 
   /** `primary` was read before the grant. A token far above the floor comes from one that the skip did not know. */
   onGrant(key: Key, fence: bigint, primary: sql.LeaseRow | undefined, { count, floor, isLate }: Promotions): void {
+    // A grant shows that the scan is over.
+    this.#scannedAt = Number.NEGATIVE_INFINITY
     this.#countAtFirstGrant ??= primary?.fence ?? count
     if (!primary || count <= this.#countAtFirstGrant) return
     const isAhead = fence > BigInt(primary.readAtUs) + CLOCK_MARGIN_US + count * PROMOTION_US
