@@ -29,12 +29,19 @@ export const tupleOf =
     Array.isArray(value) && checks.every((check, index) => check(value[index]))
 
 export function objectOf(required: Record<string, Check>, others: Record<string, Check> = {}): Check {
-  const fields = Object.entries(required)
-  for (const [name, check] of Object.entries(others)) fields.push([name, optional(check)])
-  return (value) =>
-    typeof value === 'object' &&
-    value !== null &&
-    fields.every(([name, check]) => check((value as Record<string, unknown>)[name]))
+  const requiredFields = Object.entries(required).map(([name, check]) => ({ name, check }))
+  const otherChecks = new Map(Object.entries(others))
+  return (value) => {
+    if (typeof value !== 'object' || value === null) return false
+    const fields = value as Record<string, unknown>
+    for (const { name, check } of requiredFields) if (!check(fields[name])) return false
+    // Most optional fields are absent, so it is faster to visit those that the value has.
+    for (const name in fields) {
+      const check = otherChecks.get(name)
+      if (check && fields[name] !== undefined && !check(fields[name])) return false
+    }
+    return true
+  }
 }
 
 /** Returns whether a value is whole, and has a version above 1 in its field `kind`. */

@@ -355,7 +355,11 @@ function toRun(run: StoredRun, isRunning: boolean): JobRun {
 }
 
 /** Converts times to dates, and leaves out those that are undefined. */
-const dates = <K extends string>(times: Record<K, number | undefined>): { [name in K]?: Date } =>
-  Object.fromEntries(
-    Object.entries<number | undefined>(times).flatMap(([name, ms]) => (ms === undefined ? [] : [[name, new Date(ms)]])),
-  ) as { [name in K]?: Date }
+function dates<K extends string>(times: Record<K, number | undefined>): { [name in K]?: Date } {
+  const result: { [name in K]?: Date } = {}
+  for (const name in times) {
+    const ms = times[name]
+    if (ms !== undefined) result[name] = new Date(ms)
+  }
+  return result
+}
