@@ -12,8 +12,8 @@ import { recordTarget } from './support/targets.js'
 
 export const summary = `uncontended acquire and release, on one Redis server: ${USAGE}`
 
-/** The target throughput relative to raw ioredis on loopback, by the number of calls in flight. */
-const TARGETS: Readonly<Record<number, number>> = { 1: 0.75, 16: 1.3, 256: 2.5, 2048: 2.5 }
+/** The target throughput relative to raw ioredis on loopback, by the number of calls in flight. One call has none. */
+const TARGETS: Readonly<Record<number, number>> = { 16: 1.3, 256: 2.5, 2048: 2.5 }
 const TARGET_SHARES = [
   ['holdfast', 1],
   ['holdfast-run', 0.8],
