@@ -36,6 +36,11 @@ for (const [name, message, edit] of [
     { file: 'jobs/schedule/registrar.js', from: 'return time > this.#since;', to: 'return time > this.#createdAt;' },
   ],
   [
+    'a run may start until the next planned time',
+    /started outside its window/,
+    { file: 'jobs/schedule/schedule.js', from: 'from + catchUpMs', to: 'Infinity' },
+  ],
+  [
     'attempts are not counted in the store',
     /repeated an attempt|started \d+ times/,
     {

@@ -176,8 +176,9 @@ export const SITES: Record<Kind, () => Promise<Site>> = {
       open: opening(server.url()),
       count: async () => 0,
       async assertExpiry(startedAt) {
-        // An item needs its record's time, twice the margin of 2 s, and the hour. Both times are rounded to seconds.
-        const [earliest, latest] = [startedAt + HOUR_MS - 1_000, Date.now() + RETAIN_MS + 5_000 + HOUR_MS]
+        // An item needs its record's time, twice the margin of 2 s, and the hour. The server's time and `deleteAfter`
+        // are both in whole seconds, so each can add one.
+        const [earliest, latest] = [startedAt + HOUR_MS - 1_000, Date.now() + RETAIN_MS + 6_000 + HOUR_MS]
         type Page = { Items: { deleteAfter?: { N: string } }[]; LastEvaluatedKey?: object }
         let items = 0
         for (let page: Page | undefined; !page || page.LastEvaluatedKey; items += page.Items.length) {

@@ -5,6 +5,7 @@ export const ZONES = ['UTC', 'Europe/Berlin', 'America/New_York', 'Australia/Lor
 const SKEW_MS = 90 * SECOND
 /** A dead holder's TTL, and a few seconds to find the key free. */
 const HEALTHY_MS = 20 * SECOND
+const WORK_MS = 4 * SECOND
 const JOBS = {
   hourly: { cron: '15 * * * *', catchUpMs: 5 * MINUTE },
   daily: { cron: '30 2 * * *', catchUpMs: HOUR },
@@ -48,7 +49,7 @@ export async function runCalendar({ seed, timeZone, start, days, code = undefine
   const work = (key: string) => async (lease, _run, self) => {
     if (running.get(key)?.held) violations.push(`${key} overlaps itself at ${new Date(fleet.now()).toISOString()}`)
     running.set(key, lease)
-    await self.sleep(random.next() * 4 * SECOND)
+    await self.sleep(random.next() * WORK_MS)
     if (key === 'retried' && hasFaults && random.next() < 0.5) return self.restart(SECOND)
     if (random.next() < 0.1) throw new Error('the job failed')
   }
@@ -140,8 +141,7 @@ export async function runCalendar({ seed, timeZone, start, days, code = undefine
       const own = starts.get(`${key} ${time}`) ?? []
       if (own.length > retries + 1) fail(`started ${own.length} times`)
       if (new Set(own.map(({ attempt }) => attempt)).size < own.length) fail('repeated an attempt')
-      if (own.some(({ at }) => at < time - SKEW_MS || at > time + catchUpMs + SKEW_MS + HEALTHY_MS))
-        fail('started outside its window')
+      if (!startsInTime(own, time, catchUpMs)) fail('started outside its window')
       if (own.length > 1) tally.retried++
       if (own.length > 0) {
         tally[own[0].at > time + SKEW_MS + SECOND ? 'late' : 'punctual']++
@@ -155,6 +155,21 @@ export async function runCalendar({ seed, timeZone, start, days, code = undefine
     }
   }
   return { violations, tally }
+}
+
+/**
+ * The window of a first attempt counts from the planned time, and that of a retry from the failure before it. An
+ * attempt is absent from `starts` if its process died before the work began.
+ */
+function startsInTime(starts, time: number, catchUpMs: number): boolean {
+  let latest = time + catchUpMs + SKEW_MS + HEALTHY_MS
+  for (let attempt = 1; starts.some((each) => each.attempt >= attempt); attempt++) {
+    const at = starts.find((each) => each.attempt === attempt)?.at ?? latest
+    if (at < time - SKEW_MS || at > latest) return false
+    // The failure and the retry are timed by different clocks.
+    latest = at + WORK_MS + catchUpMs + 2 * SKEW_MS + HEALTHY_MS
+  }
+  return true
 }
 
 function groupStarts(starts) {
