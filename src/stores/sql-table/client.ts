@@ -7,8 +7,6 @@ export interface PooledConnection<Reply> {
   /** The same object each time the pool lends this connection. */
   readonly id: object
   readonly query: Query<Reply>
-  /** Whether this is the one connection outside a full pool, for which renewals may be waiting. */
-  readonly isExtra?: boolean
   release(): void
   /** Removes the connection from the pool and closes it without waiting for the server. */
   discard(): void

@@ -79,9 +79,6 @@ export function markWrongServer<E extends Error>(error: E): E {
 
 export const isWrongServer = (error: unknown): boolean => wrongServerErrors.has(error as object)
 
-/** Ends a long acquisition's turn on the extra connection. No lease has been written, and the request is sent again. */
-export class TurnEnded extends Error {}
-
 const readableErrors = new WeakSet<object>()
 
 /** Marks a refusal that concerns only writes: the server has the current leases and records. */

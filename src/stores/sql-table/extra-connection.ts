@@ -115,7 +115,7 @@ export class ExtraConnection<Reply> {
     this.#isBusy = true
     if (isWanted() && !this.#isClosed && this.#clock.now() >= this.#retryAt) {
       const connection = await this.#connect(timeoutMs).catch(() => undefined)
-      if (connection) return onReturn({ ...connection, isExtra: true }, () => this.#admitNext(isRenewal))
+      if (connection) return onReturn(connection, () => this.#admitNext(isRenewal))
       this.#retryAt = this.#clock.now() + RETRY_MS
       this.#end()
     }

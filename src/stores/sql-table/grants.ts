@@ -5,7 +5,7 @@ import { resultWithin } from '../../util/within.js'
 import { keyId } from '../shared/key-id.js'
 import { PoolBatcher, type Submission, type Submit, twoQueues } from './batcher.js'
 import type { Connections } from './connections.js'
-import { claimId, type KeepRequest, type TableBackend, type TableClaim, type TableGrant, TurnEnded } from './dialect.js'
+import { claimId, type KeepRequest, type TableBackend, type TableClaim, type TableGrant } from './dialect.js'
 import { HandoverWrites, type Predecessor } from './handover-writes.js'
 import type { RowLocks } from './row-locks.js'
 
@@ -43,16 +43,9 @@ export class Grants {
     const byKey = { maxSize: MAX_BATCH, isWrite: true, idOf: ({ key }: ClaimRef) => keyId(key) }
     // One connection is for renewals, and one for releases and everything else.
     const byClaim = { ...byKey, idOf: claimId, concurrency: Math.max(connections.size - 2, 1) }
-    const submit: Submit<TableClaim, TableGrant> = twoQueues(
-      connections,
-      { ...byClaim, send: (sql, batch) => sql.acquire(batch) },
-      ({ key }) => connections.heldKeys?.needsLease(key),
+    this.#sendClaim = twoQueues(connections, { ...byClaim, send: (sql, batch) => sql.acquire(batch) }, ({ key }) =>
+      connections.heldKeys?.needsLease(key),
     )
-    this.#sendClaim = (claim, submission) =>
-      submit(claim, submission).catch((error: unknown) => {
-        if (error instanceof TurnEnded) return this.#sendClaim(claim, submission)
-        throw error
-      })
     const ending = { ...byKey, isForHolder: true }
     this.#releases = new PoolBatcher(connections, { ...ending, send: (sql, batch) => sql.release(batch) })
     this.#keeps = new PoolBatcher(connections, { ...ending, send: (sql, batch) => sql.keep(batch) })

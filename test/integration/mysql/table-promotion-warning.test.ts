@@ -191,36 +191,36 @@ test('a call that times out during the scan names it, and a timeout after the sc
   stall.end.resolve()
 })
 
-test('at 60 ms on a full pool, the scan that a job starts with its history lets renewals pass', async (t) => {
-  await fill(400_100)
-  const proxy = await tcpProxy({ port: server.port, latencyMs: 60 })
-  const shared = server.pool({ port: proxy.port, connectionLimit: 2 })
-  const options = { ttlMs: 60_000, callTimeoutMs: 15_000, waitForStore: true, onWarning() {} }
-  const leases = createLeases(mysqlTableStore(shared), options)
-  const borrowed: { release(): void }[] = []
-  t.after(async () => {
-    for (const connection of borrowed) connection.release()
+for (const isFull of [false, true])
+  test(`at 60 ms, a job records its end without the scan, on a pool that is ${isFull ? 'full' : 'idle'}`, async (t) => {
+    const key = `job ${isFull}`
+    const operator = client(FLOOR)
+    await operator.grant('high')
+    const proxy = await tcpProxy({ port: server.port, latencyMs: 60 })
+    const shared = server.pool({ port: proxy.port, connectionLimit: 2 })
+    const leases = createLeases(mysqlTableStore(shared), { ttlMs: 30_000, waitForStore: true, onWarning() {} })
+    const borrowed: { release(): void }[] = []
+    t.after(async () => {
+      for (const connection of borrowed) connection.release()
+      await leases.close()
+      await shared.end()
+      await proxy.close()
+    })
+    const outcome = async () => (await operator.leases.history(key))?.runs[0].outcome
+    const primaryRow = () =>
+      server.sql("SELECT fence, fence_floor, label FROM test.holdfast_leases WHERE name = 'primary'")
+    const before = await primaryRow()
+    await leases.once(key, { slot: 'only', ...WAIT }, async () => {
+      await until('the start is recorded', async () => (await outcome()) === 'running')
+      await until('the history is free', async () => !(await operator.leases.inspect(`${key}#holdfast-history`)))
+      if (isFull) borrowed.push(...(await Promise.all([shared.getConnection(), shared.getConnection()])))
+      await promote()
+    })
     await leases.close()
-    await shared.end()
-    await proxy.close()
+    assert.equal(await outcome(), 'succeeded')
+    assert.deepEqual(await primaryRow(), before)
+    assert.equal(skipsIn(await operator.grant(key)), 1n)
   })
-  const isScanning = async () =>
-    String(await server.sql("SELECT label FROM test.holdfast_leases WHERE name = 'primary'")).split(' ').length > 2
-  const operator = client().leases
-  await using lease = await leases.acquire('held', WAIT)
-  const job = leases.once('job', { slot: 'only', ...WAIT }, async () => {
-    await until('the start is recorded', async () => (await operator.history('job'))?.runs.length === 1)
-    await until('the lease on the history has ended', async () => !(await operator.inspect('job#holdfast-history')))
-    borrowed.push(...(await Promise.all([shared.getConnection(), shared.getConnection()])))
-    await promote()
-  })
-  await until('the scan has begun', isScanning, 30_000)
-  await lease.renew()
-  assert.ok(await isScanning(), 'the renewal waited for the whole scan')
-  await job
-  assert.equal((await operator.history('job')).runs[0].outcome, 'succeeded')
-  assert.ok(lease.held)
-})
 
 test('a handover to a local waiter skips', async () => {
   const witness = client(FLOOR)

@@ -6,6 +6,7 @@
 import { StoreError } from '../../../errors.js'
 import type { Environment } from '../../../runtime/environment.js'
 import type { Adoption, Claim, ClaimRef, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../../store.js'
+import { HISTORY_SUFFIX } from '../../../util/reserved-names.js'
 import { pauseAfterConflict } from '../../shared/conflict-retry.js'
 import type { Mismatch, Usage } from '../../shared/other-clients.js'
 import type { RecordTable } from '../../shared/record-table.js'
@@ -34,6 +35,7 @@ import {
   type Promotions,
   type PromotionWatch,
   recordPrimary,
+  storedPromotions,
   withFloor,
 } from './promotions.js'
 import type { TableServerInspector } from './server-info.js'
@@ -132,6 +134,9 @@ export class MysqlTableDialect implements TableDialect {
     let rows = polled ?? (await this.#readWithRecords([...ids, ...batch.flatMap(turnIdsOf)], batch))
     const primary = rows.get(sql.PRIMARY_ID)
     let promotions = this.#promotionsIn(rows)
+    // No guard sees the token of a lease on a job's records, so a job can record its end without waiting for a scan.
+    const bypassesScan = primary && !promotions && batch.every(({ label }) => label === HISTORY_SUFFIX)
+    if (bypassesScan) promotions = storedPromotions(primary)
     for (const attempt of batch) if (!rows.get(attempt.id)?.holding) attempt.result ??= reservedRefusal(attempt, rows)
     for (let rounds = 0; ; rounds++) {
       // A poll was read before this call began, so no TTL may be counted from it.
@@ -139,7 +144,7 @@ export class MysqlTableDialect implements TableDialect {
       const writers = selectWriters(undecided(), rows)
       if (writers.size === 0) break
       await pauseAfterConflict(this.#environment.clock, rounds)
-      promotions ??= await this.#recordPrimary(primary, batch, this.#connection?.isExtra)
+      promotions ??= await this.#recordPrimary(primary, batch)
       const version = await this.#writeGrants([...writers.values()], rows, promotions)
       if (undecided().length === 0) break
       const seen = rows
@@ -150,17 +155,13 @@ export class MysqlTableDialect implements TableDialect {
       for (const attempt of writers.values()) confirmGrant(attempt, version, seen.get(attempt.id), rows.get(attempt.id))
     }
     for (const { key, result } of batch)
-      if (result?.kind === 'granted')
+      if (result?.kind === 'granted' && !bypassesScan)
         this.#promotionWatch.onGrant(key, result.fence, primary, promotions ?? NO_PROMOTIONS)
   }
 
-  async #recordPrimary(
-    primary: sql.LeaseRow | undefined,
-    claims: readonly Claim[],
-    mustGiveWay = false,
-  ): Promise<Promotions> {
+  async #recordPrimary(primary: sql.LeaseRow | undefined, claims: readonly Claim[]): Promise<Promotions> {
     if (!primary) await this.#executor.write(sql.insertPrimary(this.#newVersion()))
-    return recordPrimary(this.#executor, this.#environment.clock, this.#promotionWatch, claims, mustGiveWay)
+    return recordPrimary(this.#executor, this.#environment.clock, this.#promotionWatch, claims)
   }
 
   #readBack(ids: readonly string[], primary: sql.LeaseRow | undefined): Promise<Map<string, sql.LeaseRow>> {

@@ -11,7 +11,6 @@ import type { Claim, Key } from '../../../store.js'
 import { optionName } from '../../../util/message-style.js'
 import { StoreWarnings } from '../../../util/warnings.js'
 import { pauseAfterConflict } from '../../shared/conflict-retry.js'
-import { TurnEnded } from '../../sql-table/dialect.js'
 import { MAX_PROMOTIONS, MAX_SKIPS, PROMOTION_US, SKIPPED_TOKENS } from '../../sql-table/promotions.js'
 import type { TableExecutor } from './executor.js'
 import * as sql from './statements.js'
@@ -67,6 +66,12 @@ export function knownPromotions(row: sql.LeaseRow | undefined): Promotions | und
   return skip.count === row.fence && !scan ? skip : undefined
 }
 
+/** Returns what the row says, even if it does not yet include the latest promotion. */
+export const storedPromotions = (row: sql.LeaseRow): Promotions => ({
+  count: row.fence,
+  floor: parseLabel(row).skip.floor,
+})
+
 export const withFloor = <T extends Claim>(claim: T, { floor }: Promotions): T =>
   floor > claim.fenceFloor ? { ...claim, fenceFloor: floor } : claim
 
@@ -74,15 +79,12 @@ export const withFloor = <T extends Claim>(claim: T, { floor }: Promotions): T =
  * Records this server as the primary. Unlike an ordinary read, which a proxy may have sent to a replica, these
  * statements reach the primary. They contain its ID as a literal, so that a replica which executes them again stores
  * the same one. The skip also passes the floors of `claims`, in case the replica has missed every grant with them.
- *
- * @throws TurnEnded if `mustGiveWay` is set, and one step has not finished the scan.
  */
 export async function recordPrimary(
   executor: TableExecutor,
   clock: Clock,
   watch: PromotionWatch,
   claims: readonly Claim[],
-  mustGiveWay: boolean,
 ): Promise<Promotions> {
   for (let attempts = 0, isLate = false, previousLabel = ''; ; attempts++) {
     await pauseAfterConflict(clock, attempts)
@@ -101,22 +103,18 @@ export async function recordPrimary(
       return NO_PROMOTIONS
     }
     // Another client may be first. Only the stored floor counts, because the next promotion continues from it.
-    const isFinished = await advanceSkip(executor, watch, row, { count, serverId: row.serverId }, claims)
-    if (!isFinished && mustGiveWay) throw new TurnEnded()
+    await advanceSkip(executor, watch, row, { count, serverId: row.serverId }, claims)
   }
 }
 
-/**
- * Scans the next part of the table, and returns whether that was the last. If so, it stores the promotion and its
- * floor, and otherwise the position.
- */
+/** Scans the next part of the table. Stores the promotion and its floor if that was the last, or else the position. */
 async function advanceSkip(
   executor: TableExecutor,
   watch: PromotionWatch,
   row: sql.LeaseRow,
   { count, serverId }: { readonly count: bigint; readonly serverId: bigint },
   claims: readonly Claim[],
-): Promise<boolean> {
+): Promise<unknown> {
   const { skip, scan } = parseLabel(row)
   const promotion = `${count} ${serverId}`
   let { highest, after }: Scan = scan?.promotion === promotion ? scan : { highest: skip.floor, after: '' }
@@ -130,16 +128,14 @@ async function advanceSkip(
   } while (after && ++pages < PAGES_PER_STEP)
   if (after) {
     const label = `${skip.count} ${skip.floor} ${promotion} ${highest} ${after}`
-    await executor.write(sql.updatePrimary(row, row.fence, row.fenceFloor, label))
-    return false
+    return executor.write(sql.updatePrimary(row, row.fence, row.fenceFloor, label))
   }
   // This is read last, so that it covers the rows that were pruned during the scan.
   const [[pruned = 0] = []] = await executor.select(sql.READ_PRUNED_FENCE)
   // Each promotion since the latest skip adds its share, in case a former primary's own skip was not replicated.
   const skips = min(max(count - skip.count, 1n), MAX_SKIPS)
   const floor = max(highest, BigInt(pruned)) + skips * SKIPPED_TOKENS
-  await executor.write(sql.updatePrimary(row, count, serverId, `${count} ${floor}`))
-  return true
+  return executor.write(sql.updatePrimary(row, count, serverId, `${count} ${floor}`))
 }
 
 /**
@@ -167,7 +163,7 @@ export class PromotionWatch {
     if (this.#clock.now() >= this.#scannedAt + SCAN_EXPLAINS_MS) return undefined
     return (
       'a replica was promoted, so the store must read its whole lease table once before it grants a lease. ' +
-      'It saves its progress, so try again'
+      `It saves its progress, so try again, or set ${optionName('waitForStore')}`
     )
   }
 
