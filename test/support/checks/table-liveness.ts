@@ -226,6 +226,25 @@ export function livenessTests(database: TableDatabase): void {
     lockedRowTests(database)
   })
 
+  test('at 60 ms, a key that a nearby process takes again and again makes no call time out', async (t) => {
+    const { open } = tableClients(t, database)
+    const [near, far] = [await open(), await open({ roundTripMs: 60, ttlMs: 30_000, callTimeoutMs: 5_000 })]
+    let isBusy = true
+    const rival = (async () => {
+      for (; isBusy; await sleep(20)) await near.leases.tryRun('busy', () => {})
+    })()
+    try {
+      const errors = await steadily(10, 3, (i) =>
+        Promise.all([far.leases.tryRun('busy', () => {}), far.leases.run(`free ${i}`, { waitMs: 0 }, () => {})]),
+      )
+      assert.deepEqual(errors, [])
+      assert.equal(await far.leases.run('busy', WAIT, () => 'ran'), 'ran')
+    } finally {
+      isBusy = false
+      await rival
+    }
+  })
+
   test('at 200 ms, an overload costs no lease and leaves the pool to the application', async (t) => {
     const { leases, query } = await tableClients(t, database).open({ roundTripMs: 200, isShared: true })
     const lease = await leases.acquire('leader', WAIT)

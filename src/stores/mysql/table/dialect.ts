@@ -46,6 +46,9 @@ const DELETE_BATCH = 500
 /** A larger poll does not read ahead for a grant, which would double its size. */
 const MAX_READ_AHEAD = 16
 
+/** Rows by ID. */
+type Rows = ReadonlyMap<string, sql.LeaseRow>
+
 interface Attempt extends sql.Identified<TableClaim> {
   /** The first row that this call read. */
   first?: sql.LeaseRow | undefined
@@ -137,7 +140,7 @@ export class MysqlTableDialect implements TableDialect {
     // No guard sees the token of a lease on a job's records, so a job can record its end without waiting for a scan.
     const bypassesScan = primary && !promotions && batch.every(({ label }) => label === HISTORY_SUFFIX)
     if (bypassesScan) promotions = storedPromotions(primary)
-    for (const attempt of batch) if (!rows.get(attempt.id)?.holding) attempt.result ??= reservedRefusal(attempt, rows)
+    refuseReserved(batch, rows)
     for (let rounds = 0; ; rounds++) {
       // A poll was read before this call began, so no TTL may be counted from it.
       if (rows !== polled) for (const attempt of batch) attempt.first ??= rows.get(attempt.id)
@@ -153,6 +156,8 @@ export class MysqlTableDialect implements TableDialect {
       if ([...rows.values()].some(({ serverId }) => serverId !== undefined && serverId !== primary?.serverId))
         promotions = { ...(await this.#recordPrimary(primary, batch)), isLate: true }
       for (const attempt of writers.values()) confirmGrant(attempt, version, seen.get(attempt.id), rows.get(attempt.id))
+      // The first read may be a poll from before this call, or come from a replica.
+      if (rounds > 0) refuseOvertaken(undecided(), seen, rows)
     }
     for (const { key, result } of batch)
       if (result?.kind === 'granted' && !bypassesScan)
@@ -182,7 +187,7 @@ export class MysqlTableDialect implements TableDialect {
     return this.#rowsById(this.#inspector.hasOneWriter ? sql.readWithServerId([...ids, sql.PRIMARY_ID]) : sql.read(ids))
   }
 
-  #promotionsIn(rows: ReadonlyMap<string, sql.LeaseRow>): Promotions | undefined {
+  #promotionsIn(rows: Rows): Promotions | undefined {
     return this.#inspector.hasOneWriter ? knownPromotions(rows.get(sql.PRIMARY_ID)) : NO_PROMOTIONS
   }
 
@@ -215,11 +220,7 @@ export class MysqlTableDialect implements TableDialect {
   }
 
   /** Grants free keys, and renews the leases of repeated requests. Returns the version of the rows that changed. */
-  async #writeGrants(
-    attempts: readonly Attempt[],
-    rows: ReadonlyMap<string, sql.LeaseRow>,
-    promotions: Promotions,
-  ): Promise<string> {
+  async #writeGrants(attempts: readonly Attempt[], rows: Rows, promotions: Promotions): Promise<string> {
     const inserted = { version: this.#newVersion(), fence: 0n, fenceFloor: 0n, holding: null }
     for (const attempt of attempts) attempt.record = rows.get(attempt.id)?.record
     const missing = attempts.filter(({ id }) => !rows.has(id))
@@ -434,7 +435,7 @@ export class MysqlTableDialect implements TableDialect {
 const turnIdsOf = ({ key, yieldsExceptTo }: TableClaim): string[] =>
   yieldsExceptTo ? [sql.idOf(reservationKey(key))] : []
 
-function reservedRefusal(claim: TableClaim, rows: ReadonlyMap<string, sql.LeaseRow>): TableGrant | undefined {
+function reservedRefusal(claim: TableClaim, rows: Rows): TableGrant | undefined {
   const [turn] = turnIdsOf(claim).map((id) => rows.get(id)?.holding)
   return turn && turn.label !== claim.yieldsExceptTo ? { kind: 'held', retryAfterMs: turn.remainingMs } : undefined
 }
@@ -444,6 +445,21 @@ function refusalOf({ owner }: Claim, row: sql.LeaseRow | undefined): TableGrant 
   const { state, label, remainingMs } = row.holding
   if (state === 'held' && row.owner === sql.ownerHash(owner)) return undefined
   return { kind: 'held', retryAfterMs: remainingMs, ...(label ? { holder: label } : {}) }
+}
+
+function refuseReserved(attempts: readonly Attempt[], rows: Rows): void {
+  for (const attempt of attempts) if (!rows.get(attempt.id)?.holding) attempt.result ??= reservedRefusal(attempt, rows)
+}
+
+/**
+ * Refuses the keys that were granted and freed again after `seen` was read. A nearby process can do that between any
+ * two statements of a distant one, whose retries would then delay every other key in its batch.
+ */
+function refuseOvertaken(attempts: readonly Attempt[], seen: Rows, rows: Rows): void {
+  for (const attempt of attempts) {
+    const row = rows.get(attempt.id)
+    if (row && !row.holding && row.fence > (seen.get(row.id)?.fence ?? 0n)) attempt.result = { kind: 'held' }
+  }
 }
 
 /** Decides an attempt that wrote `version`, if the `row` that was read back shows its grant or renewal. */
@@ -475,7 +491,7 @@ function lossReason(held: HeldRef, row: sql.LeaseRow | undefined): LossReason | 
  * Refuses the attempts that `rows` rule out, and returns those that write, by row ID. Of several requests for one key,
  * only the first writes. The next round refuses the others.
  */
-function selectWriters(attempts: readonly Attempt[], rows: ReadonlyMap<string, sql.LeaseRow>): Map<string, Attempt> {
+function selectWriters(attempts: readonly Attempt[], rows: Rows): Map<string, Attempt> {
   const writers = new Map<string, Attempt>()
   for (const attempt of attempts) {
     attempt.result = refusalOf(attempt, rows.get(attempt.id))
