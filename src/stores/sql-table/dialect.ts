@@ -108,6 +108,8 @@ export interface TableBackend<Reply = unknown> {
   isLockWait(error: unknown): boolean
   /** Returns such an error if the backend already knows that a lock is in the way of the key. */
   knownLock?(key: Key): Error | undefined
+  /** Whether the claim must not wait behind ordinary ones, or share their batch. */
+  needsOwnQueue?(claim: Claim): boolean
   /** Names the backend's own work, if that is what calls are waiting for. */
   explainTimeout?(): string | undefined
   /** Subscribes to the warnings of the backend's own checks. The store reports each code once. */

@@ -43,8 +43,10 @@ export class Grants {
     const byKey = { maxSize: MAX_BATCH, isWrite: true, idOf: ({ key }: ClaimRef) => keyId(key) }
     // One connection is for renewals, and one for releases and everything else.
     const byClaim = { ...byKey, idOf: claimId, concurrency: Math.max(connections.size - 2, 1) }
-    this.#sendClaim = twoQueues(connections, { ...byClaim, send: (sql, batch) => sql.acquire(batch) }, ({ key }) =>
-      connections.heldKeys?.needsLease(key),
+    this.#sendClaim = twoQueues(
+      connections,
+      { ...byClaim, send: (sql, batch) => sql.acquire(batch) },
+      (claim) => connections.heldKeys?.needsLease(claim.key) ?? backend.needsOwnQueue?.(claim),
     )
     const ending = { ...byKey, isForHolder: true }
     this.#releases = new PoolBatcher(connections, { ...ending, send: (sql, batch) => sql.release(batch) })

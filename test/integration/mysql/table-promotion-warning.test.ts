@@ -3,12 +3,14 @@ import assert from 'node:assert/strict'
 import { EventEmitter, once } from 'node:events'
 import { after, afterEach, beforeEach, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { connect } from '../../../src/connect/index.js'
 import { createLeases } from '../../../src/index.js'
 import { systemEnvironment } from '../../../src/runtime/environment.js'
 import { mysqlTableStore } from '../../../src/stores/mysql.js'
 import { deferred } from '../../../src/util/async.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { mysqlDatabase, tableClients } from '../../support/checks/table-liveness.js'
+import { relay } from '../../support/network/relay.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { until } from '../../support/waiting/until.js'
 
@@ -191,6 +193,13 @@ test('a call that times out during the scan names it, and a timeout after the sc
   stall.end.resolve()
 })
 
+const outcomeOf = async ({ leases }, key: string) => (await leases.history(key))?.runs[0].outcome
+
+async function startIsRecorded(operator, key: string) {
+  await until('the start is recorded', async () => (await outcomeOf(operator, key)) === 'running')
+  await until('the history is free', async () => !(await operator.leases.inspect(`${key}#holdfast-history`)))
+}
+
 for (const isFull of [false, true])
   test(`at 60 ms, a job records its end without the scan, on a pool that is ${isFull ? 'full' : 'idle'}`, async (t) => {
     const key = `job ${isFull}`
@@ -206,21 +215,83 @@ for (const isFull of [false, true])
       await shared.end()
       await proxy.close()
     })
-    const outcome = async () => (await operator.leases.history(key))?.runs[0].outcome
     const primaryRow = () =>
       server.sql("SELECT fence, fence_floor, label FROM test.holdfast_leases WHERE name = 'primary'")
     const before = await primaryRow()
     await leases.once(key, { slot: 'only', ...WAIT }, async () => {
-      await until('the start is recorded', async () => (await outcome()) === 'running')
-      await until('the history is free', async () => !(await operator.leases.inspect(`${key}#holdfast-history`)))
+      await startIsRecorded(operator, key)
       if (isFull) borrowed.push(...(await Promise.all([shared.getConnection(), shared.getConnection()])))
       await promote()
     })
     await leases.close()
-    assert.equal(await outcome(), 'succeeded')
+    assert.equal(await outcomeOf(operator, key), 'succeeded')
     assert.deepEqual(await primaryRow(), before)
     assert.equal(skipsIn(await operator.grant(key)), 1n)
   })
+
+/** Connects at 60 ms, through a relay that waits for `intercept` before it forwards each statement. */
+async function intercepted(t, intercept: (text: string) => unknown) {
+  const inner = await relay(
+    server.port,
+    (chunk, client) => client.write(chunk),
+    (chunk, upstream) => void Promise.resolve(intercept(String(chunk))).then(() => upstream.write(chunk)),
+  )
+  const proxy = await tcpProxy({ port: inner.port, latencyMs: 60 })
+  const options = { ttlMs: 60_000, callTimeoutMs: 15_000, waitForStore: true, onWarning() {} }
+  const leases = await connect(mysqlDatabase(server).url(proxy.port), options)
+  t.after(() => leases.close().finally(() => proxy.close().finally(inner.close)))
+  return leases
+}
+
+const isScan = (text: string) => text.includes(') scanned')
+
+test('at 60 ms, a job records its end while other calls wait for the scan', async (t) => {
+  const [operator, scan, others] = [client(), deferred(), []]
+  t.after(() => scan.resolve())
+  await operator.grant('low')
+  let scans = 0
+  const leases = await intercepted(t, (text) => isScan(text) && ++scans && scan.promise)
+  const job = leases.once(t.name, { slot: 'only', ...WAIT }, async () => {
+    await startIsRecorded(operator, t.name)
+    await promote()
+    for (const count of [1, 2]) {
+      others.push(leases.run(`other ${count}`, WAIT, () => {}))
+      await until('the call is scanning', async () => scans === count)
+    }
+  })
+  await until('the end is recorded', async () => (await outcomeOf(operator, t.name)) === 'succeeded')
+  assert.equal(scans, 2)
+  scan.resolve()
+  await Promise.all([job, ...others])
+})
+
+test("a promotion during the grant of a job's record starts no scan", async (t) => {
+  const operator = client()
+  await operator.grant('low')
+  let [isDue, scans] = [false, 0]
+  const leases = await intercepted(t, async (text) => {
+    if (isScan(text)) scans++
+    if (!isDue || !text.includes('fence = GREATEST(fence + 1')) return
+    isDue = false
+    await promote()
+    // The changed version makes the store read the row again, which reveals the promotion.
+    await pool.query("UPDATE holdfast_leases SET version = UNHEX(MD5(version)) WHERE name LIKE '%#holdfast-history'")
+  })
+  await leases.once(t.name, { slot: 'only', ...WAIT }, async () => {
+    await startIsRecorded(operator, t.name)
+    isDue = true
+  })
+  await leases.close()
+  assert.deepEqual([await outcomeOf(operator, t.name), isDue, scans], ['succeeded', false, 0])
+})
+
+test("an application's lease skips even if it has the label of a job's records", async () => {
+  const witness = client(FLOOR)
+  await witness.grant('high')
+  await promote()
+  const fence = await witness.leases.run('high', { ...WAIT, label: '#holdfast-history' }, (lease) => lease.fence)
+  assert.equal(skipsIn(fence), 1n)
+})
 
 test('a handover to a local waiter skips', async () => {
   const witness = client(FLOOR)

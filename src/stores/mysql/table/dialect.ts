@@ -6,7 +6,6 @@
 import { StoreError } from '../../../errors.js'
 import type { Environment } from '../../../runtime/environment.js'
 import type { Adoption, Claim, ClaimRef, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../../store.js'
-import { HISTORY_SUFFIX } from '../../../util/reserved-names.js'
 import { pauseAfterConflict } from '../../shared/conflict-retry.js'
 import type { Mismatch, Usage } from '../../shared/other-clients.js'
 import type { RecordTable } from '../../shared/record-table.js'
@@ -30,6 +29,7 @@ import type { LastPoll } from './last-poll.js'
 import type { Statement } from './lock-waits.js'
 import type { LockedGaps } from './locked-gaps.js'
 import {
+  bypassesScan,
   knownPromotions,
   NO_PROMOTIONS,
   type Promotions,
@@ -137,9 +137,8 @@ export class MysqlTableDialect implements TableDialect {
     let rows = polled ?? (await this.#readWithRecords([...ids, ...batch.flatMap(turnIdsOf)], batch))
     const primary = rows.get(sql.PRIMARY_ID)
     let promotions = this.#promotionsIn(rows)
-    // No guard sees the token of a lease on a job's records, so a job can record its end without waiting for a scan.
-    const bypassesScan = primary && !promotions && batch.every(({ label }) => label === HISTORY_SUFFIX)
-    if (bypassesScan) promotions = storedPromotions(primary)
+    const isBypassing = primary && batch.every(bypassesScan)
+    if (isBypassing) promotions ??= storedPromotions(primary)
     refuseReserved(batch, rows)
     for (let rounds = 0; ; rounds++) {
       // A poll was read before this call began, so no TTL may be counted from it.
@@ -153,14 +152,16 @@ export class MysqlTableDialect implements TableDialect {
       const seen = rows
       rows = await this.#readBack([...writers.keys()], primary)
       // This read reaches the primary, so it also reveals a promotion that a replica without `read_only` has hidden.
-      if ([...rows.values()].some(({ serverId }) => serverId !== undefined && serverId !== primary?.serverId))
-        promotions = { ...(await this.#recordPrimary(primary, batch)), isLate: true }
+      const isPromoted = [...rows.values()].some(
+        ({ serverId }) => serverId !== undefined && serverId !== primary?.serverId,
+      )
+      if (isPromoted && !isBypassing) promotions = { ...(await this.#recordPrimary(primary, batch)), isLate: true }
       for (const attempt of writers.values()) confirmGrant(attempt, version, seen.get(attempt.id), rows.get(attempt.id))
       // The first read may be a poll from before this call, or come from a replica.
       if (rounds > 0) refuseOvertaken(undecided(), seen, rows)
     }
     for (const { key, result } of batch)
-      if (result?.kind === 'granted' && !bypassesScan)
+      if (result?.kind === 'granted' && !isBypassing)
         this.#promotionWatch.onGrant(key, result.fence, primary, promotions ?? NO_PROMOTIONS)
   }
 
