@@ -141,7 +141,10 @@ const HANDLING_MS = 10
 
 type Distance = Pick<LeaseContext, 'kind' | 'latencyMs' | 'maxConnections'>
 
-/** The round trips that the TTL guide asks a call timeout to cover. A shorter one promises no progress. */
+/**
+ * The round trips that the TTL guide asks a call timeout to cover. A shorter one promises no progress. For the MySQL
+ * table's default pool, this is stricter than the guide.
+ */
 function roundTripsOf({ kind, maxConnections = Infinity }: Distance): number {
   if (kind.endsWith('-table') && maxConnections <= 2) return 24
   return /postgres|mysql/.test(kind) ? 12 : 8
