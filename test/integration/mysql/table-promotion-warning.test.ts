@@ -293,6 +293,16 @@ test("an application's lease skips even if it has the label of a job's records",
   assert.equal(skipsIn(fence), 1n)
 })
 
+test("a semaphore's permit skips even if it has the label of a job's records", async () => {
+  const witness = client(FLOOR)
+  const semaphore = witness.leases.semaphore('high', { limit: 2 })
+  const first = await witness.leases.acquire('high', WAIT)
+  await promote()
+  const permit = await semaphore.acquire({ ...WAIT, label: '#holdfast-history' })
+  await Promise.all([first.release(), permit.release()])
+  assert.equal(skipsIn(permit.fence), 1n)
+})
+
 test('a handover to a local waiter skips', async () => {
   const witness = client(FLOOR)
   const lease = await witness.leases.acquire('high', WAIT)

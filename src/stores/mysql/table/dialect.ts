@@ -157,7 +157,7 @@ export class MysqlTableDialect implements TableDialect {
       )
       if (isPromoted && !isBypassing) promotions = { ...(await this.#recordPrimary(primary, batch)), isLate: true }
       for (const attempt of writers.values()) confirmGrant(attempt, version, seen.get(attempt.id), rows.get(attempt.id))
-      // The first read may be a poll from before this call, or come from a replica.
+      // In the first round, `seen` may predate this call or come from a replica, so a higher token proves nothing.
       if (rounds > 0) refuseOvertaken(undecided(), seen, rows)
     }
     for (const { key, result } of batch)

@@ -9,7 +9,7 @@
 import type { Clock } from '../../../runtime/environment.js'
 import type { Claim, Key } from '../../../store.js'
 import { optionName } from '../../../util/message-style.js'
-import { HISTORY_SUFFIX } from '../../../util/reserved-names.js'
+import { HISTORY_SUFFIX, JOB_RECORD_KEY } from '../../../util/reserved-names.js'
 import { StoreWarnings } from '../../../util/warnings.js'
 import { pauseAfterConflict } from '../../shared/conflict-retry.js'
 import { MAX_PROMOTIONS, MAX_SKIPS, PROMOTION_US, SKIPPED_TOKENS } from '../../sql-table/promotions.js'
@@ -69,7 +69,7 @@ export function knownPromotions(row: sql.LeaseRow | undefined): Promotions | und
 
 /** No guard sees the token of a lease on a job's records, so a job can record its end without waiting for a scan. */
 export const bypassesScan = ({ key, label }: Claim): boolean =>
-  label === HISTORY_SUFFIX && key.name.includes('#holdfast-')
+  label === HISTORY_SUFFIX && JOB_RECORD_KEY.test(key.name)
 
 /** Returns what the row says, even if it does not yet include the latest promotion. */
 export const storedPromotions = (row: sql.LeaseRow): Promotions => ({
