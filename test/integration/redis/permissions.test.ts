@@ -11,6 +11,7 @@ import { SHORT_TTL, untilQueued } from '../../support/redis/fixture.js'
 import { redisServer } from '../../support/servers/redis.js'
 import { MINIMUM_ACL } from '../../support/servers/redis-acl.js'
 import { type ClientLibrary, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
+import { until } from '../../support/waiting/until.js'
 
 const [DRIVER = assert.fail('no client library')] = NEWEST_CLIENTS
 const TTL_MS = 30_000
@@ -234,9 +235,8 @@ describe('missing ACL permissions', async () => {
       await assert.rejects(leases.acquire('other', { waitMs: 0 }), (error) => error instanceof StoreUnavailableError)
       assert.ok(lease.held)
       await server.send('ACL', 'SETUSER', user.username, 'on', '+pexpire')
-      // Wait until the cached connection failure expires.
-      await new Promise((resolve) => setTimeout(resolve, 50))
-      await lease.renew()
+      // The store briefly repeats the error of a failed connection attempt.
+      await until('the lease is renewed', () => lease.renew().then(() => true))
       assert.ok(lease.held)
       assert.equal(await lease.release(), 'released')
     } finally {

@@ -129,11 +129,13 @@ async function checkRecovery(condition: Condition, library = DRIVER): Promise<vo
     const lease = await fixture.leases.acquire('held')
     await condition.begin({ server, connection })
     const begunAt = now()
+    while (log.count(atRisk ? 'at-risk' : 'renewed', begunAt) === 0 && now() < begunAt + TTL_MS) await sleep(10)
+    if (atRisk) await until(`a renewal fails with ${atRisk}`, async () => atRisk.test(log.lastRisk(begunAt)))
+    // This call comes after the renewal, because the store briefly repeats the error of a failed connection attempt.
+    // Any earlier, it could report an attempt that the heartbeat made while the server was down.
     const error = await captureError(fixture.leases)
     assert.ok(error instanceof StoreUnavailableError, `${error}`)
     assert.match(error.message, acquireError)
-    while (log.count(atRisk ? 'at-risk' : 'renewed', begunAt) === 0 && now() < begunAt + TTL_MS) await sleep(10)
-    if (atRisk) await until(`a renewal fails with ${atRisk}`, async () => atRisk.test(log.lastRisk(begunAt)))
     assert.ok(lease.held, `${description}: the lease must still be held`)
 
     await condition.end({ server, connection })
