@@ -121,6 +121,7 @@ export function describeDisconnect(error: unknown, hasReplied: boolean): string 
   return (
     `connection closed before the first reply (${message}). ` +
     'A proxy that accepts only some commands, such as twemproxy, does this; connect to Redis directly. ' +
+    'Other proxies and forwarded ports do it while the server is down. ' +
     'Otherwise check the port, the TLS settings, any client certificate, and the maxclients limit of the server'
   )
 }
