@@ -240,8 +240,7 @@ describe('missing ACL permissions', async () => {
       assert.ok(lease.held)
       assert.equal(await lease.release(), 'released')
     } finally {
-      await leases.close()
-      DRIVER.close(client)
+      await leases.close().finally(() => DRIVER.close(client))
     }
   })
 })
