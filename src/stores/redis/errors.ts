@@ -120,8 +120,8 @@ export function describeDisconnect(error: unknown, hasReplied: boolean): string 
   if (hasReplied || !/^(?:read|write) E|closed/.test(message)) return message
   return (
     `connection closed before the first reply (${message}). ` +
-    'A proxy that accepts only some commands, such as twemproxy, does this; connect to Redis directly. ' +
-    'Other proxies and forwarded ports do it while the server is down. ' +
+    'If you connect through a proxy or a forwarded port, check that Redis is running behind it. ' +
+    'If the proxy accepts only some commands, as twemproxy does, connect to Redis directly. ' +
     'Otherwise check the port, the TLS settings, any client certificate, and the maxclients limit of the server'
   )
 }
