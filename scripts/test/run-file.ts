@@ -80,7 +80,8 @@ export async function runFile(file: string, options: RunOptions = {}): Promise<F
   const selection = options.name === undefined ? {} : { testNamePatterns: patternsOf(options.name) }
   for await (const { type, data } of run({ files: [resolve(file)], timeout: TIMEOUT_MS, ...selection })) {
     if (type === 'test:stdout' || type === 'test:stderr') output += data.message
-    if (type === 'test:diagnostic' && data.file !== undefined) {
+    // An error that occurs after its test has ended is reported only as a diagnostic, which names no file.
+    if (type === 'test:diagnostic' && (data.file !== undefined || data.message.startsWith('Error: '))) {
       result.log.push(data.message)
       output += `${data.message}\n`
     }

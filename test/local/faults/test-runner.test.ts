@@ -36,6 +36,15 @@ test('a failure names its parents, also among concurrent suites', async (t) => {
   ])
 })
 
+test('a file that fails after its last test has ended shows the error', async (t) => {
+  const { passed, failures } = await runSource(
+    t,
+    `test('leaves a call running', () => void new Promise((_, fail) => setTimeout(fail, 50, new Error('too late'))))`,
+  )
+  assert.deepEqual([passed, failures.length], [1, 1])
+  assert.match(failures[0], /exited with 1.*"leaves a call running".*Error: too late/s)
+})
+
 test('a stall freezes the process, which then continues', { skip: process.platform === 'win32' }, async (t) => {
   const { passed, failures } = await runSource(
     t,
