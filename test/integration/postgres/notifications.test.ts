@@ -1,5 +1,6 @@
 /** Any session can send a notification to a store's channel. */
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { test } from 'node:test'
 import { lockOf } from '../../../src/stores/postgres/keys.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
@@ -27,10 +28,12 @@ test('a malformed reply counts as no reply', async (t) => {
   await peer.query(`listen holdfast_${rows[0].pid}`)
   const leases = fixture.leases(t)
   for (const answers of [7, [null], [{ namespace: 'default', key: 'foreign', fence: 'x' }]]) {
-    peer.once('notification', ({ payload = '' }) => {
+    const replied = once(peer, 'notification', { signal: AbortSignal.timeout(30_000) }).then(([{ payload }]) => {
       const { number, replyTo } = JSON.parse(payload)
-      void peer.query(`notify holdfast_${replyTo}, '${JSON.stringify({ number, answers, isLast: true })}'`)
+      return peer.query(`notify holdfast_${replyTo}, '${JSON.stringify({ number, answers, isLast: true })}'`)
     })
-    assert.equal((await leases.inspect('foreign'))?.label, 'peer')
+    // The store can receive the reply before the peer's statement ends, and `peer.end()` would interrupt that.
+    const [status] = await Promise.all([leases.inspect('foreign'), replied])
+    assert.equal(status?.label, 'peer')
   }
 })
