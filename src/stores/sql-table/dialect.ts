@@ -45,6 +45,9 @@ export type TableGrant =
   | { readonly kind: 'granted'; readonly fence: bigint; readonly records?: GrantRecords }
   | { readonly kind: 'held'; readonly holder?: string; readonly retryAfterMs?: number }
 
+/** The request must be sent again when `prepareGrants` has finished. */
+export type Postponed = { readonly kind: 'postponed' }
+
 export interface TableClaim extends Claim {
   /** If present, a free key counts as held while a store with another ID has reserved the next turn. */
   readonly yieldsExceptTo?: string
@@ -108,8 +111,6 @@ export interface TableBackend<Reply = unknown> {
   isLockWait(error: unknown): boolean
   /** Returns such an error if the backend already knows that a lock is in the way of the key. */
   knownLock?(key: Key): Error | undefined
-  /** Whether the claim must not wait behind ordinary ones, or share their batch. */
-  needsOwnQueue?(claim: Claim): boolean
   /** Names the backend's own work, if that is what calls are waiting for. */
   explainTimeout?(): string | undefined
   /** Subscribes to the warnings of the backend's own checks. The store reports each code once. */
@@ -130,7 +131,9 @@ export interface TableDialect {
   /** Describes the risks of a failover, if `inspectServer` cannot without another statement. */
   checkFailover?(): Promise<readonly Finding[]>
   /** As `Store.acquire`. Several owners may request one key. Writes and locks nothing for a key that another holds. */
-  acquire(batch: readonly TableClaim[]): Promise<TableGrant[]>
+  acquire(batch: readonly TableClaim[]): Promise<(TableGrant | Postponed)[]>
+  /** Does the next step of the work that a postponed request needs, and returns whether that work is finished. */
+  prepareGrants?(fenceFloor: bigint): Promise<boolean>
   /**
    * Ends the lease of `ref`, and grants its key to `claim` in the same write unless another store has reserved it.
    * Returns `null` if it has done neither. The same is true after a lock wait.

@@ -5,8 +5,16 @@ import { resultWithin } from '../../util/within.js'
 import { keyId } from '../shared/key-id.js'
 import { PoolBatcher, type Submission, type Submit, twoQueues } from './batcher.js'
 import type { Connections } from './connections.js'
-import { claimId, type KeepRequest, type TableBackend, type TableClaim, type TableGrant } from './dialect.js'
+import {
+  claimId,
+  type KeepRequest,
+  type Postponed,
+  type TableBackend,
+  type TableClaim,
+  type TableGrant,
+} from './dialect.js'
 import { HandoverWrites, type Predecessor } from './handover-writes.js'
+import { Preparation } from './preparation.js'
 import type { RowLocks } from './row-locks.js'
 
 /** How long a release waits for an acquire statement that it has overtaken. */
@@ -29,7 +37,8 @@ export class Grants {
   readonly #location: string
   readonly #connections: Connections
   readonly #rowLocks: RowLocks
-  readonly #sendClaim: Submit<TableClaim, TableGrant>
+  readonly #submitClaim: Submit<TableClaim, TableGrant | Postponed>
+  readonly #preparation: Preparation
   readonly #releases: PoolBatcher<ClaimRef, boolean>
   readonly #keeps: PoolBatcher<KeepRequest, boolean>
   readonly #handoverWrites: HandoverWrites
@@ -43,10 +52,9 @@ export class Grants {
     const byKey = { maxSize: MAX_BATCH, isWrite: true, idOf: ({ key }: ClaimRef) => keyId(key) }
     // One connection is for renewals, and one for releases and everything else.
     const byClaim = { ...byKey, idOf: claimId, concurrency: Math.max(connections.size - 2, 1) }
-    this.#sendClaim = twoQueues(
-      connections,
-      { ...byClaim, send: (sql, batch) => sql.acquire(batch) },
-      (claim) => connections.heldKeys?.needsLease(claim.key) ?? backend.needsOwnQueue?.(claim),
+    this.#preparation = new Preparation(connections)
+    this.#submitClaim = twoQueues(connections, { ...byClaim, send: (sql, batch) => sql.acquire(batch) }, (claim) =>
+      connections.heldKeys?.needsLease(claim.key),
     )
     const ending = { ...byKey, isForHolder: true }
     this.#releases = new PoolBatcher(connections, { ...ending, send: (sql, batch) => sql.release(batch) })
@@ -97,6 +105,14 @@ export class Grants {
       requests.delete(request)
       if (requests.size === 0) this.#inFlight.delete(id)
       resolve()
+    }
+  }
+
+  async #sendClaim(claim: TableClaim, submission: Submission): Promise<TableGrant> {
+    for (;;) {
+      const result = await this.#submitClaim(claim, submission)
+      if (result.kind !== 'postponed') return result
+      await this.#preparation.finish(claim, submission)
     }
   }
 

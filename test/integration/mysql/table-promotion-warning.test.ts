@@ -193,6 +193,32 @@ test('a call that times out during the scan names it, and a timeout after the sc
   stall.end.resolve()
 })
 
+const isScan = (text: string) => text.includes(') scanned')
+
+test('the scan continues after its caller has given up', async () => {
+  await fill(100_100)
+  await promote()
+  const caller = new AbortController()
+  function query(text, values) {
+    if (isScan(text)) caller.abort()
+    return pool.query(text, values)
+  }
+  await assert.rejects(client(undefined, { query }).leases.acquire('low', { ...WAIT, signal: caller.signal }))
+  const count = () => server.sql("SELECT fence FROM test.holdfast_leases WHERE name = 'primary'")
+  await until('the promotion is recorded', async () => Number(await count()) === 1)
+})
+
+test('a page of the scan that is never answered does not block later calls', async () => {
+  await client(FLOOR).grant('high')
+  await promote()
+  let pages = 0
+  const query = (text, values) => (isScan(text) && ++pages === 1 ? new Promise(() => {}) : pool.query(text, values))
+  const options = { ttlMs: 30_000, callTimeoutMs: 1_000, waitForStore: true, onWarning() {} }
+  const leases = createLeases(mysqlTableStore({ query }), options)
+  opened.push(leases)
+  assert.equal(skipsIn(await leases.run('low', WAIT, ({ fence }) => fence)), 1n)
+})
+
 const outcomeOf = async ({ leases }, key: string) => (await leases.history(key))?.runs[0].outcome
 
 async function startIsRecorded(operator, key: string) {
@@ -230,40 +256,71 @@ for (const isFull of [false, true])
   })
 
 /** Connects at 60 ms, through a relay that waits for `intercept` before it forwards each statement. */
-async function intercepted(t, intercept: (text: string) => unknown) {
+async function intercepted(
+  t,
+  intercept: (text: string, chunk: Buffer) => unknown,
+  { size = 4, isShared = false } = {},
+) {
   const inner = await relay(
     server.port,
     (chunk, client) => client.write(chunk),
-    (chunk, upstream) => void Promise.resolve(intercept(String(chunk))).then(() => upstream.write(chunk)),
+    (chunk, upstream) => void Promise.resolve(intercept(String(chunk), chunk)).then(() => upstream.write(chunk)),
   )
   const proxy = await tcpProxy({ port: inner.port, latencyMs: 60 })
   const options = { ttlMs: 60_000, callTimeoutMs: 15_000, waitForStore: true, onWarning() {} }
-  const leases = await connect(mysqlDatabase(server).url(proxy.port), options)
-  t.after(() => leases.close().finally(() => proxy.close().finally(inner.close)))
+  const shared = isShared ? server.pool({ port: proxy.port, connectionLimit: size }) : undefined
+  const leases = shared
+    ? createLeases(mysqlTableStore(shared), options)
+    : await connect(`${mysqlDatabase(server).url(proxy.port)}&max-connections=${size}`, options)
+  t.after(() =>
+    leases
+      .close()
+      .finally(() => shared?.end())
+      .finally(() => proxy.close().finally(inner.close)),
+  )
   return leases
 }
 
-const isScan = (text: string) => text.includes(') scanned')
+/** Makes a statement of the scan read one row instead of 20,000, so that a small table takes minutes. */
+function shrinkPage(chunk: Buffer) {
+  for (const prefix of ['COUNT(*) = ', 'ORDER BY id LIMIT '])
+    chunk.write(`${prefix}00001`, chunk.indexOf(`${prefix}20000`))
+}
 
-test('at 60 ms, a job records its end while other calls wait for the scan', async (t) => {
-  const [operator, scan, others] = [client(), deferred(), []]
-  t.after(() => scan.resolve())
-  await operator.grant('low')
-  let scans = 0
-  const leases = await intercepted(t, (text) => isScan(text) && ++scans && scan.promise)
-  const job = leases.once(t.name, { slot: 'only', ...WAIT }, async () => {
-    await startIsRecorded(operator, t.name)
-    await promote()
-    for (const count of [1, 2]) {
-      others.push(leases.run(`other ${count}`, WAIT, () => {}))
-      await until('the call is scanning', async () => scans === count)
+for (const connections of [{ size: 1 }, { size: 2 }, { size: 2, isShared: true }, { size: 4 }]) {
+  const where = `${connections.isShared ? "the application's" : 'its own'} pool of ${connections.size}`
+  test(`at 60 ms, a job renews and records its end while other calls wait for the scan, on ${where}`, async (t) => {
+    const [operator, others] = [client(), []]
+    await fill(2_000)
+    await addFloor('f')
+    let [isSlow, pages, granted] = [true, 0, 0]
+    t.after(() => {
+      isSlow = false
+    })
+    const slowDown = (text, chunk) => isSlow && isScan(text) && ++pages && shrinkPage(chunk)
+    const leases = await intercepted(t, slowDown, connections)
+    const load = setInterval(() => {
+      if (pages > 0) others.push(Promise.allSettled([leases.run(`other ${others.length}`, WAIT, fenceOf)]))
+    }, 100)
+    t.after(() => clearInterval(load))
+    function fenceOf({ fence }) {
+      granted++
+      return fence
     }
+    await leases.once(where, { slot: 'only', ...WAIT }, async (lease) => {
+      await startIsRecorded(operator, where)
+      await promote()
+      others.push(Promise.allSettled([leases.run('first', WAIT, fenceOf)]))
+      await until('the scan has begun', async () => pages > 0)
+      await lease.renew()
+    })
+    await until('the end is recorded', async () => (await outcomeOf(operator, where)) === 'succeeded')
+    clearInterval(load)
+    assert.equal(granted, 0)
+    isSlow = false
+    for (const [{ value, reason }] of await Promise.all(others)) assert.equal(reason ?? skipsIn(value), 1n)
   })
-  await until('the end is recorded', async () => (await outcomeOf(operator, t.name)) === 'succeeded')
-  assert.equal(scans, 2)
-  scan.resolve()
-  await Promise.all([job, ...others])
-})
+}
 
 test("a promotion during the grant of a job's record starts no scan", async (t) => {
   const operator = client()

@@ -8,7 +8,7 @@ import { type KnownServer, TableExecutor } from './executor.js'
 import { LastPoll } from './last-poll.js'
 import { isLockWait } from './lock-waits.js'
 import { LockedGaps } from './locked-gaps.js'
-import { bypassesScan, PromotionWatch } from './promotions.js'
+import { PromotionWatch } from './promotions.js'
 import { TableServerInspector } from './server-info.js'
 
 export function mysqlTableBackend(
@@ -35,7 +35,6 @@ export function mysqlTableBackend(
     isConnectionLimit: isServerLimit,
     isLockWait,
     knownLock: (key) => gaps?.knownLock(key),
-    needsOwnQueue: bypassesScan,
     explainTimeout: () => promotionWatch.explainTimeout(),
     onWarning: promotionWatch.warnings.subscribe,
   }

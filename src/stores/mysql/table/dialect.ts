@@ -13,6 +13,7 @@ import { MAX_PAGE_HOLDINGS, type Page, type PageRange } from '../../shared/recor
 import type { PooledConnection } from '../../sql-table/client.js'
 import {
   type KeepRequest,
+  type Postponed,
   type Reservation,
   reservationKey,
   type TableClaim,
@@ -35,7 +36,6 @@ import {
   type Promotions,
   type PromotionWatch,
   recordPrimary,
-  storedPromotions,
   withFloor,
 } from './promotions.js'
 import type { TableServerInspector } from './server-info.js'
@@ -54,7 +54,7 @@ interface Attempt extends sql.Identified<TableClaim> {
   first?: sql.LeaseRow | undefined
   /** The record in the version of the row that the latest write was to replace. */
   record?: string | undefined
-  result?: TableGrant | undefined
+  result?: TableGrant | Postponed | undefined
 }
 
 /** A release gives the running acquisitions of its owner a result, which stops them from writing. */
@@ -112,7 +112,7 @@ export class MysqlTableDialect implements TableDialect {
     return this.#inspector.hasNamedLocks ? findTableMismatches(this.#executor, usage) : []
   }
 
-  async acquire(claims: readonly TableClaim[]): Promise<TableGrant[]> {
+  async acquire(claims: readonly TableClaim[]): Promise<(TableGrant | Postponed)[]> {
     const batch = claims.map((claim): Attempt => ({ ...claim, id: sql.idOf(claim.key) }))
     this.#running.add(batch)
     try {
@@ -126,7 +126,7 @@ export class MysqlTableDialect implements TableDialect {
     }
     return batch.map(
       ({ result, record, readAhead }) =>
-        (readAhead && record ? { ...result, records: [parseRecordColumn(record)] } : result) as TableGrant,
+        (readAhead && record ? { ...result, records: [parseRecordColumn(record)] } : result) as TableGrant | Postponed,
     )
   }
 
@@ -137,8 +137,6 @@ export class MysqlTableDialect implements TableDialect {
     let rows = polled ?? (await this.#readWithRecords([...ids, ...batch.flatMap(turnIdsOf)], batch))
     const primary = rows.get(sql.PRIMARY_ID)
     let promotions = this.#promotionsIn(rows)
-    const isBypassing = primary && batch.every(bypassesScan)
-    if (isBypassing) promotions ??= storedPromotions(primary)
     refuseReserved(batch, rows)
     for (let rounds = 0; ; rounds++) {
       // A poll was read before this call began, so no TTL may be counted from it.
@@ -146,7 +144,9 @@ export class MysqlTableDialect implements TableDialect {
       const writers = selectWriters(undecided(), rows)
       if (writers.size === 0) break
       await pauseAfterConflict(this.#environment.clock, rounds)
-      promotions ??= await this.#recordPrimary(primary, batch)
+      promotions ??= await this.#recordPrimary(primary)
+      postponeForScan(promotions, undecided(), writers)
+      if (writers.size === 0) break
       const version = await this.#writeGrants([...writers.values()], rows, promotions)
       if (undecided().length === 0) break
       const seen = rows
@@ -155,19 +155,26 @@ export class MysqlTableDialect implements TableDialect {
       const isPromoted = [...rows.values()].some(
         ({ serverId }) => serverId !== undefined && serverId !== primary?.serverId,
       )
-      if (isPromoted && !isBypassing) promotions = { ...(await this.#recordPrimary(primary, batch)), isLate: true }
+      if (isPromoted) promotions = { ...(await this.#recordPrimary(primary)), isLate: true }
       for (const attempt of writers.values()) confirmGrant(attempt, version, seen.get(attempt.id), rows.get(attempt.id))
       // In the first round, `seen` may predate this call or come from a replica, so a higher token proves nothing.
       if (rounds > 0) refuseOvertaken(undecided(), seen, rows)
     }
-    for (const { key, result } of batch)
-      if (result?.kind === 'granted' && !isBypassing)
-        this.#promotionWatch.onGrant(key, result.fence, primary, promotions ?? NO_PROMOTIONS)
+    for (const attempt of batch)
+      if (attempt.result?.kind === 'granted' && !bypassesScan(attempt))
+        this.#promotionWatch.onGrant(attempt.key, attempt.result.fence, primary, promotions ?? NO_PROMOTIONS)
   }
 
-  async #recordPrimary(primary: sql.LeaseRow | undefined, claims: readonly Claim[]): Promise<Promotions> {
+  async #recordPrimary(primary: sql.LeaseRow | undefined): Promise<Promotions> {
     if (!primary) await this.#executor.write(sql.insertPrimary(this.#newVersion()))
-    return recordPrimary(this.#executor, this.#environment.clock, this.#promotionWatch, claims)
+    return recordPrimary(this.#executor, this.#environment.clock, this.#promotionWatch)
+  }
+
+  async prepareGrants(fenceFloor: bigint): Promise<boolean> {
+    const promotions = await recordPrimary(this.#executor, this.#environment.clock, this.#promotionWatch, {
+      fenceFloor,
+    })
+    return promotions.countAfterScan === undefined
   }
 
   #readBack(ids: readonly string[], primary: sql.LeaseRow | undefined): Promise<Map<string, sql.LeaseRow>> {
@@ -450,6 +457,13 @@ function refusalOf({ owner }: Claim, row: sql.LeaseRow | undefined): TableGrant 
 
 function refuseReserved(attempts: readonly Attempt[], rows: Rows): void {
   for (const attempt of attempts) if (!rows.get(attempt.id)?.holding) attempt.result ??= reservedRefusal(attempt, rows)
+}
+
+/** If a scan is due, postpones the attempts that need it, and removes them from `writers`. */
+function postponeForScan(promotions: Promotions, attempts: readonly Attempt[], writers: Map<string, Attempt>): void {
+  if (promotions.countAfterScan === undefined) return
+  for (const attempt of attempts) if (!bypassesScan(attempt)) attempt.result = { kind: 'postponed' }
+  for (const [id, { result }] of writers) if (result) writers.delete(id)
 }
 
 /**

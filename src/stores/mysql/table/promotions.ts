@@ -28,7 +28,9 @@ export interface Promotions {
   readonly count: bigint
   /** The lowest token that a new grant may have. */
   readonly floor: bigint
-  /** Whether this server may have granted tokens between its promotion and the skip. */
+  /** Present if a scan is due. `count` and `floor` do not include the latest promotion then. */
+  readonly countAfterScan?: bigint
+  /** Whether the promotion came to light only after the grant had been written. */
   readonly isLate?: boolean
 }
 
@@ -71,44 +73,43 @@ export function knownPromotions(row: sql.LeaseRow | undefined): Promotions | und
 export const bypassesScan = ({ key, label }: Claim): boolean =>
   label === HISTORY_SUFFIX && JOB_RECORD_KEY.test(key.name)
 
-/** Returns what the row says, even if it does not yet include the latest promotion. */
-export const storedPromotions = (row: sql.LeaseRow): Promotions => ({
-  count: row.fence,
-  floor: parseLabel(row).skip.floor,
-})
-
 export const withFloor = <T extends Claim>(claim: T, { floor }: Promotions): T =>
   floor > claim.fenceFloor ? { ...claim, fenceFloor: floor } : claim
 
 /**
  * Records this server as the primary. Unlike an ordinary read, which a proxy may have sent to a replica, these
  * statements reach the primary. They contain its ID as a literal, so that a replica which executes them again stores
- * the same one. The skip also passes the floors of `claims`, in case the replica has missed every grant with them.
+ * the same one.
+ *
+ * A promotion can be recorded only after a scan. With `step`, this function scans the next part of the table. The skip
+ * also passes `step.fenceFloor`, in case the replica has missed every grant with that floor.
  */
 export async function recordPrimary(
   executor: TableExecutor,
   clock: Clock,
   watch: PromotionWatch,
-  claims: readonly Claim[],
+  step?: { readonly fenceFloor: bigint },
 ): Promise<Promotions> {
-  for (let attempts = 0, isLate = false, previousLabel = ''; ; attempts++) {
+  for (let attempts = 0, firstLabel: string | undefined; ; attempts++) {
     await pauseAfterConflict(clock, attempts)
     const [row] = (await executor.select(sql.readWithServerId([sql.PRIMARY_ID], 'FOR UPDATE'))).map(sql.parseRow)
     if (row?.serverId === undefined) return NO_PROMOTIONS
     const known = knownPromotions(row)
-    if (known) return { ...known, isLate }
-    // A new label means that this client or another has advanced the scan, which is no conflict.
-    if (row.label !== previousLabel) attempts = 0
-    previousLabel = row.label
-    isLate = row.fenceFloor === row.serverId
-    const isCounted = isLate || row.fenceFloor === sql.NO_SERVER || row.fence >= MAX_PROMOTIONS
+    if (known) return known
+    const wasRecorded = row.fenceFloor === row.serverId
+    const isCounted = wasRecorded || row.fenceFloor === sql.NO_SERVER || row.fence >= MAX_PROMOTIONS
     const count = isCounted ? row.fence : row.fence + 1n
     if (count === 0n) {
       await executor.write(sql.updatePrimary(row, count, row.serverId, ''))
       return NO_PROMOTIONS
     }
+    const { skip } = parseLabel(row)
+    watch.onScanDue(row.fence, wasRecorded && skip.count !== count)
+    firstLabel ??= row.label
+    // A new label means that this client or another has advanced the scan.
+    if (!step || row.label !== firstLabel) return { count: row.fence, floor: skip.floor, countAfterScan: count }
     // Another client may be first. Only the stored floor counts, because the next promotion continues from it.
-    await advanceSkip(executor, watch, row, { count, serverId: row.serverId }, claims)
+    await advanceSkip(executor, watch, row, { count, serverId: row.serverId }, step.fenceFloor)
   }
 }
 
@@ -118,12 +119,12 @@ async function advanceSkip(
   watch: PromotionWatch,
   row: sql.LeaseRow,
   { count, serverId }: { readonly count: bigint; readonly serverId: bigint },
-  claims: readonly Claim[],
+  fenceFloor: bigint,
 ): Promise<unknown> {
   const { skip, scan } = parseLabel(row)
   const promotion = `${count} ${serverId}`
   let { highest, after }: Scan = scan?.promotion === promotion ? scan : { highest: skip.floor, after: '' }
-  highest = claims.map(({ fenceFloor }) => fenceFloor).reduce(max, highest)
+  highest = max(highest, fenceFloor)
   let pages = 0
   do {
     const [[fence = 0, end = ''] = []] = await executor.select(sql.highestFence({ after, rows: SCANNED_ROWS }))
@@ -152,12 +153,19 @@ export class PromotionWatch {
   readonly #location: string
   readonly #clock: Clock
   /** Only later promotions give a warning. The former primaries of earlier ones are presumably gone. */
-  #countAtFirstGrant: bigint | undefined
+  #firstCount: bigint | undefined
+  /** The count of a promotion that was recorded without a skip, so that the server may have granted tokens since. */
+  #lateCount: bigint | undefined
   #scannedAt = Number.NEGATIVE_INFINITY
 
   constructor(location: string, clock: Clock) {
     this.#location = location
     this.#clock = clock
+  }
+
+  onScanDue(storedCount: bigint, isLate: boolean): void {
+    this.#firstCount ??= storedCount
+    if (isLate) this.#lateCount = storedCount
   }
 
   onScannedPage(): void {
@@ -173,13 +181,15 @@ export class PromotionWatch {
   }
 
   /** `primary` was read before the grant. A token far above the floor comes from one that the skip did not know. */
-  onGrant(key: Key, fence: bigint, primary: sql.LeaseRow | undefined, { count, floor, isLate }: Promotions): void {
+  onGrant(key: Key, fence: bigint, primary: sql.LeaseRow | undefined, promotions: Promotions): void {
+    const count = promotions.countAfterScan ?? promotions.count
     // A grant shows that the scan is over.
     this.#scannedAt = Number.NEGATIVE_INFINITY
-    this.#countAtFirstGrant ??= primary?.fence ?? count
-    if (!primary || count <= this.#countAtFirstGrant) return
+    this.#firstCount ??= primary?.fence ?? count
+    if (!primary || count <= this.#firstCount) return
+    const isLate = promotions.isLate || count === this.#lateCount
     const isAhead = fence > BigInt(primary.readAtUs) + CLOCK_MARGIN_US + count * PROMOTION_US
-    if (isAhead && (isLate || fence >= floor + SKIPPED_TOKENS)) this.#warn(key.name)
+    if (isAhead && (isLate || fence >= promotions.floor + SKIPPED_TOKENS)) this.#warn(key.name)
   }
 
   #warn(key: string): void {
