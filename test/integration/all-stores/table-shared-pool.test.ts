@@ -60,15 +60,18 @@ const DATABASES = {
       pool.options.connectionTimeoutMillis = connectTimeoutMs
       if (isTraced) trace(Object.assign(pool, { Client: OldClient }), ['connect', 'query'])
       pool.on('error', () => {})
+      const hooks: Promise<unknown>[] = []
       pool.on('connect', (client) => {
-        if (Reflect.get(client, 'password') === 'secret') void client.query('set role leaser')
+        if (Reflect.get(client, 'password') === 'secret') hooks.push(client.query('set role leaser'))
       })
+      // Ending the pool would interrupt the hook of a connection that was borrowed but never used.
+      const end = () => Promise.all(hooks).finally(() => pool.end())
       async function borrow() {
         const client = await pool.connect()
         if (!queues && pool.totalCount === size) pool.options.connectionTimeoutMillis = 20
         return client
       }
-      return { pool, store: postgresTableStore(pool), borrow, query: (text: string) => pool.query(text) }
+      return { pool, store: postgresTableStore(pool), borrow, end, query: (text: string) => pool.query(text) }
     },
   },
   mysql2: {
@@ -84,7 +87,7 @@ const DATABASES = {
         pool.getConnection().finally(() => Object.assign(pool.pool.config, { waitForConnections: queues }))
       if (isTraced) trace(pool.pool, ['getConnection', 'query'])
       const store = mysqlTableStore(pool, { connectTimeoutMs: connectTimeoutMs || undefined })
-      return { pool, store, borrow, query: (text: string) => pool.query(text) }
+      return { pool, store, borrow, end: () => pool.end(), query: (text: string) => pool.query(text) }
     },
   },
 }
@@ -103,7 +106,7 @@ describe('a shared pool', { concurrency: true }, () => {
         link.route({ host: '127.0.0.1', port })
       }
       const proxy = await routingProxy(systemEnvironment().clock, route, settings.latencyMs)
-      const { pool, store, borrow, query } = await database.open({ ...settings, port: proxy.port })
+      const { pool, store, borrow, end, query } = await database.open({ ...settings, port: proxy.port })
       let renewals = 0
       const leases = createLeases(store, { namespace: settings.user, ...CLIENT })
       leases.observe(({ type }) => {
@@ -113,8 +116,8 @@ describe('a shared pool', { concurrency: true }, () => {
       const drain = () => {
         for (const connection of borrowed.splice(0)) connection.release()
       }
-      let ended: Promise<void> | undefined
-      const endPool = () => (ended ??= pool.end())
+      let ended: Promise<unknown> | undefined
+      const endPool = () => (ended ??= end())
       t.after(async () => {
         drain()
         await leases.close()
@@ -326,7 +329,7 @@ describe('a shared pool', { concurrency: true }, () => {
     t.after(async () => {
       for (const connection of borrowed) connection.release()
       await Promise.all([leases.close(), unused.close()])
-      await Promise.all(members.map(({ pool }) => pool.end()))
+      await Promise.all(members.map(({ end }) => end()))
     })
     for (const each of [leases, unused])
       await assert.rejects(each.acquire('other', { waitMs: 500 }), /connection pool is exhausted/)
