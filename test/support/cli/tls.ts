@@ -33,7 +33,8 @@ export async function listen(t: TestContext, accept: (socket: Socket) => void): 
 
 /** Connects `client` to a local port. `rewrite` may change the server's replies. */
 export function forward(client: Socket, port: number, rewrite = (reply: string) => reply): void {
-  const server = connect(port, '127.0.0.1')
+  // Once the client has ended, `pipeline` no longer listens for errors, but a server that stops can still reset.
+  const server = connect(port, '127.0.0.1').on('error', () => {})
   pipeline(client, server, () => {})
   server.on('data', (data) => client.write(rewrite(data.toString('latin1')), 'latin1'))
   server.on('close', () => client.end())
