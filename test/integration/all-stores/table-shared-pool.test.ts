@@ -204,7 +204,10 @@ describe('a shared pool', { concurrency: true }, () => {
     })
 
     test(`${name}: renewals wait for the pool if the server refuses another connection`, async (t) => {
-      const { leases, query, renewals } = await start(t, { serverLimit: 2 })
+      const { leases, query, renewals, fill, drain } = await start(t, { serverLimit: 2 })
+      // If the pool's second login were slow, the extra connection would take its place on the server.
+      await fill()
+      drain()
       const lease = await leases.acquire('k', { ...LEASE, ttlMs: 20_000 })
       let isBusy = true
       const load = Array.from({ length: 14 }, async () => {
