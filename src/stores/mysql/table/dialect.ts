@@ -160,9 +160,17 @@ export class MysqlTableDialect implements TableDialect {
       // In the first round, `seen` may predate this call or come from a replica, so a higher token proves nothing.
       if (rounds > 0) refuseOvertaken(undecided(), seen, rows)
     }
-    for (const attempt of batch)
-      if (attempt.result?.kind === 'granted' && !bypassesScan(attempt))
-        this.#promotionWatch.onGrant(attempt.key, attempt.result.fence, primary, promotions ?? NO_PROMOTIONS)
+    for (const attempt of batch) this.#checkGrant(attempt, primary, promotions ?? NO_PROMOTIONS)
+  }
+
+  /**
+   * A grant that has revealed a promotion is postponed although it has been written. If reads go to the former primary,
+   * nothing else would start the scan. The repeated request then renews the lease.
+   */
+  #checkGrant(attempt: Attempt, primary: sql.LeaseRow | undefined, promotions: Promotions): void {
+    if (attempt.result?.kind !== 'granted' || bypassesScan(attempt)) return
+    this.#promotionWatch.onGrant(attempt.key, attempt.result.fence, primary, promotions)
+    if (promotions.countAfterScan !== undefined) attempt.result = { kind: 'postponed' }
   }
 
   async #recordPrimary(primary: sql.LeaseRow | undefined): Promise<Promotions> {
