@@ -132,8 +132,11 @@ export interface TableDialect {
   checkFailover?(): Promise<readonly Finding[]>
   /** As `Store.acquire`. Several owners may request one key. Writes and locks nothing for a key that another holds. */
   acquire(batch: readonly TableClaim[]): Promise<(TableGrant | Postponed)[]>
-  /** Does the next step of the work that a postponed request needs, and returns whether that work is finished. */
-  prepareGrants?(fenceFloor: bigint): Promise<boolean>
+  /**
+   * Does the next step of the work that a postponed request needs, and returns whether that work is finished. Its
+   * statements may use different connections. `highestFloor` covers the requests that have been postponed so far.
+   */
+  prepareGrants?(highestFloor: () => bigint): Promise<boolean>
   /**
    * Ends the lease of `ref`, and grants its key to `claim` in the same write unless another store has reserved it.
    * Returns `null` if it has done neither. The same is true after a lock wait.

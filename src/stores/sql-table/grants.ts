@@ -52,7 +52,7 @@ export class Grants {
     const byKey = { maxSize: MAX_BATCH, isWrite: true, idOf: ({ key }: ClaimRef) => keyId(key) }
     // One connection is for renewals, and one for releases and everything else.
     const byClaim = { ...byKey, idOf: claimId, concurrency: Math.max(connections.size - 2, 1) }
-    this.#preparation = new Preparation(connections)
+    this.#preparation = new Preparation(backend, connections)
     this.#submitClaim = twoQueues(connections, { ...byClaim, send: (sql, batch) => sql.acquire(batch) }, (claim) =>
       connections.heldKeys?.needsLease(claim.key),
     )
@@ -127,6 +127,10 @@ export class Grants {
     if (!wasHeld && overtaken.length > 0)
       await resultWithin(this.#connections.clock, OVERTAKEN_WAIT_MS, Promise.all(overtaken))
     return wasHeld
+  }
+
+  close(): void {
+    this.#preparation.close()
   }
 
   /** A release is sent even after its timeout, because the key would otherwise stay locked without a holder. */

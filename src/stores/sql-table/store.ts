@@ -343,6 +343,7 @@ export class TableStore implements Store {
   async close(): Promise<void> {
     this.#isClosed = true
     this.#poller.close()
+    this.#grants.close()
     this.#connections.extra?.close()
     await Promise.all([this.#pruner.finish(), this.#recordPruner.finish(), this.#turns.finish(), this.#others.finish()])
   }

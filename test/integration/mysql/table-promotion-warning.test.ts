@@ -2,10 +2,11 @@
 import assert from 'node:assert/strict'
 import { EventEmitter, once } from 'node:events'
 import { after, afterEach, beforeEach, test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import { connect } from '../../../src/connect/index.js'
 import { createLeases } from '../../../src/index.js'
 import { systemEnvironment } from '../../../src/runtime/environment.js'
+import { PRIMARY_ID } from '../../../src/stores/mysql/table/statements.js'
 import { mysqlTableStore } from '../../../src/stores/mysql.js'
 import { deferred } from '../../../src/util/async.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
@@ -219,6 +220,27 @@ test('a page of the scan that is never answered does not block later calls', asy
   assert.equal(skipsIn(await leases.run('low', WAIT, ({ fence }) => fence)), 1n)
 })
 
+test('the scan stops when its store is closed', async () => {
+  await fill(40_100)
+  await promote()
+  const [caller, page, sent] = [new AbortController(), deferred(), []]
+  async function query(text, values) {
+    if (!isScan(text)) return pool.query(text, values)
+    caller.abort()
+    sent.push(page.promise.then(() => pool.query(text, values)))
+    return sent.at(-1)
+  }
+  const store = mysqlTableStore({ query })
+  const leases = createLeases(store, { ttlMs: 30_000, onWarning() {} })
+  await assert.rejects(leases.acquire('low', { ...WAIT, signal: caller.signal }))
+  await leases.close()
+  await store.close()
+  page.resolve()
+  await sent[0]
+  await nextTurn()
+  assert.equal(sent.length, 1)
+})
+
 const outcomeOf = async ({ leases }, key: string) => (await leases.history(key))?.runs[0].outcome
 
 async function startIsRecorded(operator, key: string) {
@@ -281,6 +303,21 @@ async function intercepted(
   return leases
 }
 
+test('at 60 ms on a pool of one, a renewal is sent between two pages of the scan', async (t) => {
+  await fill(80_100)
+  let [pages, renewal, pagesBeforeRenewal] = [0, undefined, undefined]
+  function observe(text: string) {
+    if (isScan(text) && ++pages === 1) renewal = lease.renew()
+    if (!isScan(text) && pages > 0 && text.includes('UPDATE')) pagesBeforeRenewal ??= pages
+  }
+  const leases = await intercepted(t, observe, { size: 1 })
+  const lease = await leases.acquire('held', WAIT)
+  await promote()
+  await leases.run('low', WAIT, () => renewal).finally(() => lease.release())
+  assert.equal(pages, 5)
+  assert.ok(pagesBeforeRenewal < 5, `the renewal waited for ${pagesBeforeRenewal} pages`)
+})
+
 /** Makes a statement of the scan read one row instead of 20,000, so that a small table takes minutes. */
 function shrinkPage(chunk: Buffer) {
   for (const prefix of ['COUNT(*) = ', 'ORDER BY id LIMIT '])
@@ -321,6 +358,18 @@ for (const connections of [{ size: 1 }, { size: 2 }, { size: 2, isShared: true }
     for (const [{ value, reason }] of await Promise.all(others)) assert.equal(reason ?? skipsIn(value), 1n)
   })
 }
+
+test("a lock on the primary's row does not keep a job from recording its end", async (t) => {
+  const [operator, { leases }] = [client(), client()]
+  let rollBack = () => {}
+  t.after(() => rollBack())
+  await leases.once('locked', { slot: 'only', ...WAIT }, async () => {
+    await startIsRecorded(operator, 'locked')
+    await promote()
+    rollBack = await mysqlDatabase(server).begin(`SELECT 1 FROM holdfast_leases WHERE id = x'${PRIMARY_ID}' FOR UPDATE`)
+  })
+  await until('the end is recorded', async () => (await outcomeOf(operator, 'locked')) === 'succeeded')
+})
 
 test("a promotion during the grant of a job's record starts no scan", async (t) => {
   const operator = client()

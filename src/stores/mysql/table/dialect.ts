@@ -36,6 +36,7 @@ import {
   type Promotions,
   type PromotionWatch,
   recordPrimary,
+  storedPromotions,
   withFloor,
 } from './promotions.js'
 import type { TableServerInspector } from './server-info.js'
@@ -137,6 +138,7 @@ export class MysqlTableDialect implements TableDialect {
     let rows = polled ?? (await this.#readWithRecords([...ids, ...batch.flatMap(turnIdsOf)], batch))
     const primary = rows.get(sql.PRIMARY_ID)
     let promotions = this.#promotionsIn(rows)
+    if (primary && batch.every(bypassesScan)) promotions ??= storedPromotions(primary)
     refuseReserved(batch, rows)
     for (let rounds = 0; ; rounds++) {
       // A poll was read before this call began, so no TTL may be counted from it.
@@ -178,10 +180,8 @@ export class MysqlTableDialect implements TableDialect {
     return recordPrimary(this.#executor, this.#environment.clock, this.#promotionWatch)
   }
 
-  async prepareGrants(fenceFloor: bigint): Promise<boolean> {
-    const promotions = await recordPrimary(this.#executor, this.#environment.clock, this.#promotionWatch, {
-      fenceFloor,
-    })
+  async prepareGrants(highestFloor: () => bigint): Promise<boolean> {
+    const promotions = await recordPrimary(this.#executor, this.#environment.clock, this.#promotionWatch, highestFloor)
     return promotions.countAfterScan === undefined
   }
 

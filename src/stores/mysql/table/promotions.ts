@@ -73,6 +73,12 @@ export function knownPromotions(row: sql.LeaseRow | undefined): Promotions | und
 export const bypassesScan = ({ key, label }: Claim): boolean =>
   label === HISTORY_SUFFIX && JOB_RECORD_KEY.test(key.name)
 
+/** Returns what the row says, even if it does not yet include the latest promotion. */
+export const storedPromotions = (row: sql.LeaseRow): Promotions => ({
+  count: row.fence,
+  floor: parseLabel(row).skip.floor,
+})
+
 export const withFloor = <T extends Claim>(claim: T, { floor }: Promotions): T =>
   floor > claim.fenceFloor ? { ...claim, fenceFloor: floor } : claim
 
@@ -81,14 +87,14 @@ export const withFloor = <T extends Claim>(claim: T, { floor }: Promotions): T =
  * statements reach the primary. They contain its ID as a literal, so that a replica which executes them again stores
  * the same one.
  *
- * A promotion can be recorded only after a scan. With `step`, this function scans the next part of the table. The skip
- * also passes `step.fenceFloor`, in case the replica has missed every grant with that floor.
+ * A promotion can be recorded only after a scan. If `scanFloor` is given, this function scans the next part of the
+ * table. The skip also passes that floor, in case the replica has missed every grant with it.
  */
 export async function recordPrimary(
   executor: TableExecutor,
   clock: Clock,
   watch: PromotionWatch,
-  step?: { readonly fenceFloor: bigint },
+  scanFloor?: () => bigint,
 ): Promise<Promotions> {
   for (let attempts = 0, firstLabel: string | undefined; ; attempts++) {
     await pauseAfterConflict(clock, attempts)
@@ -103,13 +109,12 @@ export async function recordPrimary(
       await executor.write(sql.updatePrimary(row, count, row.serverId, ''))
       return NO_PROMOTIONS
     }
-    const { skip } = parseLabel(row)
-    watch.onScanDue(row.fence, wasRecorded && skip.count !== count)
+    watch.onScanDue(row.fence, wasRecorded && parseLabel(row).skip.count !== count)
     firstLabel ??= row.label
     // A new label means that this client or another has advanced the scan.
-    if (!step || row.label !== firstLabel) return { count: row.fence, floor: skip.floor, countAfterScan: count }
+    if (!scanFloor || row.label !== firstLabel) return { ...storedPromotions(row), countAfterScan: count }
     // Another client may be first. Only the stored floor counts, because the next promotion continues from it.
-    await advanceSkip(executor, watch, row, { count, serverId: row.serverId }, step.fenceFloor)
+    await advanceSkip(executor, watch, row, { count, serverId: row.serverId }, scanFloor)
   }
 }
 
@@ -119,16 +124,15 @@ async function advanceSkip(
   watch: PromotionWatch,
   row: sql.LeaseRow,
   { count, serverId }: { readonly count: bigint; readonly serverId: bigint },
-  fenceFloor: bigint,
+  scanFloor: () => bigint,
 ): Promise<unknown> {
   const { skip, scan } = parseLabel(row)
   const promotion = `${count} ${serverId}`
   let { highest, after }: Scan = scan?.promotion === promotion ? scan : { highest: skip.floor, after: '' }
-  highest = max(highest, fenceFloor)
   let pages = 0
   do {
     const [[fence = 0, end = ''] = []] = await executor.select(sql.highestFence({ after, rows: SCANNED_ROWS }))
-    highest = max(highest, BigInt(fence))
+    highest = [highest, BigInt(fence), scanFloor()].reduce(max)
     after = end
     watch.onScannedPage()
   } while (after && ++pages < PAGES_PER_STEP)
