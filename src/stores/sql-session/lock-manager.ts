@@ -9,7 +9,7 @@ import type { Session } from './session.js'
 
 /** How long to wait for a reply after the caller cancels, so that a late grant can be released. */
 const LINGER_MS = 1_000
-/** How often to check for a stalled session while an expired lease is being released. */
+/** How often to check for a stalled session while an expired lease or an unanswered request is being released. */
 const STALL_CHECK_MS = 1_100
 /** To name a holder, PostgreSQL scans all locks. A store with more than this many does without the name. */
 const MAX_LOCKS_FOR_LOOKUP = 2_000
@@ -153,7 +153,7 @@ export class LockManager {
     this.endIfStalled(session)
     held.recall = this.#queue.hasWaiters(lock) ? new LazyAbortController() : null
     try {
-      await held.settled
+      await (held.fence === null ? this.#watchForStall(held, held.settled) : held.settled)
       if (this.#heldLocks.at(lock) !== held) return false
       const wasHeld = await this.#sendRelease(held, held.recall ?? undefined).catch(async (error) => {
         if ((error as Error).cause !== RECALLED) throw error
@@ -175,15 +175,19 @@ export class LockManager {
 
   /** Releases a lease that was not renewed in time. */
   async expire(held: HeldLock): Promise<void> {
+    const released = this.release(held).catch(() => this.#heldLocks.expireAgain(held))
+    await this.#watchForStall(held, released)
+  }
+
+  /** The session may stall before `work` has ended, and there may be no other call to notice it. */
+  #watchForStall(held: HeldLock, work: Promise<unknown>): Promise<unknown> {
     const { session, lock } = held
-    // The session may stall during the release, and there may be no other call to notice it.
     const check = (): void => {
       if (this.#heldLocks.at(lock) === held && !this.endIfStalled(session))
         timer = this.#clock.timer(STALL_CHECK_MS, check)
     }
     let timer = this.#clock.timer(STALL_CHECK_MS, check)
-    await this.release(held).catch(() => this.#heldLocks.expireAgain(held))
-    timer.cancel()
+    return work.finally(() => timer.cancel())
   }
 
   /** Ends a stalled session, whose locks are in an unknown state, unless that would end a valid lease. */

@@ -35,8 +35,10 @@ export async function unansweredFixture(t, database: Database, options = {}) {
   const loseReply = async (name, send) => {
     proxy.loseReplies()
     send().catch(() => {})
-    await until('the server has granted the lock', async () => (await other.inspect(claimOf(name).key, call)) !== null)
+    await until('the reply is lost', async () => proxy.counts.lostReplyBytes > 0)
+    // If the fault lasted longer, it could also silence the connection that replaces this one.
     proxy.heal()
+    assert.ok(!(await isGranted(other, claimOf(name, 'witness'))), 'the server has not granted the lock')
   }
   /** Returns once the store has noticed that its connection is stalled. */
   const loseGrant = async (claim) => {
@@ -56,6 +58,13 @@ export function unansweredTests(database: Database): void {
       await loseGrant(claimOf('released'))
       await store.release(claimOf('released'), call)
       assert.ok(await isGranted(other, claimOf('released', 'next')))
+    })
+
+    test('is free for other clients after a release that comes before the silence is noticed', async (t) => {
+      const { store, other, isGranted, loseReply } = await unansweredFixture(t, database)
+      await loseReply('early', () => store.acquire(claimOf('early'), call))
+      await store.release(claimOf('early'), { signal: AbortSignal.timeout(20_000) })
+      assert.ok(await isGranted(other, claimOf('early', 'next')))
     })
 
     test('is granted again when its owner repeats the request', async (t) => {
