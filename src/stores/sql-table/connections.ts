@@ -36,7 +36,7 @@ export interface Task<T> {
   /** Read before each statement. */
   readonly timeoutMs?: number | undefined
   /** Called when a connection is ready. Its statements must follow one another. */
-  run(dialect: TableDialect, query: Query<unknown>): Promise<T>
+  run(dialect: TableDialect): Promise<T>
   /** Called once, when the task has ended or is overdue. */
   onVacated?(): void
 }
@@ -193,7 +193,7 @@ export class Connections<Reply = unknown> {
     const send: Query<Reply> = (text, values) =>
       this.#retryIfFull(() => this.#send(query(text, values), task, slot.markOverdue))
     try {
-      return await task.run(this.#backend.dialect(send), send)
+      return await task.run(this.#backend.dialect(send))
     } finally {
       slot.vacate()
     }
@@ -233,8 +233,7 @@ export class Connections<Reply = unknown> {
   }
 
   async #runOnConnection<T>(pool: ConnectionPool<Reply>, task: Task<T>, onOverdue: () => void): Promise<T> {
-    const runWith = (send: Query<Reply>, lent?: PooledConnection<Reply>) =>
-      task.run(this.#backend.dialect(send, lent), send)
+    const runWith = (send: Query<Reply>, lent?: PooledConnection<Reply>) => task.run(this.#backend.dialect(send, lent))
     let connection: PooledConnection<Reply>
     try {
       connection = await this.#borrow(pool, task, onOverdue)

@@ -133,10 +133,10 @@ export interface TableDialect {
   /** As `Store.acquire`. Several owners may request one key. Writes and locks nothing for a key that another holds. */
   acquire(batch: readonly TableClaim[]): Promise<(TableGrant | Postponed)[]>
   /**
-   * Does the next step of the work that a postponed request needs, and returns whether that work is finished. Its
-   * statements may use different connections. `highestFloor` covers the requests that have been postponed so far.
+   * Does a short step of the work that postponed requests need. `fenceFloor` is the highest of their floors. Returns
+   * the `progress` to pass to the next step, or nothing if the work is finished.
    */
-  prepareGrants?(highestFloor: () => bigint): Promise<boolean>
+  prepareGrants?(fenceFloor: bigint, progress?: object): Promise<object | undefined>
   /**
    * Ends the lease of `ref`, and grants its key to `claim` in the same write unless another store has reserved it.
    * Returns `null` if it has done neither. The same is true after a lock wait.

@@ -52,7 +52,7 @@ export class Grants {
     const byKey = { maxSize: MAX_BATCH, isWrite: true, idOf: ({ key }: ClaimRef) => keyId(key) }
     // One connection is for renewals, and one for releases and everything else.
     const byClaim = { ...byKey, idOf: claimId, concurrency: Math.max(connections.size - 2, 1) }
-    this.#preparation = new Preparation(backend, connections)
+    this.#preparation = new Preparation(backend.location, connections)
     this.#submitClaim = twoQueues(connections, { ...byClaim, send: (sql, batch) => sql.acquire(batch) }, (claim) =>
       connections.heldKeys?.needsLease(claim.key),
     )

@@ -1,62 +1,50 @@
 import { closedError } from '../shared/outcomes.js'
 import type { Submission } from './batcher.js'
-import type { Query } from './client.js'
 import type { Connections } from './connections.js'
-import type { TableBackend, TableClaim } from './dialect.js'
+import type { TableClaim } from './dialect.js'
 
-/** Runs the long work for which a dialect has postponed grants, such as MySQL's scan after a promotion. */
+/**
+ * Runs the long work for which a dialect has postponed grants, such as MySQL's scan after a promotion. Each step
+ * borrows a connection only briefly, so that renewals and other work can proceed even on a pool of one.
+ */
 export class Preparation {
-  readonly #backend: TableBackend
+  readonly #location: string
   readonly #connections: Connections
-  /** Resolves with whether the work is finished. */
-  #step: Promise<boolean> | undefined
+  /** Resolves with the progress so far, or with nothing if the work is finished. */
+  #step: Promise<object | undefined> | undefined
   /** The highest floor of the claims that have waited. */
   #fenceFloor = 0n
   #isClosed = false
 
-  constructor(backend: TableBackend, connections: Connections) {
-    this.#backend = backend
+  constructor(location: string, connections: Connections) {
+    this.#location = location
     this.#connections = connections
   }
 
   /** Resolves when the work is finished. The work continues even if every caller gives up, until a step fails. */
   async finish({ fenceFloor }: TableClaim, { timeoutMs, assertWanted }: Submission): Promise<void> {
     if (fenceFloor > this.#fenceFloor) this.#fenceFloor = fenceFloor
-    while (!(await this.#currentStep(timeoutMs))) assertWanted?.()
+    while (await this.#currentStep(timeoutMs)) assertWanted?.()
   }
 
   close(): void {
     this.#isClosed = true
   }
 
-  #currentStep(timeoutMs: number | undefined): Promise<boolean> {
+  #currentStep(timeoutMs: number | undefined, progress?: object): Promise<object | undefined> {
     if (this.#step) return this.#step
-    const forget = () => {
-      if (this.#step === step) this.#step = undefined
-    }
-    // An overdue statement may never be answered, so later callers then start another step.
-    const sql = this.#backend.dialect(this.#interleaved(timeoutMs, forget))
-    const step: Promise<boolean> = this.#connections.stalledCommits
-      .guard(sql, async () => (await sql.prepareGrants?.(() => this.#fenceFloor)) ?? true)
-      .finally(forget)
-    this.#step = step
-    step.then((isFinished) => isFinished || void this.#currentStep(timeoutMs)).catch(() => {})
-    return step
-  }
-
-  /** Borrows a connection for each statement, so that renewals and other work can proceed even on a pool of one. */
-  #interleaved(timeoutMs: number | undefined, onOverdue: () => void): Query<unknown> {
-    return async (text, values) => {
-      if (this.#isClosed) throw closedError(this.#backend.location)
-      let isAnswered = false
-      return this.#connections.run({
-        timeoutMs,
-        run: (_sql, query) =>
-          query(text, values).finally(() => {
-            isAnswered = true
-          }),
-        onVacated: () => isAnswered || onOverdue(),
-      })
-    }
+    if (this.#isClosed) throw closedError(this.#location)
+    const { stalledCommits } = this.#connections
+    this.#step = this.#connections.run({
+      timeoutMs,
+      run: (sql) => stalledCommits.guard(sql, async () => sql.prepareGrants?.(this.#fenceFloor, progress)),
+      // An overdue step may never end, so later callers then start another.
+      onVacated: () => {
+        this.#step = undefined
+      },
+    })
+    // The callers that are waiting receive any error.
+    this.#step.then((next) => next && void this.#currentStep(timeoutMs, next)).catch(() => {})
+    return this.#step
   }
 }

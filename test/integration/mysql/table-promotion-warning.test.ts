@@ -225,7 +225,8 @@ test('the scan stops when its store is closed', async () => {
   await promote()
   const [caller, page, sent] = [new AbortController(), deferred(), []]
   async function query(text, values) {
-    if (!isScan(text)) return pool.query(text, values)
+    // Each later step would begin by reading the primary's row.
+    if (!isScan(text) && !(sent.length > 0 && text.includes(PRIMARY_ID))) return pool.query(text, values)
     caller.abort()
     sent.push(page.promise.then(() => pool.query(text, values)))
     return sent.at(-1)
@@ -240,6 +241,30 @@ test('the scan stops when its store is closed', async () => {
   await nextTurn()
   assert.equal(sent.length, 1)
 })
+
+for (const rows of [10, 40_100])
+  test(`a scan of ${rows} rows records no promotion on the former primary, if the pool reaches both`, async (t) => {
+    const former = await mariadbServer()
+    const [formerPool, mixed] = [former.pool(), server.pool()]
+    t.after(() => Promise.all([formerPool.end(), mixed.end()]).finally(() => former.end()))
+    await former.sql('SET GLOBAL server_id = 1000000')
+    await client(undefined, formerPool).grant('low')
+    await fill(rows)
+    await pool.query("UPDATE holdfast_leases SET fence_floor = 1000000 WHERE name = 'primary'")
+    // Once the scan has begun, each connection that is borrowed leads to the former primary.
+    let hasScanned = false
+    mixed.on('acquire', (connection) => {
+      const send = Object.getPrototypeOf(connection).query.bind(connection)
+      const target = hasScanned ? formerPool.pool.query.bind(formerPool.pool) : send
+      connection.query = (statement, ...rest) => {
+        hasScanned ||= isScan(statement.sql ?? statement)
+        return target(statement, ...rest)
+      }
+    })
+    await client(undefined, mixed).grant('other')
+    assert.ok(hasScanned)
+    assert.equal(Number(await former.sql("SELECT fence FROM test.holdfast_leases WHERE name = 'primary'")), 0)
+  })
 
 const outcomeOf = async ({ leases }, key: string) => (await leases.history(key))?.runs[0].outcome
 
@@ -308,7 +333,7 @@ test('at 60 ms on a pool of one, a renewal is sent between two pages of the scan
   let [pages, renewal, pagesBeforeRenewal] = [0, undefined, undefined]
   function observe(text: string) {
     if (isScan(text) && ++pages === 1) renewal = lease.renew()
-    if (!isScan(text) && pages > 0 && text.includes('UPDATE')) pagesBeforeRenewal ??= pages
+    if (pages > 0 && /UPDATE\s.*\sSET\s/.test(text)) pagesBeforeRenewal ??= pages
   }
   const leases = await intercepted(t, observe, { size: 1 })
   const lease = await leases.acquire('held', WAIT)

@@ -166,8 +166,8 @@ export class MysqlTableDialect implements TableDialect {
   }
 
   /**
-   * A grant that has revealed a promotion is postponed although it has been written. If reads go to the former primary,
-   * nothing else would start the scan. The repeated request then renews the lease.
+   * If a proxy sends reads to the former primary, a promotion is noticed only after a grant has been written. That
+   * grant is postponed too, because nothing else would start the scan. The repeated request then renews the lease.
    */
   #checkGrant(attempt: Attempt, primary: sql.LeaseRow | undefined, promotions: Promotions): void {
     if (attempt.result?.kind !== 'granted' || bypassesScan(attempt)) return
@@ -180,9 +180,10 @@ export class MysqlTableDialect implements TableDialect {
     return recordPrimary(this.#executor, this.#environment.clock, this.#promotionWatch)
   }
 
-  async prepareGrants(highestFloor: () => bigint): Promise<boolean> {
-    const promotions = await recordPrimary(this.#executor, this.#environment.clock, this.#promotionWatch, highestFloor)
-    return promotions.countAfterScan === undefined
+  async prepareGrants(fenceFloor: bigint, previous?: Promotions): Promise<Promotions | undefined> {
+    const step = { fenceFloor, unsaved: previous?.unsaved }
+    const promotions = await recordPrimary(this.#executor, this.#environment.clock, this.#promotionWatch, step)
+    return promotions.countAfterScan === undefined ? undefined : promotions
   }
 
   #readBack(ids: readonly string[], primary: sql.LeaseRow | undefined): Promise<Map<string, sql.LeaseRow>> {

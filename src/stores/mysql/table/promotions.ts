@@ -20,7 +20,7 @@ import * as sql from './statements.js'
 const CLOCK_MARGIN_US = 600_000_000n
 const SCANNED_ROWS = 20_000
 /** A scan stores its position this often, so that it does not depend on any one call or process to finish. */
-const PAGES_PER_STEP = 5
+const PAGES_PER_SAVE = 5
 /** If a scan has received no page for this long, a timeout probably has another cause. */
 const SCAN_EXPLAINS_MS = 3_000
 
@@ -30,6 +30,8 @@ export interface Promotions {
   readonly floor: bigint
   /** Present if a scan is due. `count` and `floor` do not include the latest promotion then. */
   readonly countAfterScan?: bigint
+  /** Present if a step of that scan has read a page without storing its position. */
+  readonly unsaved?: UnsavedScan
   /** Whether the promotion came to light only after the grant had been written. */
   readonly isLate?: boolean
 }
@@ -44,6 +46,19 @@ interface Scan {
   readonly highest: bigint
   /** The last ID that has been read. It is empty before the first page, and after the last. */
   readonly after: string
+}
+
+/** A position that is only in memory. It is valid only for the same promotion, and while the row has the same label. */
+interface UnsavedScan extends Scan {
+  readonly promotion: string
+  readonly label: string
+  readonly pages: number
+}
+
+interface ScanStep {
+  /** The skip also passes this floor, in case the replica has missed every grant with it. */
+  readonly fenceFloor: bigint
+  readonly unsaved: UnsavedScan | undefined
 }
 
 interface Label {
@@ -87,14 +102,14 @@ export const withFloor = <T extends Claim>(claim: T, { floor }: Promotions): T =
  * statements reach the primary. They contain its ID as a literal, so that a replica which executes them again stores
  * the same one.
  *
- * A promotion can be recorded only after a scan. If `scanFloor` is given, this function scans the next part of the
- * table. The skip also passes that floor, in case the replica has missed every grant with it.
+ * A promotion can be recorded only after a scan. If `step` is given, this function scans the next page of the table.
+ * Each step reads the server's ID again, because a pool can have connections to both the old primary and the new one.
  */
 export async function recordPrimary(
   executor: TableExecutor,
   clock: Clock,
   watch: PromotionWatch,
-  scanFloor?: () => bigint,
+  step?: ScanStep,
 ): Promise<Promotions> {
   for (let attempts = 0, firstLabel: string | undefined; ; attempts++) {
     await pauseAfterConflict(clock, attempts)
@@ -111,41 +126,46 @@ export async function recordPrimary(
     }
     watch.onScanDue(row.fence, wasRecorded && parseLabel(row).skip.count !== count)
     firstLabel ??= row.label
+    const due = { ...storedPromotions(row), countAfterScan: count }
     // A new label means that this client or another has advanced the scan.
-    if (!scanFloor || row.label !== firstLabel) return { ...storedPromotions(row), countAfterScan: count }
+    if (!step || row.label !== firstLabel) return due
     // Another client may be first. Only the stored floor counts, because the next promotion continues from it.
-    await advanceSkip(executor, watch, row, { count, serverId: row.serverId }, scanFloor)
+    const unsaved = await advanceSkip(executor, watch, row, { count, serverId: row.serverId }, step)
+    if (unsaved) return { ...due, unsaved }
   }
 }
 
-/** Scans the next part of the table. Stores the promotion and its floor if that was the last, or else the position. */
+/**
+ * Scans the next page. Stores the promotion and its floor if that was the last, or else stores or returns the position.
+ */
 async function advanceSkip(
   executor: TableExecutor,
   watch: PromotionWatch,
   row: sql.LeaseRow,
   { count, serverId }: { readonly count: bigint; readonly serverId: bigint },
-  scanFloor: () => bigint,
-): Promise<unknown> {
+  { fenceFloor, unsaved }: ScanStep,
+): Promise<UnsavedScan | undefined> {
   const { skip, scan } = parseLabel(row)
   const promotion = `${count} ${serverId}`
-  let { highest, after }: Scan = scan?.promotion === promotion ? scan : { highest: skip.floor, after: '' }
-  let pages = 0
-  do {
-    const [[fence = 0, end = ''] = []] = await executor.select(sql.highestFence({ after, rows: SCANNED_ROWS }))
-    highest = [highest, BigInt(fence), scanFloor()].reduce(max)
-    after = end
-    watch.onScannedPage()
-  } while (after && ++pages < PAGES_PER_STEP)
+  const saved: Scan = scan?.promotion === promotion ? scan : { highest: skip.floor, after: '' }
+  const from = unsaved?.promotion === promotion && unsaved.label === row.label ? unsaved : { ...saved, pages: 0 }
+  const [[fence = 0, after = ''] = []] = await executor.select(
+    sql.highestFence({ after: from.after, rows: SCANNED_ROWS }),
+  )
+  watch.onScannedPage()
+  const highest = [from.highest, BigInt(fence), fenceFloor].reduce(max)
   if (after) {
+    const pages = from.pages + 1
+    if (pages < PAGES_PER_SAVE) return { promotion, label: row.label, highest, after, pages }
     const label = `${skip.count} ${skip.floor} ${promotion} ${highest} ${after}`
-    return executor.write(sql.updatePrimary(row, row.fence, row.fenceFloor, label))
+    return void (await executor.write(sql.updatePrimary(row, row.fence, row.fenceFloor, label)))
   }
   // This is read last, so that it covers the rows that were pruned during the scan.
   const [[pruned = 0] = []] = await executor.select(sql.READ_PRUNED_FENCE)
   // Each promotion since the latest skip adds its share, in case a former primary's own skip was not replicated.
   const skips = min(max(count - skip.count, 1n), MAX_SKIPS)
   const floor = max(highest, BigInt(pruned)) + skips * SKIPPED_TOKENS
-  return executor.write(sql.updatePrimary(row, count, serverId, `${count} ${floor}`))
+  return void (await executor.write(sql.updatePrimary(row, count, serverId, `${count} ${floor}`)))
 }
 
 /**
