@@ -8,7 +8,7 @@ import { freePort } from '../../src/verification/torture/servers/ports.js'
 import { until } from '../support/waiting/until.js'
 import { compare, Recorder, sharingOneStore } from './cli-recorder.js'
 import { fieldFacts, metricFacts } from './snapshot.js'
-import { costlyOrders, current } from './versions.js'
+import { costlyOrders, current, releasesBefore } from './versions.js'
 
 /** A long period, so that its end is very unlikely to fall within a test. */
 const ONCE = '--once-per 24d'
@@ -147,6 +147,16 @@ async function stopAndDashboard(cli: Recorder): Promise<void> {
   cli.facts.push(`stopped: ${await cron.exited} ${await dashboard.exited}`)
 }
 
+async function withdrawal(cli: Recorder): Promise<void> {
+  await cli.hold()
+  const cron = cli.start(['cron', 'k', '@yearly', '--', 'true'])
+  await until('the job is registered', async () => (await cli.run(['history', 'k'])).code === 0, 30_000)
+  await cli.expect(0, 'trigger k')
+  await cli.expect(0, 'stop --cancel-triggers --json k')
+  cron.process.kill('SIGTERM')
+  await cron.ended
+}
+
 async function schema(cli: Recorder): Promise<void> {
   for (const scheme of ['postgres', 'mysql']) {
     const sql = await cli.expect(0, `schema --json --store ${scheme}://app@127.0.0.1/shop?locks=table`)
@@ -161,7 +171,12 @@ async function tune(cli: Recorder): Promise<void> {
 }
 
 async function torture(cli: Recorder): Promise<void> {
-  await cli.expect(0, 'torture --json --launch sqlite --cycles 2 --seed 1 --faults kill-holder --workloads lease')
+  const line = 'torture --json --launch sqlite --cycles 2 --seed 1 --faults kill-holder --workloads lease'
+  if (releasesBefore('tortureHistory').includes(cli.version)) return void (await cli.expect(0, line))
+  await cli.expect(0, `${line} --history history`)
+  const operations = cli.read('history').trim().split('\n')
+  const grant = operations.map((each) => JSON.parse(each)).find(({ f, type }) => f === 'acquire' && type === 'ok')
+  cli.facts.push(...fieldFacts('history', grant))
 }
 
 compare('exit codes and JSON of acquire, renew and release', /outcome: "released"/, detachedLease, 'detach')
@@ -172,9 +187,10 @@ compare('exit codes, JSON and hooks of pause, trigger and resume', /OUTCOME=fail
 compare('the keys of a crontab', /^backup-[\da-f]{8} 0 2 \* \* \* UTC$/m, crontabKeys, 'crontab')
 compare('intervals and skips in a crontab, and --strict', /^poll @every 45m UTC$/m, strictDryRun, 'strictDryRun')
 compare('exit codes, JSON and routes of stop and dashboard', /"stopped".*^holdfast_job/ms, stopAndDashboard, 'stops')
+compare('exit code and JSON of stop --cancel-triggers', /withdrawn: boolean/, withdrawal, 'withdrawals')
 compare('JSON and table names of schema', /^mysql .*holdfast/m, schema, 'schema')
 compare('exit codes and JSON of tune', /pauses.gcMs: number/, tune, 'tune')
-compare('exit code and JSON of torture', /verdict: "pass"/, torture, 'torture')
+compare('exit code, JSON and history of torture', /verdict: "pass"/, torture, 'torture')
 
 const RELEASED_TORTURE_VALUES = {
   launch:

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { MINUTE } from '../support/simulation/fleet.js'
 import { mixedFleet } from './mixed-fleet.js'
 import { assertPreserved } from './snapshot.js'
-import { bothOrders, current, releases, type Version } from './versions.js'
+import { bothOrders, current, releases, releasesBefore, type Version } from './versions.js'
 
 const ORIGIN = 'http://localhost'
 
@@ -98,6 +98,18 @@ for (const [first, second] of bothOrders('reruns')) {
   })
 }
 
+for (const [first, second] of bothOrders('withdrawals')) {
+  test(`${second.name} performs the withdrawal on a page of ${first.name}`, async () => {
+    const { fleet, mount } = await deployment(first)
+    const show = await mount(first)
+    assert.equal((await show('?job=app:running&action=trigger', 'POST')).status, 303)
+    const target = formOf(await (await show('?job=app:running&confirm=withdraw')).text())
+    assert.equal((await (await mount(second))(target, 'POST')).status, 303)
+    await fleet.env.advance(MINUTE)
+    assert.deepEqual([fleet.starts.length, (await fleet.history('app:running')).triggers], [1, undefined])
+  })
+}
+
 test('authorize() judges a rerun as a trigger, and a release without reruns does not run the job instead', async () => {
   const { fleet, mount } = await deployment(current)
   const page = await (await mount(current))('?job=app:idle&confirm=rerun&planned-at=2026-01-01T00:00:00.000Z')
@@ -119,7 +131,7 @@ test('authorize() judges a withdrawal as a stop, and a release without withdrawa
   const guarded = await mount(current, { authorize })
   assert.equal((await guarded(target, 'POST')).status, 403)
   assert.equal((await guarded('?job=app:running&action=withdraw', 'POST')).status, 400)
-  for (const release of releases('dashboard'))
+  for (const release of releasesBefore('withdrawals', 'dashboard'))
     assert.equal((await (await mount(release))(target, 'POST')).status, 400, release.name)
   await fleet.env.advance(MINUTE)
   const before = await fleet.history('app:running')

@@ -135,6 +135,7 @@ for (const { release, custom } of customServers) {
   pairTest(openCustom, [[current, current]], title, async ({ first, second }) => {
     await assertExclusion(first, second)
     await assertTurns([first, second])
+    assert.equal((await first.check()).readyInMs, 0)
     await first.runAll(['a', 'b'], async () => assert.equal(await second.tryAcquire('b'), null))
     if (!releases('once').includes(release)) return
     assert.deepEqual([await runSlot(first, 'k', 'a'), await runSlot(second, 'k', 'a')], ['ran', 'done'])

@@ -121,3 +121,34 @@ test('the keys and fields of pauses, triggers and alerts', () =>
     },
     'jobControl',
   ))
+
+for (const [first, second] of bothOrders('queuedTimes')) {
+  test(`${second.name} shows that a job of ${first.name} waits for maxRunningJobs`, async () => {
+    const { fleet, upgrade } = await mixedFleet(first)
+    const replica = fleet.replica({ maxRunningJobs: 1 })
+    replica.schedule({ cron: '31 0 * * *' }, () => replica.sleep(20 * MINUTE), 'long')
+    replica.schedule({ cron: '32 0 * * *' })
+    await upgrade(second)
+    await fleet.until('2030-01-01T00:40Z')
+    assert.deepEqual((await fleet.history()).waitsForPlace, { maxRunningJobs: 1 })
+    await fleet.until('2030-01-01T00:55Z')
+    const { state, waitsForPlace } = await fleet.history()
+    assert.deepEqual([state, waitsForPlace], ['ok', undefined])
+  })
+}
+
+for (const [first, second] of bothOrders('givenUpTimes')) {
+  test(`${second.name} announces no retry of a time that a deploy of ${first.name} has given up`, async () => {
+    const { fleet, upgrade } = await mixedFleet(first)
+    const dying = fleet.replica()
+    dying.schedule({ cron: '31 0 * * *', retries: 2 }, dying.kill)
+    await fleet.until('2030-01-01T00:40Z')
+    await upgrade(second)
+    assert.equal((await fleet.history()).retry?.attempt, 2)
+    await upgrade(first)
+    fleet.replica().schedule({ cron: '0 3 * * *', retries: 2 })
+    await fleet.env.advance(MINUTE)
+    await upgrade(second)
+    assert.deepEqual([(await fleet.history()).retry, fleet.starts.length], [undefined, 1])
+  })
+}

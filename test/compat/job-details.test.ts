@@ -5,11 +5,11 @@ import { test } from 'node:test'
 import { MINUTE, SECOND } from '../support/simulation/fleet.js'
 import { mixedFleet } from './mixed-fleet.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
-import { bothOrders, current, releases } from './versions.js'
+import { bothOrders, current, releases, releasesBefore } from './versions.js'
 
 const OPTIONS = { cron: '* * * * *', retries: 2, onError() {} }
 
-for (const old of releases('schedule').filter((release) => !releases('stops').includes(release))) {
+for (const old of releasesBefore('stops', 'schedule')) {
   test(`${old.name} does not retry a stopped run, and neither shows nor harms the new records`, async () => {
     const { fleet, upgrade } = await mixedFleet(current)
     const wait = (promise) => fleet.env.runUntil(promise)

@@ -75,6 +75,33 @@ test('the fields of events and the JSON form of a lease', () =>
     return facts
   }))
 
+test('the result, warnings and error codes of check()', () =>
+  assertPreserved(
+    /HOLDFAST_CHECK.*findings\[\].level: "warning".*ERR_LEASE_UNSAFE.*HOLDFAST_RESTART_GRACE.*ERR_LEASE_UNAVAILABLE/s,
+    async (version) => {
+      const [{ createLeases, StoreError }, { memoryStore }] = [await version.load('.'), await version.load('./memory')]
+      const finding = (level: string) => ({
+        probe: async () => ({ id: 'a', incarnation: '1', findings: [{ level, message: 'a finding' }] }),
+      })
+      const cases = {
+        warning: finding('warning'),
+        unsafe: finding('unsafe'),
+        restarted: {
+          acquire: async () => ({ kind: 'not-ready', why: 'restarted', retryAfterMs: 60_000, restartGrace: true }),
+        },
+        refused: { acquire: () => Promise.reject(new StoreError('connection refused', 'none')) },
+      }
+      const facts: string[] = []
+      for (const [name, methods] of Object.entries(cases)) {
+        const onWarning = ({ code }) => void facts.push(`${name} warns: ${code}`)
+        await using leases = createLeases(Object.assign(memoryStore(), methods), { onWarning })
+        facts.push(...fieldFacts(name, await leases.check().catch(({ code }) => ({ code }))))
+      }
+      return facts
+    },
+    'check',
+  ))
+
 test('metric names, types, labels and buckets', () =>
   assertPreserved(/holdfast_lease_hold_seconds_bucket\{.*key="k"/, async (version) => {
     const { prometheus } = await version.load('./metrics')

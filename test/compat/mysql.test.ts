@@ -7,7 +7,7 @@ import { sqlGuardChecks } from './guard-checks.js'
 import { type OpenStore, pairTest, WAIT } from './pair.js'
 import { storeChecks } from './store-checks.js'
 import { tableChecks } from './table-checks.js'
-import { bothOrders, current, releases } from './versions.js'
+import { bothOrders, current, type Order, orderName, releasesBefore } from './versions.js'
 
 const server = await mariadbServer()
 const pools = new Map<string, Pool>()
@@ -48,21 +48,42 @@ describe('named locks', () => {
 
 const promote = () => server.sql('SET GLOBAL server_id = @@global.server_id + 1')
 
+const fenceFloor = BigInt(Date.now() + 57 * 3_600_000) * 1_000n
+const skipsOf = (leases, key: string) => leases.run(key, WAIT, ({ fence }) => (fence - fenceFloor) / 2n ** 26n)
+
+/** Returns a client of each version, on a new table whose tokens are far ahead of the clock. */
+async function aheadOfTheClock(t, order: Order) {
+  const pool = poolFor(await createDatabase(`ahead_${orderName(order)}`))
+  return Promise.all(
+    order.map(async (version) => {
+      const store = (await version.load('./mysql')).mysqlTableStore(pool, options)
+      const leases = (await version.load('.')).createLeases(store, { fenceFloor, ttlMs: 60_000, onWarning() {} })
+      t.after(() => leases.close().finally(() => store.close()))
+      return leases
+    }),
+  )
+}
+
 describe('the table store', () => {
-  for (const release of releases('promotions'))
+  for (const order of bothOrders('tokenSkips'))
+    test(`${order[1].name} continues from the skip that ${order[0].name} made at a promotion`, async (t) => {
+      const [first, second] = await aheadOfTheClock(t, order)
+      assert.equal(await skipsOf(second, 'k'), 0n)
+      for (const promotions of [1n, 2n]) {
+        await promote()
+        assert.equal(await skipsOf(first, 'k'), promotions)
+        // A second scan would find the token that has skipped, and skip again.
+        assert.deepEqual(
+          [await skipsOf(second, `new ${promotions}`), await skipsOf(first, 'k')],
+          [promotions, promotions],
+        )
+      }
+    })
+
+  for (const release of releasesBefore('tokenSkips', 'promotions'))
     test(`tokens that are far ahead skip, although ${release.name} records each promotion first`, async (t) => {
-      const pool = poolFor(await createDatabase(`ahead_${release.name}`))
-      const fenceFloor = BigInt(Date.now() + 57 * 3_600_000) * 1_000n
-      const [old, latest] = await Promise.all(
-        [release, current].map(async (version) => {
-          const store = (await version.load('./mysql')).mysqlTableStore(pool, options)
-          const leases = (await version.load('.')).createLeases(store, { fenceFloor, ttlMs: 60_000, onWarning() {} })
-          t.after(() => leases.close().finally(() => store.close()))
-          return leases
-        }),
-      )
+      const [old, latest] = await aheadOfTheClock(t, [release, current])
       const survivor = await old.acquire('held', WAIT)
-      const skipsOf = (leases, key: string) => leases.run(key, WAIT, ({ fence }) => (fence - fenceFloor) / 2n ** 26n)
       for (const promotions of [1n, 2n]) {
         await promote()
         assert.equal(await skipsOf(old, 'k'), promotions - 1n)

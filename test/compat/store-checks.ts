@@ -153,6 +153,17 @@ export function storeChecks(
     })
   }
 
+  pairTest(
+    open,
+    costlyOrders('check', feature),
+    'FIRST holds, and both versions check the store at once',
+    ({ first, second }) =>
+      first.run('k', async (lease) => {
+        for (const { readyInMs } of await Promise.all([first.check(), second.check()])) assert.equal(readyInMs, 0)
+        await lease.renew()
+      }),
+  )
+
   patternChecks(open, feature)
   historyChecks(open, feature)
 

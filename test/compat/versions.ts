@@ -40,6 +40,10 @@ const RELEASES = [
     commit: '9f88d8d3bf3123cbd29aa9e800e5a82e6c5abe55',
     introduced: ['intervals', 'skips', 'reruns', 'storedJitter', 'stacks', 'strictDryRun'],
   },
+  {
+    commit: 'fd3303c42f352d38c15dade085ad8f5f945964d1',
+    introduced: ['check', 'withdrawals', 'queuedTimes', 'givenUpTimes', 'tokenSkips', 'tortureHistory'],
+  },
 ] as const
 
 export type Feature = (typeof RELEASES)[number]['introduced'][number]
@@ -113,6 +117,10 @@ const introductionOf = (feature: Feature = 'leases'): number =>
 /** Returns the releases that have all the features, oldest first. */
 export const releases = (...features: (Feature | undefined)[]): Version[] =>
   built.slice(Math.max(0, ...features.map(introductionOf)))
+
+/** Returns the releases that have `feature`, but not yet `later`. */
+export const releasesBefore = (later: Feature, feature?: Feature): Version[] =>
+  built.slice(introductionOf(feature), introductionOf(later))
 
 /** The version that acts first, and the one that follows it. */
 export type Order = readonly [Version, Version]

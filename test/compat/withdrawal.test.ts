@@ -5,14 +5,15 @@ import { test } from 'node:test'
 import { OPERATOR_API } from '../../src/jobs/operator-api.js'
 import { MINUTE, SECOND } from '../support/simulation/fleet.js'
 import { mixedFleet } from './mixed-fleet.js'
-import { current, releases, type Version } from './versions.js'
+import { assertPreserved, fieldFacts } from './snapshot.js'
+import { bothOrders, current, releases, releasesBefore, type Version } from './versions.js'
 
 const HOURLY = { cron: '@hourly', catchUpMs: MINUTE, onError() {} }
 const TIME = new Date('2030-01-01T01:00Z')
 
-/** The replicas have failed at `TIME`. The operator has the current version. */
-async function setUp(...versions: Version[]) {
-  const { fleet, upgrade } = await mixedFleet(current)
+/** The replicas have failed at `TIME`. */
+async function setUp(versions: Version[], operator = current) {
+  const { fleet, upgrade } = await mixedFleet(operator)
   await fleet.until('2030-01-01T00:59:50Z')
   const [replicas, alerts] = [[], []]
   const options = { ...HOURLY, onAlert: (alert) => void (alert.triggered && alerts.push(alert)) }
@@ -21,7 +22,7 @@ async function setUp(...versions: Version[]) {
     const replica = fleet.replica({ hasSteadyWall: false })
     const job = replica.schedule(options, (_lease, { triggered }) => triggered || Promise.reject(new RangeError()))
     replicas.push(Object.assign(replica, { job }))
-    await upgrade(current)
+    await upgrade(operator)
   }
   for (const version of versions) await add(version)
   const { leases } = fleet.replica({ label: 'operator' })
@@ -35,8 +36,8 @@ async function setUp(...versions: Version[]) {
 }
 
 /** Holds up the replicas at one of their requests after a trigger, withdraws it and asks for a rerun meanwhile. */
-async function race(versions: Version[], step: number): Promise<string> {
-  const { fleet, replicas, alerts, leases, wait, trigger, cancel, rerun } = await setUp(...versions)
+async function race(versions: Version[], step: number, operator: Version): Promise<string> {
+  const { fleet, replicas, alerts, leases, wait, trigger, cancel, rerun } = await setUp(versions, operator)
   const { id } = await trigger()
   const events = new EventEmitter()
   const [reached, resumed] = [once(events, 'reached'), once(events, 'resumed')]
@@ -67,23 +68,57 @@ async function race(versions: Version[], step: number): Promise<string> {
   return fate
 }
 
-const OLD = releases('jobControl')
+/** Returns the fates of a trigger that is withdrawn at each step of its start. */
+async function raceAtEachStep(versions: Version[], operator = current): Promise<string[]> {
+  const fates = []
+  // The last steps lie between the write of the slot and the work.
+  while (fates.filter((fate) => fate === 'started').length < 3) fates.push(await race(versions, fates.length, operator))
+  return [...new Set(fates)]
+}
+
+const OLD = releasesBefore('withdrawals', 'jobControl')
 
 for (const versions of [[current], [current, current], ...OLD.flatMap((old) => [[old], [old, current]])]) {
   const names = versions.map(({ name }) => name).join(' and ')
   test(`a time runs once after a withdrawal at any step of a start, and a rerun, on ${names}`, async () => {
-    const fates = []
-    // The last steps lie between the write of the slot and the work.
-    while (fates.filter((fate) => fate === 'started').length < 3) fates.push(await race(versions, fates.length))
-    // Only the current version announces a start, and it may be the other replica that wins.
-    const seen = [...new Set(fates)].filter((fate) => versions[0] === current || fate !== 'starting')
+    // An old version does not announce a start, and it may be the other replica that wins.
+    const seen = (await raceAtEachStep(versions)).filter((fate) => versions[0] === current || fate !== 'starting')
     assert.deepEqual(seen, versions[0] === current ? ['withdrawn', 'starting', 'started'] : ['old-replica', 'started'])
   })
 }
 
-for (const old of OLD) {
+for (const [operator, runner] of bothOrders('withdrawals')) {
+  for (const versions of [[runner], [runner, operator]]) {
+    const names = versions.map(({ name }) => name).join(' and ')
+    test(`a withdrawal by ${operator.name} is final, or sees the start, at any step on ${names}`, async () => {
+      assert.deepEqual(await raceAtEachStep(versions, operator), ['withdrawn', 'starting', 'started'])
+    })
+  }
+}
+
+test('the stored fields of a withdrawal and of a start, and the result of stopJob()', () =>
+  assertPreserved(
+    /^job#holdfast-control.triggers\[\].withdrawn: number$.*^stop.triggers\[\].withdrawn: boolean$.*^job.intent: array$/ms,
+    async (version) => {
+      const { fleet, leases, wait, trigger } = await setUp([version], version)
+      const facts: string[] = []
+      fleet.intercept = ({ method, name, args }) => {
+        if (method === 'writeRecord') facts.push(...fieldFacts(name, JSON.parse(args[1].value)))
+      }
+      const lease = await wait(leases.acquire('job'))
+      await trigger()
+      facts.push(...fieldFacts('stop', await wait(leases.stopJob('job', { cancelTriggers: true }))))
+      await wait(lease.release())
+      await trigger()
+      await fleet.env.advance(MINUTE)
+      return facts
+    },
+    'withdrawals',
+  ))
+
+for (const old of releases('jobControl')) {
   test(`a withdrawal outlasts the writes of ${old.name}, which neither runs it nor lists it as missed`, async () => {
-    const { fleet, upgrade, add, replicas, alerts, wait, trigger, cancel } = await setUp(current)
+    const { fleet, upgrade, add, replicas, alerts, wait, trigger, cancel } = await setUp([current])
     await wait(replicas[0].job.stop())
     await trigger()
     assert.deepEqual(Object.keys(await cancel()), ['id', 'by', 'plannedAt', 'expiresAt', 'withdrawn'])
@@ -100,9 +135,11 @@ for (const old of OLD) {
       assert.deepEqual(await fleet.outcomes(), ['succeeded', 'failed'])
     }
   })
+}
 
+for (const old of OLD) {
   test(`${old.name} drops a trigger once it has read the withdrawal, and its rewrite keeps the doubt`, async () => {
-    const { fleet, replicas, leases, wait, trigger, cancel, rerun } = await setUp(old)
+    const { fleet, replicas, leases, wait, trigger, cancel, rerun } = await setUp([old])
     const lease = await wait(leases.acquire('job'))
     await trigger()
     await fleet.env.advance(6 * SECOND)
@@ -116,7 +153,7 @@ for (const old of OLD) {
   })
 
   test(`a withdrawal is final again once ${old.name} has been replaced`, async () => {
-    const { fleet, add, replicas, leases, wait, trigger, cancel } = await setUp(old)
+    const { fleet, add, replicas, leases, wait, trigger, cancel } = await setUp([old])
     await wait(replicas[0].job.stop())
     await add(current)
     // What an earlier version has written could be from 0.4.0, which does not report that it has stopped.
