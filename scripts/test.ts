@@ -65,8 +65,10 @@ const tiers = SELECTIONS[tierList]?.tiers ?? tierList.split(',')
 for (const tier of tiers) {
   if (!Object.hasOwn(TIERS, tier)) usageError(`Unknown tier "${tier}". Valid tiers: ${Object.keys(TIERS).join(', ')}.`)
 }
-// Most tests wait for timers or servers, so more than one file runs per core.
-const concurrency = Number(values.concurrency ?? Math.min(3 * availableParallelism(), 12))
+// Most tests wait for timers or servers, so more than one file runs per core. On an overloaded machine, timeouts and
+// warnings fire by chance, so only the quick tests, most of which use virtual time, run three.
+const filesPerCore = tierList === 'quick' && filters.length === 0 ? 3 : 2
+const concurrency = Number(values.concurrency ?? Math.min(filesPerCore * availableParallelism(), 12))
 if (!Number.isInteger(concurrency) || concurrency < 1) usageError('--concurrency must be a positive integer.')
 const seeds = values.stalls === undefined ? undefined : parseSeeds(values.stalls)
 

@@ -10,32 +10,30 @@ export const isQuick = matcher([
 ])
 
 /**
- * CI leaves these out to stay within 30 minutes, and they run nightly. A file belongs here only if CI has another test
- * of each guarantee that it checks, on the same store and runtime.
+ * CI leaves these out to stay within 45 minutes, so only `npm run test:slow` and a release run them. A file belongs here
+ * only if CI has another test of each guarantee that it checks, on the same store and runtime.
  */
 export const isSlow = matcher([
   /^unit\/patterns\/latency\./,
   /^local\/cli\/(?:cron-limits|cron-oracle|simulate|torture|usage|watch)\./,
   /^local\/(?:cases\/leak|conformance\/writing-a-store)\./,
-  /^package\/(?:frameworks|install|nextjs|old-peers|production|sqlite-driver)\./,
-  /^matrix\/(?:mysql-table-|postgres\.|redis\.)/,
+  /^package\/(?:frameworks|install|sqlite-driver)\./,
+  /^matrix\/mysql-table-/,
   /^compat\/quorum-races\./,
   /^integration\/.*\/torture-service\./,
   /^integration\/(?:dynamodb|etcd|fencing|mysql|postgres|quorum|zookeeper)\/cli\./,
   /^integration\/all-stores\/(?:bench|blocked-calls|crontab-fleet|doctor|hung-at-the-end|in-application)\./,
   /^integration\/all-stores\/hundreds-of-commands\./,
-  /^integration\/all-stores\/(?:job-health|lasting-refusals|record-reads|schema|tracing)\./,
-  /^integration\/fencing\/paused-holder\./,
+  /^integration\/all-stores\/(?:job-health|lasting-refusals|record-reads)\./,
   /^integration\/mysql\/(?:cli-tls|patterns|quorum)\./,
   /^integration\/redis\/(?:cli-drivers|cli-errors|cli-tls|client-options|connection-errors)\./,
   /^integration\/redis\/(?:cli-listing|cli-restart|hosted-conformance|hundreds-of-commands|leaks|setups)\./,
   /^integration\/redis\/plain-key-conformance\./,
   /^integration\/(?:etcd\/auth|kubernetes\/access|mongodb\/(?:sharded|standalone))\./,
-  /^integration\/(?:postgres\/hosted|quorum\/(?:cli-concurrent|clusters-conformance)|zookeeper\/growth)\./,
-  /^integration\/torture\/(?:command|partitions-all|swarm)\./,
+  /^integration\/(?:postgres\/hosted|quorum\/cli-concurrent|zookeeper\/growth)\./,
+  /^integration\/torture\/(?:command|partitions-all)\./,
   /^system\/(?:cli\/(?:completion|interactive|metrics-file)|examples\/(?:github|systemd-cron)|metrics\/docs)\./,
-  /^system\/dashboard\/(?:browser|incidents)\./,
-  /^simulation\/(?:calendar|every-order|handover|job-health|schedules|workloads)\./,
+  /^simulation\/(?:calendar|every-order|handover)\./,
 ])
 
 /** CI runs part of each of these, as `test/support/host/sample.ts` tells them. The slow tier runs them whole. */
