@@ -45,7 +45,9 @@ groups:
         annotations:
           summary: The job {{ $labels.key }} is overdue. Run holdfast history.
       - alert: JobFailed
-        expr: max by (key) (holdfast_job_failed) == 1
+        expr: >-
+          max by (key) (holdfast_job_failed) == 1
+          or min by (key) (holdfast_job_last_run_failed) == 1
         annotations:
           summary: The job {{ $labels.key }} has failed, is absent or cannot be monitored. Run holdfast jobs --check.
       # A paused job is neither failed nor overdue, so only this rule notices a forgotten pause.

@@ -1,9 +1,9 @@
-import { JOB_GAUGES, JOB_METRICS } from '../../integrations/metrics/job-table.js'
+import { JOB_METRICS, SHARED_JOB_GAUGES } from '../../integrations/metrics/job-table.js'
 import type { JobHealth } from '../../jobs/history/events.js'
 import { type Family, formatSeries } from './textfile.js'
 
 export const jobGauges = (jobs: readonly JobHealth[]): Family[] =>
-  JOB_GAUGES.map((gauge) => {
+  SHARED_JOB_GAUGES.map((gauge) => {
     const metric = JOB_METRICS[gauge]
     const values = new Map<string, number>()
     for (const { key, lastSuccessAt, isOverdue, isPaused = false } of jobs) {

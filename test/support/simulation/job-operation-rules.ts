@@ -102,6 +102,7 @@ export function* alertRules(world, tally) {
     const isErased = losses.some((loss) => loss > begins - MINUTE && isUnread(loss))
     const hasWitness = lives.some(
       (life) =>
+        life.hasAlerts &&
         (!calendar || life.calendar === calendar) &&
         (own.length > 0 || life.from < at - MINUTE) &&
         hasVisited(life, finalAt, world.to),
@@ -143,7 +144,9 @@ export function* expiryRules(world, tally) {
       yield `late trigger: that of ${time(from)} started at ${time(run.from)}`
     const hasHeard = (life) => life.from < from && !world.isDisturbed(from, from + noticeMs(world))
     const isWitness = (life) =>
-      hasVisited(life, expiresAt + SKEW_MS, world.to) && (hasHeard(life) || losses.every((loss) => loss < from))
+      life.hasAlerts &&
+      hasVisited(life, expiresAt + SKEW_MS, world.to) &&
+      (hasHeard(life) || losses.every((loss) => loss < from))
     if (mayBeWithdrawn || !lives.some(isWitness)) continue
     tally.accepted++
     if (!run && !calls.some((call) => call.plannedAt === plannedAt))

@@ -2,6 +2,7 @@
 
 import { inspect } from 'node:util'
 import { HOUR, MINUTE, SECOND } from './fleet.js'
+import { falseWarnings, missingWarnings } from './job-crash-rules.js'
 import { detailRules, stopRules } from './job-detail-rules.js'
 import {
   alertRules,
@@ -400,6 +401,7 @@ export const newTally = () => ({
   skips: 0,
   reruns: 0,
   withdrawals: 0,
+  crashes: 0,
 })
 
 /**
@@ -421,6 +423,8 @@ export async function checkJob(seed: number, tally = newTally(), under = undefin
     reruns,
     alertRules,
     deliveryRules,
+    missingWarnings,
+    falseWarnings,
     successRules,
     retryRules,
     stopRules,

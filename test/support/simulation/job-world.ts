@@ -93,6 +93,9 @@ export async function playJob(seed: number, { code = undefined, explain = curren
   }
   if (takes('withdraw', seed % 6 === 3 && seed % 10 !== 9))
     operations.push('withdraw', 'withdraw', ...(only ? [] : ['withdraw', 'withdraw']))
+  const lacksAlerts = takes('no onAlert', seed % 11 < 3)
+  const hasSomeAlerts = takes('some onAlert', seed % 11 === 0)
+  if (lacksAlerts && !only) endings.push('crash at once', 'crash later')
   const failureRate = pick(recovers || options.skipWhileRunning ? [0.5, 1] : [0.2, 0.5, 1])
   const truth = {
     from: now(),
@@ -114,6 +117,7 @@ export async function playJob(seed: number, { code = undefined, explain = curren
     /** Each call of `onAlert`, and those that the receiver took. */
     calls: [],
     alerts: [],
+    crashWarnings: [],
     outages: [],
     holds: [],
     /** The runs of another job, which fill a replica's limit. */
@@ -194,8 +198,13 @@ export async function playJob(seed: number, { code = undefined, explain = curren
   }
   function boot(calendar = intended(), isCanary = false) {
     const skewMs = Math.round((2 * random.next() - 1) * SKEW_MS)
-    const replica = fleet.replica({ skewMs, hasSteadyWall: false, ttlMs: TTL_MS, ...limit })
-    const life = { replica, name: replica.name, calendar, isCanary, skewMs, from: now(), to: NEVER }
+    const onWarning = ({ code, message }) => {
+      const [, plannedAt] = (code === 'HOLDFAST_JOB_DIED' && /^The job "job".* run for (\S+),/.exec(message)) || []
+      if (plannedAt) truth.crashWarnings.push({ life, plannedAt: Date.parse(plannedAt), at: now() })
+    }
+    const replica = fleet.replica({ skewMs, hasSteadyWall: false, ttlMs: TTL_MS, onWarning, ...limit })
+    const hasAlerts = !lacksAlerts || (hasSomeAlerts && truth.lives.length % 2 === 1)
+    const life = { replica, name: replica.name, calendar, isCanary, hasAlerts, skewMs, from: now(), to: NEVER }
     truth.lives.push(life)
     const onError = (_error, { plannedAt, attempt }) => truth.errors.push({ plannedAt: +plannedAt, attempt, at: now() })
     const onAlert = (alert) => {
@@ -206,7 +215,7 @@ export async function playJob(seed: number, { code = undefined, explain = curren
       truth.alerts.push(call)
     }
     replica.schedule(
-      { ...options, cron: calendar.cron, onError, onAlert },
+      { ...options, cron: calendar.cron, onError, ...(hasAlerts && { onAlert }) },
       (...args) => new Promise((resolve, reject) => work(life)(...args, resolve).then(resolve, reject)),
     )
     const neighbour = async (lease) => {

@@ -109,6 +109,13 @@ test('no alert fires on healthy data, and each problem fires only its own alert'
   assert.deepEqual(alertsAfter({ ...dead, [failed]: '0x100 1x29' }), ['JobFailed'])
   assert.deepEqual(alertsAfter({ ...dead, [failed]: '0x100 1x17 0x11' }), [])
   assert.deepEqual(alertsAfter({ ...dead, [overdue]: '0x100 stale', [failed]: '0x100 stale' }), ['JobsUnmonitored'])
+  const replicas = (first: string, second: string) => ({
+    ...healthy,
+    'holdfast_job_last_run_failed{key="k",instance="a"}': first,
+    'holdfast_job_last_run_failed{key="k",instance="b"}': second,
+  })
+  assert.deepEqual(alertsAfter(replicas('0x100 1x29', '0x100 stale')), ['JobFailed'])
+  assert.deepEqual(alertsAfter(replicas('1x130', '1x100 0x29')), [], 'one replica has not read the success')
   const paused = { 'holdfast_job_paused{key="k"}': '1x1500' }
   assert.deepEqual(alertsAfter({ ...healthy, ...paused }), [])
   assert.ok(alertsAfter(paused, '25h').includes('JobPausedLong'))

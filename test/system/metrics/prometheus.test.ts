@@ -18,6 +18,7 @@ const CONTRACT = [
   ['holdfast_heartbeat_ttl_ratio', 'histogram', 'le'],
   ['holdfast_job_alerts_total', 'counter', 'outcome'],
   ['holdfast_job_duration_seconds', 'histogram', 'le'],
+  ['holdfast_job_last_run_failed', 'gauge', ''],
   ['holdfast_job_last_success_timestamp_seconds', 'gauge', ''],
   ['holdfast_job_overdue', 'gauge', ''],
   ['holdfast_job_paused', 'gauge', ''],

@@ -378,5 +378,6 @@ test('OpenTelemetry spans tell a success, a failure and a skip apart, and carry 
   assert.deepEqual([spans.length, spans[0]['holdfast.slot']], [6, slot.toISOString()])
   await clock.advance(2 * HOUR)
   gauges.holdfast_job_overdue({ observe: (...sample) => counts.push(sample) })
-  assert.deepEqual(counts, ['succeeded', 'skipped', 'failed', [1, { key: 'job' }]])
+  gauges.holdfast_job_last_run_failed({ observe: (...sample) => counts.push(sample) })
+  assert.deepEqual(counts, ['succeeded', 'skipped', 'failed', [1, { key: 'job' }], [1, { key: 'job' }]])
 })
