@@ -46,6 +46,10 @@ const history = (file: string, from: string, to: string) => ({ file: `jobs/histo
 const control = (from: string, to: string) => ({ file: 'jobs/control/controls.js', from, to })
 const cron = (file: string, from: string, to: string) => ({ file: `jobs/schedule/${file}.js`, from, to })
 const LATE_END = cron('waiting', ', UNSAVED_POLL)', ', { baseMs: 500, capMs: 60_000 })')
+const WARNS_AT_ONCE = [
+  cron('alerts/crash-watch', '!suspects.dueAlert(suspect, { readAt, isRead })', 'false'),
+  cron('alerts/crash-watch', 'Math.min(LOOK.everyMs,', 'Math.min(1000,'),
+]
 
 for (const [rule, name, only, edit, firstSeed = 1] of [
   [
@@ -140,23 +144,13 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     ['no onAlert', 'crash later', 'slow'],
     cron('alerts/crash-watch', 'if (!this.#isIdle)', 'if (suspects?.size)'),
   ],
-  [
-    'false warning',
-    'a replica does not wait for a late end',
-    ['no onAlert', 'succeed in an outage'],
-    cron('alerts/crash-watch', '!suspects.dueAlert(suspect, { readAt, isRead })', 'false'),
-  ],
-  [
-    'false warning',
-    'a replica does not wait for the retry',
-    ['no onAlert', 'crash later', 'hold'],
-    cron('alerts/suspects', 'attempt > this.#context.retries', 'true'),
-  ],
+  ['false warning', 'a replica does not wait for a late end', ['no onAlert', 'succeed in an outage'], WARNS_AT_ONCE],
+  ['false warning', 'a replica does not wait for the retry', ['no onAlert', 'crash later'], WARNS_AT_ONCE],
   [
     'needless warning',
     'a new replica warns of a crash that a success has followed',
     ['no onAlert', 'crash later'],
-    cron('alerts/crash-watch', "outcome === 'succeeded' ? 0 : LOOK_BACK_MS", 'LOOK_BACK_MS'),
+    cron('alerts/crash-watch', '? 0 : LOOK_BACK_MS', '? LOOK_BACK_MS : LOOK_BACK_MS'),
   ],
   ['needless alert', 'every replica reports', ['throw'], cron('alerts/reporter', 'this.#learn(stored)', 'void 0'), 3],
   ['stalled', 'a schedule waits for work that hangs', ['hang'], cron('index', 'if (lease.lost)', 'if (false)')],
