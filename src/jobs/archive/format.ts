@@ -1,6 +1,7 @@
 /** The record that keeps what leaves a job's history. See `docs/internals/formats.md`. */
 
 import { redactText } from '../../util/redact.js'
+import { ARCHIVE_SUFFIX } from '../../util/reserved-names.js'
 import { isRun, MAX_VALUE_LENGTH, OUTCOMES, type StoredRun } from '../history/format.js'
 import type { HistoryRecord } from '../history/record.js'
 import { type Check, isInteger, isNumber, isText, isTime, listOf, nullable, objectOf, tupleOf } from '../shapes.js'
@@ -31,7 +32,7 @@ export interface Archive {
 
 export const NO_ARCHIVE: Archive = { order: 0, runs: [] }
 
-export const archiveRecord = (key: string): SideRecord => sideRecord(key, '#holdfast-archive', 'earlier runs')
+export const archiveRecord = (key: string): SideRecord => sideRecord(key, ARCHIVE_SUFFIX, 'earlier runs')
 
 const isOutcome: Check = (index) => isInteger(index) && (index as number) in OUTCOMES
 

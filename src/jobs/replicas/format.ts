@@ -4,6 +4,7 @@
  */
 
 import { createHash } from 'node:crypto'
+import { REPLICA_PREFIX } from '../../util/reserved-names.js'
 import { isInteger, isText, isTime, objectOf } from '../shapes.js'
 import { latestValue, type SideRecord } from '../side-record.js'
 
@@ -31,7 +32,7 @@ export interface StoredReplica {
 }
 
 export const replicaRecord = (place: number): SideRecord => ({
-  name: `#holdfast-replica-${place}`,
+  name: `${REPLICA_PREFIX}${place}`,
   title: 'the record of a replica',
 })
 

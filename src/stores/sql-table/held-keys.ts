@@ -2,13 +2,13 @@ import type { Clock } from '../../runtime/environment.js'
 import type { ClaimRef, Key } from '../../store.js'
 import { BoundedMap } from '../../util/bounded-map.js'
 import { hashedKey, MAX_PREFIX_BYTES } from '../../util/derived-keys.js'
+import { ARCHIVE_SUFFIX, CONTROL_SUFFIX, endingIn, HISTORY_SUFFIX, INBOX_KEY } from '../../util/reserved-names.js'
 import { keyId } from '../shared/key-id.js'
 
-/** The endings of the keys under which a job keeps its history, and of the one that has its stops. */
-const HISTORY = /#holdfast-(?:history|archive)$/
-const RECORD = /#holdfast-(?:history|archive|control)$/
-/** Announces the stops of a whole namespace. */
-const INBOX = '#holdfast-inbox'
+/** The records that a running job writes, each under a lease of its own. */
+const WRITTEN_RECORD = endingIn(HISTORY_SUFFIX, ARCHIVE_SUFFIX)
+/** Those, and the record from which it reads its stops. */
+const RECORD = endingIn(HISTORY_SUFFIX, ARCHIVE_SUFFIX, CONTROL_SUFFIX)
 /** The end of a run may be stored after its lease has ended. */
 const ENDED = { lastsMs: 60_000, maxKeys: 10_000 }
 /** Bounds the memory of leases that are lost without a release. */
@@ -46,12 +46,12 @@ export class HeldKeys {
 
   /** Whether a running job takes this lease to write its history. */
   needsLease(key: Key): boolean {
-    return HISTORY.test(key.name) && this.needsRecord(key)
+    return WRITTEN_RECORD.test(key.name) && this.needsRecord(key)
   }
 
   /** Whether this record has the slots, the history or the stops of a running job. */
   needsRecord({ namespace, name }: Key): boolean {
-    if (name === INBOX) return this.#owners.size > 0
+    if (name === INBOX_KEY) return this.#owners.size > 0
     const id = idOf({ namespace, name: name.replace(RECORD, '') })
     return this.#owners.has(id) || this.#isRecent(this.#endedAt.get(id))
   }
