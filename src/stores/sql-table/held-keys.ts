@@ -2,13 +2,20 @@ import type { Clock } from '../../runtime/environment.js'
 import type { ClaimRef, Key } from '../../store.js'
 import { BoundedMap } from '../../util/bounded-map.js'
 import { hashedKey, MAX_PREFIX_BYTES } from '../../util/derived-keys.js'
-import { ARCHIVE_SUFFIX, CONTROL_SUFFIX, endingIn, HISTORY_SUFFIX, INBOX_KEY } from '../../util/reserved-names.js'
+import {
+  ALERTS_SUFFIX,
+  ARCHIVE_SUFFIX,
+  CONTROL_SUFFIX,
+  endingIn,
+  HISTORY_SUFFIX,
+  INBOX_KEY,
+} from '../../util/reserved-names.js'
 import { keyId } from '../shared/key-id.js'
 
 /** The records that a running job writes, each under a lease of its own. */
-const WRITTEN_RECORD = endingIn(HISTORY_SUFFIX, ARCHIVE_SUFFIX)
+const WRITTEN_RECORD = endingIn(HISTORY_SUFFIX, ARCHIVE_SUFFIX, ALERTS_SUFFIX)
 /** Those, and the record from which it reads its stops. */
-const RECORD = endingIn(HISTORY_SUFFIX, ARCHIVE_SUFFIX, CONTROL_SUFFIX)
+const RECORD = endingIn(HISTORY_SUFFIX, ARCHIVE_SUFFIX, ALERTS_SUFFIX, CONTROL_SUFFIX)
 /** The end of a run may be stored after its lease has ended. */
 const ENDED = { lastsMs: 60_000, maxKeys: 10_000 }
 /** Bounds the memory of leases that are lost without a release. */
@@ -44,12 +51,12 @@ export class HeldKeys {
     this.#endedAt.setNewest(id, this.#lastEndAt)
   }
 
-  /** Whether a running job takes this lease to write its history. */
+  /** Whether a running job takes this lease to write its history, or to report a failure. */
   needsLease(key: Key): boolean {
     return WRITTEN_RECORD.test(key.name) && this.needsRecord(key)
   }
 
-  /** Whether this record has the slots, the history or the stops of a running job. */
+  /** Whether this record has the slots, the history, the alerts or the stops of a running job. */
   needsRecord({ namespace, name }: Key): boolean {
     if (name === INBOX_KEY) return this.#owners.size > 0
     const id = idOf({ namespace, name: name.replace(RECORD, '') })

@@ -5,9 +5,11 @@ import { after, describe, type TestContext, test } from 'node:test'
 import pg from 'pg'
 import { connect } from '../../../src/connect/index.js'
 import { createLeases } from '../../../src/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 import { systemEnvironment } from '../../../src/runtime/environment.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { mysqlTableStore } from '../../../src/stores/mysql.js'
+import { observedStore, type StoreCall } from '../../../src/stores/observed.js'
 import { postgresTableStore } from '../../../src/stores/postgres.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { routingProxy } from '../../../src/verification/faults/tcp-proxy.js'
@@ -129,6 +131,13 @@ describe('a shared pool', { concurrency: true }, () => {
         openAtConnect,
         query,
         observer: () => connect(`${database.server.database.url}?locks=table`, { namespace: settings.user }),
+        /** Opens a second replica, with a pool of its own. */
+        async peer(observe: (call: StoreCall) => void) {
+          const own = await database.open({ ...DEFAULTS, user: `${settings.user}_peer`, port: database.server.port })
+          const peer = createLeases(observedStore(own.store, observe), { namespace: settings.user, ...CLIENT })
+          t.after(() => peer.close().finally(own.end))
+          return peer
+        },
         pooled: () => pool.totalCount ?? pool.pool._allConnections.length,
         drain,
         endPool,
@@ -201,6 +210,28 @@ describe('a shared pool', { concurrency: true }, () => {
       assert.equal((await leases.once('job', options, fill)).ran, true)
       await using other = await observer()
       assert.deepEqual([(await other.history('job')).runs[0].outcome, await other.inspect('job')], ['succeeded', null])
+    })
+
+    test(`${name}: a job that fails and leaves the pool full causes one alert`, async (t) => {
+      const { leases, fill, peer } = await start(t)
+      const alerts: string[] = []
+      const options = (replica: string) => ({ cron: '0 0 29 2 *', ttlMs: 30_000, onAlert: () => alerts.push(replica) })
+      schedule(leases, 'job', options('runner'), async () => {
+        await fill()
+        throw new Error('the job failed')
+      })
+      await until('the job is registered', async () => Boolean((await leases.history('job'))?.schedule), 60_000)
+      await leases.triggerJob('job')
+      await until('the runner has reported the failure', async () => alerts.length > 0, 60_000)
+
+      // A replica releases the record of alerts after it has reported whatever that record lacks.
+      let hasLooked = false
+      const other = await peer(({ operation, key, outcome }) => {
+        hasLooked ||= operation === 'release' && key?.name === 'job#holdfast-alerts' && outcome === 'released'
+      })
+      schedule(other, 'job', options('peer'), () => {})
+      await until('the peer has found the failure', async () => hasLooked, 60_000)
+      assert.deepEqual(alerts, ['runner'])
     })
 
     test(`${name}: renewals wait for the pool if the server refuses another connection`, async (t) => {
