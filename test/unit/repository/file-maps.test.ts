@@ -16,7 +16,7 @@ const PAGES = {
   'docs/internals/stores/sql-table.md': 'src/stores/sql-table',
 }
 
-/** Returns the source files and directories that a page names. A column with the heading "In `dir/`" is relative to it. */
+/** Returns the files and directories that a page names. A column headed "In `dir/`" is relative to that directory. */
 function namedPaths(text: string, directory: string): string[] {
   return text.split(/\n\s*\n/).flatMap((block) => {
     const [heading = [], ...rows] = block.split('\n').map((line) => line.split('|'))
