@@ -13,10 +13,8 @@ export type { DashboardOptions, NodeRequest, NodeResponse }
  * @example
  * ```ts
  * import { createServer } from 'node:http'
- * import { connect } from 'holdfast/connect'
  * import { nodeDashboard } from 'holdfast/dashboard'
  *
- * const leases = await connect('sqlite:leases.db')
  * createServer(nodeDashboard(leases)).listen(8080, '127.0.0.1')
  * ```
  */
@@ -32,10 +30,8 @@ export function nodeDashboard<R extends NodeRequest = NodeRequest>(
  *
  * @example
  * ```ts
- * import { connect } from 'holdfast/connect'
  * import { fetchDashboard } from 'holdfast/dashboard'
  *
- * const leases = await connect('sqlite:leases.db')
  * const dashboard = fetchDashboard(leases, { title: 'Shop' })
  * const response = await dashboard(new Request('http://localhost/admin/jobs'))
  * ```

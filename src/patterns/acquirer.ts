@@ -33,8 +33,9 @@ export class Acquirer {
     return lease && new Lease(lease)
   }
 
-  /** Like `Leases.run`. A nested call acquires another lease, even with `reentrant`. */
+  /** Like `Leases.run`, and waits without a limit. A nested call acquires another lease, even with `reentrant`. */
   run<T>(work: Work<T>): Promise<T>
+  /** Like `Leases.run`, and waits up to `waitMs`. A nested call acquires another lease, even with `reentrant`. */
   run<T>(options: AllowUndefined<AcquireOptions> | undefined, work: Work<T>): Promise<T>
   async run<T>(first: AllowUndefined<AcquireOptions> | Work<T> | undefined, second?: Work<T>): Promise<T> {
     const [options, work] = optionsAndWork<AllowUndefined<AcquireOptions>, Work<T>>(
@@ -46,8 +47,9 @@ export class Acquirer {
     return await runWithLease(leaseOrThrow(await this.#acquire('wait', options, true)), work)
   }
 
-  /** Like `Leases.tryRun`. */
+  /** Like `Leases.tryRun`. Skips the work if the caller would have to wait. */
   tryRun<T>(work: Work<T>): Promise<TryRunResult<T>>
+  /** Like `Leases.tryRun`. Skips the work if the caller would have to wait. */
   tryRun<T>(options: AllowUndefined<TryAcquireOptions> | undefined, work: Work<T>): Promise<TryRunResult<T>>
   async tryRun<T>(
     first: AllowUndefined<TryAcquireOptions> | Work<T> | undefined,

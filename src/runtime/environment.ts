@@ -75,13 +75,13 @@ let shared: Environment | undefined
  * Returns the shared environment that uses the system's clocks and random numbers.
  * @example
  * ```ts
- * import { createLeases, systemEnvironment } from 'holdfast'
- * import { memoryStore } from 'holdfast/memory'
+ * import { systemEnvironment } from 'holdfast'
+ * import { connect } from 'holdfast/connect'
  *
  * // Keep the real clocks and owner tokens, but remove the jitter from retries.
  * const system = systemEnvironment()
  * const environment = { ...system, random: { ...system.random, next: () => 0.5 } }
- * await using leases = createLeases(memoryStore(), { environment })
+ * await using leases = await connect('redis://localhost:6379', { environment })
  * ```
  */
 export function systemEnvironment(): Environment {

@@ -56,7 +56,10 @@ export interface MemoryServer {
 }
 
 /**
- * Creates a store that keeps leases in the memory of this process. It is also the reference implementation of `Store`.
+ * Creates a store for tests, which keeps leases in the memory of this process. It does not exclude other processes, so
+ * every replica would get every lock and run every job. In an application, use `connect()` from `holdfast/connect`.
+ *
+ * It is also the reference implementation of `Store`.
  * @example
  * ```ts
  * import { createLeases } from 'holdfast'

@@ -25,6 +25,7 @@ export { type SqliteOptions, sqliteTraits } from './sqlite/options.js'
  * ```
  */
 export function sqliteStore(options: AllowUndefined<SqliteOptions>): Store
+/** Creates a store for one host in the file of an open database. The store opens its own connection to that file. */
 export function sqliteStore(
   database: SqliteDatabase,
   options?: { readonly environment?: Environment | undefined },

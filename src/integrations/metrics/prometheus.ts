@@ -23,12 +23,9 @@ const metricsByRegistry = new WeakMap<PrometheusRegistry, RegistryMetrics>()
  * @throws {LeaseError} `ERR_LEASE_UNSUPPORTED` if prom-client is not installed or the metric names are already in use.
  * @example
  * ```ts
- * import { createLeases } from 'holdfast'
- * import { memoryStore } from 'holdfast/memory'
  * import { prometheus } from 'holdfast/metrics'
  * import { register } from 'prom-client'
  *
- * const leases = createLeases(memoryStore())
  * prometheus(leases, register)
  * console.log(await register.metrics())
  * ```

@@ -28,11 +28,8 @@ const stops = new WeakMap<Leases, () => void>()
  * @throws {LeaseError} `ERR_LEASE_UNSUPPORTED` if `@opentelemetry/api` is not installed, or is older than 1.3.
  * @example
  * ```ts
- * import { createLeases } from 'holdfast'
- * import { memoryStore } from 'holdfast/memory'
  * import { openTelemetry } from 'holdfast/opentelemetry'
  *
- * await using leases = createLeases(memoryStore())
  * openTelemetry(leases)
  * await leases.run('report', () => console.log('traced'))
  * ```

@@ -1,5 +1,5 @@
 /**
- * Runs the code blocks of the documentation, each in an empty directory, and type-checks the `@example` blocks in src/.
+ * Runs the code blocks of the documentation, each in an empty directory, and the `@example` blocks in src/.
  *
  * - `sh` runs under `sh -eu` with the built `holdfast` command. Other shell names are rejected, so none is missed.
  * - `ts` is type-checked and run. `js` is only run. Other languages are ignored.
@@ -16,6 +16,9 @@
  *   A `ts` or `js` block must do the same on SIGINT.
  *
  * A program that listens for SIGTERM runs beside an HTTP server.
+ *
+ * An `@example` has no marks. Each is type-checked, and may use `leases` without declaring it. It is also run if it
+ * does that or names one of the test servers, unless it opens a port.
  */
 import assert from 'node:assert/strict'
 import { spawn, spawnSync } from 'node:child_process'
@@ -65,6 +68,15 @@ const leases = createLeases(memoryStore(), {
 })
 `
 const SCHEDULE = `import { schedule } from 'holdfast/cron'\n${LEASES}`
+const connected = (declaration: string) => `import { connect as connectForTest } from 'holdfast/connect'
+${declaration} leases = await connectForTest('postgres://postgres@localhost:5432/postgres?locks=table', {
+  namespace: crypto.randomUUID(),
+  onWarning({ code, message }) {
+    console.error(message)
+    if (/DEADLOCK|AMBIGUOUS|DUPLICATE|SLOT_|ARGUMENT|ELECTION_/.test(code)) process.exit(1)
+  },
+})
+`
 /** The code before and after the fragments that have a `setup` mark. A warning of misuse fails the example. */
 const SETUPS: Record<string, { readonly before: string; readonly after?: string }> = {
   leases: { before: LEASES, after: 'await leases.close()' },
@@ -73,6 +85,9 @@ const SETUPS: Record<string, { readonly before: string; readonly after?: string 
     before: `${SCHEDULE}
       for (const signal of ['SIGTERM', 'SIGINT']) process.once(signal, () => leases.close({ drainMs: 15_000 }))`,
   },
+  // For an `@example`. Each has a namespace of its own, because several use the same keys.
+  connected: { before: connected('await using') },
+  'connected, staying up': { before: connected('const') },
   // The job `invoices` has a schedule and a replica, has succeeded once, and is not due.
   job: {
     before: `${SCHEDULE}
@@ -96,10 +111,11 @@ const pages = new Map(
     .sort()
     .map((path) => [path, readFileSync(join(root, path), 'utf8')] as const),
 )
+const postgres = await establishedPostgres()
 /** Test servers that replace the default addresses in the examples. */
 const SERVERS = [
   ['localhost:6379', await establishedRedis()],
-  ['localhost:5432', await establishedPostgres()],
+  ['localhost:5432', postgres],
   ['localhost:2379', await etcdCluster()],
   ['localhost:3306', await establishedMariadb()],
   ['localhost:2181', await zookeeperServer()],
@@ -208,7 +224,11 @@ function compile(programs: readonly CodeBlock[]): { outputOf(block: CodeBlock): 
   for (const block of programs) {
     const name = block.marks.get('setup')
     const setup = name === undefined ? undefined : (SETUPS[name] ?? assert.fail(`${block.page}: no setup "${name}"`))
-    const before = [handlesShutdown(block) ? SERVER : '', setup?.before, block.marks.get('given')]
+    const before = [
+      handlesShutdown(block) ? SERVER : '',
+      withTestServers(setup?.before ?? ''),
+      block.marks.get('given'),
+    ]
     const source = [...before, codeOf(block), setup?.after, 'export {}\n'].join('\n')
     writeFileSync(join(project, `${nameOf(block)}.m${block.language}`), source)
   }
@@ -341,13 +361,48 @@ test('the tests of the testing guide pass in Vitest', async () => {
   assert.equal(JSON.parse(stdout).numPassedTests, guide.match(/^test\(/gm)?.length)
 })
 
-test('the @example blocks in the source type-check', () => {
+describe('the @example blocks in the source', () => {
+  const takesLeases = ({ code }: CodeBlock) =>
+    /(?<![\w':])leases(?:\.\w|[,)])/.test(code) && !/\b(?:const|using) (?:{ )?leases\b/.test(code)
+  const namesServer = ({ code }: CodeBlock) => /localhost:(?:5432|6379)/.test(code)
+  function withMarks(block: CodeBlock): CodeBlock {
+    const marks = new Map<string, string>()
+    if (takesLeases(block)) marks.set('setup', handlesShutdown(block) ? 'connected, staying up' : 'connected')
+    if (handlesShutdown(block)) marks.set('stays up', '.')
+    if (!(takesLeases(block) || namesServer(block)) || block.code.includes('.listen('))
+      marks.set('not run', 'types only')
+    return { ...block, code: withTestServers(block.code), marks }
+  }
   const examples = readdirSync(join(root, 'src'), { recursive: true, encoding: 'utf8' })
     .filter((path) => path.endsWith('.ts'))
-    .flatMap((path) => codeBlocks(path, readFileSync(join(root, 'src', path), 'utf8').replace(/^ *\* ?/gm, '')))
+    .flatMap((path) =>
+      codeBlocks(`src/${path}`, readFileSync(join(root, 'src', path), 'utf8').replace(/^ *\* ?/gm, '')),
+    )
     .filter(isProgram)
-  assert.ok(examples.length > 30)
-  assert.deepEqual(compile(examples).errors, [])
+    .map(withMarks)
+  let compiled: ReturnType<typeof compile>
+  before(async () => {
+    compiled = compile(examples)
+    await postgres.sql('CREATE TABLE accounts AS SELECT 7 AS id, 0 AS balance')
+  })
+
+  test('type-check', () => {
+    assert.ok(examples.length > 30)
+    assert.deepEqual(compiled.errors, [])
+  })
+
+  test('are run for the functions that most programs use', () => {
+    const calls = ['connect', 'check', 'run', 'tryRun', 'once', 'elect', 'schedule', 'advance', 'close']
+    assert.deepEqual(
+      withoutExample(calls, (name) => `\\b${name}\\(`, examples),
+      [],
+    )
+  })
+
+  for (const block of examples.filter(isRun))
+    test(`${block.page}:${block.line} runs`, async () => {
+      assert.equal(await problemRunning(block, process.execPath, [compiled.outputOf(block)]), null)
+    })
 })
 
 /** Finds relative links to missing files or headings. */

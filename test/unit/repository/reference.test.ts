@@ -61,6 +61,43 @@ for (const { name, exports } of entryPoints) {
   })
 }
 
+/** The exports and the members of exported types, as an editor shows them. */
+const hoverable = entryPoints.flatMap(({ name: entry, exports }) =>
+  [...exports.values()]
+    .flatMap((symbol) => [symbol, ...checker.getDeclaredTypeOfSymbol(symbol).getProperties()])
+    .filter((symbol) => symbol.declarations?.some((each) => each.getSourceFile().fileName.includes('/dist/types/')))
+    .map((symbol) => ({ entry, symbol })),
+)
+
+test('each overload has a doc comment of its own, which an editor shows among the parameter hints', () => {
+  const overloaded = hoverable.filter(({ symbol }) => checker.getTypeOfSymbol(symbol).getCallSignatures().length > 1)
+  assert.ok(overloaded.some(({ symbol }) => symbol.name === 'run'))
+  const bare = overloaded.filter(({ symbol }) =>
+    symbol.declarations?.some((each) => !/^\s*\/\*\*/.test(each.getFullText())),
+  )
+  assert.deepEqual(
+    bare.map(({ entry, symbol }) => `${entry} ${symbol.name}`),
+    [],
+  )
+})
+
+test('examples lead neither to the memory store nor to session locks, and a guard advances before it writes', () => {
+  const examples = hoverable.flatMap(({ symbol }) =>
+    (symbol.declarations ?? [])
+      .flatMap((each) => /^\s*\/\*\*(?:(?!\*\/).)*?(@example.*?)\*\//s.exec(each.getFullText())?.[1] ?? [])
+      .map((code) => ({ name: symbol.name, code })),
+  )
+  const matching = (pattern: RegExp) => examples.filter(({ code }) => pattern.test(code))
+  const names = (found: typeof examples) => [...new Set(found.map(({ name }) => name))].sort()
+  assert.deepEqual(names(matching(/\bmemoryStore\(/)), ['faultyStore', 'memoryStore'])
+  assert.deepEqual(names(matching(/\b(?:postgres|mysql)Store\(/)), ['mysqlStore', 'postgresStore'])
+  assert.deepEqual(names(matching(/\bconnect\('(?:postgres|mysql):(?![^']*locks=table)/)), [])
+  assert.ok(names(matching(/connect\('postgres:.*connect\('redis:/s)).includes('connect'))
+  const writing = matching(/Guard\(.*\.(?:write|update)\(lease/s)
+  assert.ok(names(writing).includes('postgresGuard'))
+  assert.deepEqual(names(writing.filter(({ code }) => !code.includes('.advance(lease'))), [])
+})
+
 test('every error code, warning code and environment variable is documented', () => {
   const names = readAll('src').match(/(?<=')(?:ERR_LEASE|HOLDFAST)_\w+(?=')/g) ?? []
   assert.ok(names.length > 15)
