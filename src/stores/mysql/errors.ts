@@ -105,7 +105,9 @@ const CONNECTION_USAGE =
 
 const EXPLANATIONS: Readonly<Record<number, string>> = {
   [ERRNO.tooManyConnections]: `too many connections; raise max_connections (${CONNECTION_USAGE})`,
-  [ERRNO.databaseAccessDenied]: 'permission denied for the database; check its name, or grant the user access to it',
+  [ERRNO.databaseAccessDenied]:
+    'permission denied for the database; check its name, or ask an administrator to run the SQL that ' +
+    '"holdfast schema --store URL" prints',
   [ERRNO.accessDenied]:
     'authentication failed: wrong user name or password. Correct the login, and in a URL percent-encode @, / and #',
   [ERRNO.unknownDatabase]: 'the database does not exist; create it, or correct its name',

@@ -8,8 +8,9 @@ import { type Executor, type FenceRowOperations, operation } from '../sql-sessio
 import { brief } from './brief.js'
 import { ERRNO, errnoOf, isReadOnlyError } from './errors.js'
 import { BUCKETS, bucketOf, TABLE } from './keys.js'
-import { formatGrant, quote, SELECT_GRANTEE } from './privileges.js'
+import { quote, SELECT_GRANTEE } from './privileges.js'
 import { isLockConflict } from './records.js'
+import { describeSetup } from './setup.js'
 
 const COLUMNS = 'bucket SMALLINT NOT NULL PRIMARY KEY, fence BIGINT NOT NULL'
 const CREATE = `CREATE TABLE IF NOT EXISTS ${TABLE} (${COLUMNS}) ENGINE = InnoDB`
@@ -115,17 +116,14 @@ async function diagnose(session: Executor, error: unknown): Promise<unknown> {
 async function describeUnavailable(session: Executor, error: unknown): Promise<string> {
   if (errnoOf((error as StoreError).cause) === ERRNO.noDatabaseSelected)
     return `no database is selected for table ${TABLE}; add one to the connection settings`
-  return (
-    `permission denied to create or use table ${TABLE}. ` +
-    `Ask an administrator to run: ${CREATE}; ${FILL}; ${await buildGrant(session)}`
-  )
+  return `permission denied to create or use table ${TABLE}. ${await describeRemedy(session, SET_UP_FENCE_TABLE)}`
 }
 
 const describeDenied = async (session: Executor): Promise<string> =>
-  `permission denied for table ${TABLE}. Ask an administrator to run: ${await buildGrant(session)}`
+  `permission denied for table ${TABLE}. ${await describeRemedy(session, [])}`
 
-const buildGrant = async (session: Executor): Promise<string> =>
-  formatGrant(FENCE_PRIVILEGES, TABLE, (await session.query({ text: SELECT_GRANTEE })).rows)
+const describeRemedy = async (session: Executor, creations: readonly string[]): Promise<string> =>
+  describeSetup(creations, { [TABLE]: FENCE_PRIVILEGES }, (await session.query({ text: SELECT_GRANTEE })).rows)
 
 /** Returns repair instructions, or `null` if the table is intact or missing. A repair must never lower a token. */
 async function describeDamage(session: Executor): Promise<string | null> {

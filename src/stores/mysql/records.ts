@@ -17,7 +17,8 @@ import type { Executor } from '../sql-session/operations.js'
 import { brief } from './brief.js'
 import { describeError, ERRNO, serverErrno } from './errors.js'
 import { lockOf } from './keys.js'
-import { formatGrant, SELECT_GRANTEE } from './privileges.js'
+import { SELECT_GRANTEE } from './privileges.js'
+import { CREATE_RECORD_TABLE, describeSetup, READ_WRITE, RECORDS as TABLE } from './setup.js'
 import { emptyIfMissing, isMissingTable, type TableExecutor } from './table/executor.js'
 import {
   forUpdate,
@@ -44,11 +45,6 @@ import {
   perRow,
 } from './table/statements.js'
 
-export const TABLE = 'holdfast_lease_records'
-export const CREATE_RECORD_TABLE =
-  `CREATE TABLE IF NOT EXISTS ${TABLE} (id BINARY(32) NOT NULL PRIMARY KEY, value BLOB NOT NULL, ` +
-  'expires_at BIGINT NOT NULL, KEY expiry (expires_at)) ENGINE = InnoDB'
-export const READ_WRITE = 'SELECT, INSERT, UPDATE, DELETE'
 const DENIED = [ERRNO.tableAccessDenied, ERRNO.columnAccessDenied, ERRNO.databaseAccessDenied]
 const LOCK_CONFLICTS = [ERRNO.lockWaitTimeout, ERRNO.deadlock, ERRNO.statementTimeout, ERRNO.statementTimeoutMariadb]
 
@@ -209,8 +205,7 @@ class MysqlRecords implements RecordTable {
   }
 
   async #describeSetup(privileges: string): Promise<string> {
-    const grant = formatGrant(privileges, TABLE, await this.#connection.select(SELECT_GRANTEE))
-    return `Ask an administrator to run: ${CREATE_RECORD_TABLE}; ${grant}`
+    return describeSetup([], { [TABLE]: privileges }, await this.#connection.select(SELECT_GRANTEE))
   }
 }
 

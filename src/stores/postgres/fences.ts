@@ -10,6 +10,7 @@ import type { Facts } from './facts.js'
 import { missingGrantsError } from './missing-grants.js'
 import { skipTokens, stamp } from './promotions.js'
 import { DEFAULT_SCHEMA, quoteSchema } from './schema.js'
+import { READ_WRITE, RECORD_TABLES } from './table/tables.js'
 
 /** The session's `lock_timeout`. A statement that waits for a row or table delays the session's renewals. */
 export const LOCK_WAIT_MS = 250
@@ -61,18 +62,25 @@ async function ensureFenceTable(session: Executor, schema: string): Promise<void
   // Like advisory locks, the default schema is open to every role, which also lets the database owner dump it.
   // Another schema may contain the application's data or be served by an API, so it is never opened.
   const isPublic = schema === DEFAULT_SCHEMA
+  const grantee = isPublic ? 'public' : role
   const grant = [`usage on schema ${quoteSchema(schema)}`, `${FENCE_PRIVILEGES} on ${table}`].map(
-    (privileges) => `grant ${privileges} to ${isPublic ? 'public' : role}`,
+    (privileges) => `grant ${privileges} to ${grantee}`,
   )
   // Even with "if not exists", creating a schema needs a privilege on the database.
   const create = [
     ...(hasSchema ? [] : [`create schema if not exists ${quoteSchema(schema)}`]),
     createFenceTable(schema),
   ]
+  // The remedy includes the record table, so that jobs need no second request to the administrator.
+  const records = `${quoteSchema(schema)}.lease_records`
+  const forJobs = [
+    `create table if not exists ${records} ${RECORD_TABLES.lease_records}`,
+    `grant ${READ_WRITE} on ${records} to ${grantee}`,
+  ]
   const permissionError = (statements: readonly string[], what: string, cause?: unknown) =>
     missingGrantsError(
       `${session.location}: ${what}`,
-      `Ask an administrator to run: ${statements.join('; ')}; ` +
+      `Ask an administrator to run: ${[...statements, ...forJobs].join('; ')}; ` +
         `(or name a schema that you own with ${storeOption('schema', '?holdfast-schema=')}, ` +
         `or disable fencing tokens with ${storeOption("fencing: 'none'", '?fencing=none')})`,
       cause,

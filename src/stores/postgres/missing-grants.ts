@@ -1,7 +1,6 @@
 import { StoreUnsafeError } from '../../errors.js'
 import { withShortForm } from '../../util/short-form.js'
-
-const APPLY_SCHEMA = 'Ask an administrator to run the SQL that "holdfast schema --store URL" prints.'
+import { APPLY_SCHEMA } from '../shared/migration.js'
 
 /** The SQL in `remedy` can have 800 characters, too many for a line of a log, so warnings name a command instead. */
 export const missingGrantsError = (problem: string, remedy: string, cause: unknown): StoreUnsafeError =>

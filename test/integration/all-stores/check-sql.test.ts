@@ -11,11 +11,13 @@ import { connect } from '../../../src/connect/index.js'
 import { createLeases } from '../../../src/index.js'
 import { mysqlTableStore } from '../../../src/stores/mysql.js'
 import { postgresTableStore } from '../../../src/stores/postgres.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { cliFixture } from '../../support/cli/fixture.js'
+import { portOf, withPort } from '../../support/servers/loopback-url.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer, postgresStandby } from '../../support/servers/postgres.js'
 import { until } from '../../support/waiting/until.js'
-import { check, checksOfEveryStore, refused, SECRET } from './startup-checks.js'
+import { check, checksOfEveryStore, PATIENT, refused, SECRET } from './startup-checks.js'
 
 const { directory } = cliFixture()
 const [postgres, mariadb] = await Promise.all([
@@ -42,6 +44,27 @@ async function assertNamesFullPool(store, occupy: () => Promise<{ release(): voi
   const connection = await occupy()
   await assert.rejects(leases.check({ timeoutMs: 1_500 }), /pool/).finally(() => connection.release())
   await leases.check()
+}
+
+/** Applies the SQL from one failed check, and then needs nothing more for a lock and a job, near and far. */
+async function assertOneVisit(url: string, apply: (statements: string) => Promise<unknown>) {
+  const message = await refused(url, /Ask an administrator to run: /)
+  await apply(/to run: (.*?;)(?: \(|$)/.exec(message)[1])
+  for (const latencyMs of [0, 60]) {
+    const proxy = await tcpProxy({ port: portOf(url), latencyMs })
+    try {
+      const warnings: string[] = []
+      const onWarning = ({ message }) => void warnings.push(message)
+      await using leases = await connect(withPort(url, proxy.port), { ...PATIENT, onWarning })
+      await leases.check()
+      assert.ok((await leases.run('lock', ({ fence }) => fence)) > 0n)
+      assert.equal((await leases.once('job', { slot: `${latencyMs}` }, () => {})).ran, true)
+      await until('the run is recorded', async () => (await leases.history('job'))?.state === 'ok')
+      assert.doesNotMatch(warnings.join('\n'), /denied|administrator/)
+    } finally {
+      await proxy.close()
+    }
+  }
 }
 
 describe('SQLite', () => {
@@ -102,6 +125,21 @@ describe('PostgreSQL', async () => {
       await sql(`revoke update on all tables in schema holdfast from public, ${kind}_app`, `${kind}_empty`)
       await refused(app, /grant /i)
     })
+
+    for (const schema of ['holdfast', 'own'])
+      test(`${kind}: one visit to the administrator gives locks and jobs their tables or grants in ${schema}`, async () => {
+        const name = `${kind}_${schema}`
+        await postgres.sql(`create database ${name}`)
+        await postgres.sql(`create role ${name}_first login; create role ${name}_second login`)
+        for (const role of ['first', 'second']) {
+          const app = `${postgres.url(`${name}_${role}`, name)}?${READY[kind]}&holdfast-schema=${schema}`
+          await assertOneVisit(app, (statements) => sql(statements, name))
+          await sql(
+            `revoke all on all tables in schema ${schema} from public; delete from ${schema}.lease_records`,
+            name,
+          )
+        }
+      })
   }
 
   test('the SQL in the error for a read-only role makes the check pass', async () => {
@@ -166,6 +204,20 @@ describe('MySQL', async () => {
       await check(url(user, name))
       await mariadb.sql('set global read_only = 1')
       await refused(url(user, name), /read.only/).finally(() => mariadb.sql('set global read_only = 0'))
+    })
+
+    test(`${kind}: one visit to the administrator gives locks and jobs their tables or grants`, async () => {
+      const name = `${kind}_visit`
+      await mariadb.sql(`create database ${name}`, `create table ${name}.orders (id int)`)
+      const users = { first: `all on ${name}.orders`, second: `all on ${name}.orders`, reader: `select on ${name}.*` }
+      for (const [user, privileges] of Object.entries(users)) {
+        await mariadb.sql(`create user ${name}_${user}`, `grant ${privileges} to ${name}_${user}`)
+        const app = `mysql://${name}_${user}@${address}/${name}?${READY[kind]}`
+        await assertOneVisit(app, (statements) => mariadb.sql(...statements.split('; ')))
+        await mariadb.sql(`delete from ${name}.holdfast_lease_records`)
+      }
+      await mariadb.sql(`create user ${name}_stranger`)
+      await refused(url(`${name}_stranger`, name), /administrator to run the SQL that "holdfast schema --store URL"/)
     })
   }
 

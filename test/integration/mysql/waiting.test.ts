@@ -165,7 +165,7 @@ describe('fencing tokens on MySQL', () => {
     const user = { user: 'guest' }
     await assert.rejects(
       fixture.leases(t, {}, {}, user).acquire('k', { waitMs: 0 }),
-      /Ask an administrator to run: CREATE TABLE/,
+      /Ask an administrator to run: USE `test`; CREATE TABLE/,
     )
     const lease = await fixture.leases(t, {}, { fencing: 'none' }, user).acquire('k', { waitMs: 0 })
     assert.equal(lease.fence, 0n)

@@ -75,7 +75,7 @@ describe('fencing tokens on PostgreSQL', () => {
     const grants = await refused('app')
     assert.deepEqual(
       grants.map((each) => each.split(' ')[0]),
-      ['grant', 'grant'],
+      ['grant', 'grant', 'create', 'grant'],
     )
     for (const statement of grants) await fixture.server.sql(statement)
     await (await fixture.leases(t, {}, {}, { user: 'app' }).acquire('k')).release()

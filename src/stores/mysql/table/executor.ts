@@ -3,12 +3,15 @@
 import { StoreError, StoreUnsafeError } from '../../../errors.js'
 import type { Clock } from '../../../runtime/environment.js'
 import { pauseAfterConflict } from '../../shared/conflict-retry.js'
+import { APPLY_SCHEMA } from '../../shared/migration.js'
 import type { Query } from '../../sql-table/client.js'
 import { markWrongServer } from '../../sql-table/dialect.js'
 import { describeError, ERRNO, serverErrno, TIDB_ERRNO } from '../errors.js'
+import { SELECT_GRANTEE } from '../privileges.js'
+import { describeSetup, READ_WRITE } from '../setup.js'
 import type { TableReply } from './client.js'
 import { isLockWait, type NoWaitSyntax, noWaitSyntaxOf, type Statement, textOf } from './lock-waits.js'
-import { CREATE_TABLES } from './statements.js'
+import { CREATE_TABLES, LEASES, PRUNED } from './statements.js'
 
 /** A deadlock, MariaDB's snapshot conflict, and TiDB's write and schema conflicts. The statement was rolled back. */
 const CONFLICTS = [
@@ -32,10 +35,6 @@ export const UNSUPPORTED = [
 /** How long a statement is repeated while rows are locked, which is usually for the commit of another client. */
 const LOCK_RETRY_MS = 150
 const STATUS = { inTransaction: 1, autocommit: 2 }
-
-const SETUP =
-  `Run this in a migration or as an administrator: ${CREATE_TABLES.join('; ')}; ` +
-  'The user needs SELECT, INSERT, UPDATE and DELETE on both tables'
 
 export const isMissingTable = (error: unknown): boolean => serverErrno(error) === ERRNO.noSuchTable
 
@@ -124,8 +123,16 @@ export class TableExecutor {
       await this.create(CREATE_TABLES)
     } catch (error) {
       if (!(error instanceof StoreError) || serverErrno(error) === 0) throw error
-      throw this.#unsafe(`could not create the lease tables (${describeError(error.cause)}). ${SETUP}`, error.cause)
+      throw await this.#setupError('could not create the lease tables', error.cause)
     }
+  }
+
+  async #setupError(problem: string, cause: unknown): Promise<StoreUnsafeError> {
+    const remedy = await this.#query(SELECT_GRANTEE, []).then(
+      ({ rows }) => describeSetup(CREATE_TABLES, { [PRUNED]: READ_WRITE, [LEASES]: READ_WRITE }, rows),
+      () => APPLY_SCHEMA,
+    )
+    return this.#unsafe(`${problem} (${describeError(cause)}). ${remedy}`, cause)
   }
 
   async #checkCommitted({ serverStatus }: TableReply): Promise<StoreUnsafeError | null> {
@@ -184,6 +191,7 @@ export class TableExecutor {
         if (UNSUPPORTED.includes(errno) && text !== textOf(given)) [syntax, wasRejected] = ['none', true]
         else if (CONFLICTS.includes(errno) || (isLockWait(error) && this.#clock.now() < retryUntil))
           await pauseAfterConflict(this.#clock, attempts)
+        else if (DENIED.includes(errno)) throw await this.#setupError('permission denied', error)
         else throw this.#explain(error)
       }
     }
@@ -193,7 +201,6 @@ export class TableExecutor {
     if (cause instanceof StoreUnsafeError) return cause
     const errno = serverErrno(cause)
     const message = describeError(cause)
-    if (DENIED.includes(errno)) return this.#unsafe(`permission denied (${message}). ${SETUP}`, cause)
     if (READ_ONLY.includes(errno))
       return markWrongServer(this.#unsafe(`cannot write: ${message}; connect to the primary`, cause))
     if (errno === ERRNO.noDatabaseSelected)
