@@ -10,7 +10,8 @@ import { slowStartAdvice } from './wake-up.js'
 /** Creates the error for a call that ends with a failed attempt. */
 export function failureError(call: AcquisitionView, failure: Failure): Error {
   const { store, key, localKey } = call
-  if (failure.kind === 'held') return heldError(waitDetails(call, failure.holder), localKey.holder?.isHeld ?? false)
+  if (failure.kind === 'held')
+    return heldError(store, waitDetails(call, failure.holder), localKey.holder?.isHeld ?? false)
   if (failure.kind === 'not-ready') return notReadyError(store, key.name, failure)
   if (failure.error instanceof StoreUnsafeError) return failure.error
   const isWaiting = call.options.waitForStore && call.request.waitMs > 0

@@ -88,7 +88,7 @@ export class AcquisitionWarnings {
     this.#deadlockCheck?.timer.cancel()
     const timer = options.environment.clock.timer(options.ttlMs, () => {
       if (!holder.isHeld || this.#warnIfOwnJob() || holder !== localKey.holder) return
-      options.warn('HOLDFAST_SELF_DEADLOCK', describeSelfDeadlock(key.name, options.ttlMs))
+      options.warn('HOLDFAST_SELF_DEADLOCK', describeSelfDeadlock(this.#call.store, key.name, options.ttlMs))
     })
     this.#deadlockCheck = { holder, timer }
   }

@@ -10,7 +10,7 @@ import { Owner } from './attempt.js'
 import { requireAdoption } from './detach.js'
 import { type DetachedLease, decodeToken } from './detach-token.js'
 import { lateResponseError, unavailableError } from './messages.js'
-import type { AcquireRequest, TryAcquireOptions } from './options.js'
+import { type AcquireRequest, describeUnknownOption, type TryAcquireOptions } from './options.js'
 import type { Registry } from './registry.js'
 import type { OptionsResolver } from './resolve-options.js'
 import { callStore } from './store-call.js'
@@ -89,7 +89,7 @@ function resolveRequest(
   detached: DetachedLease,
   given: AllowUndefined<AdoptOptions>,
 ): AcquireRequest {
-  check.knownOptions('adopt', given, ADOPT_OPTIONS)
+  check.knownOptions('adopt', given, ADOPT_OPTIONS, describeUnknownOption)
   check.key(detached.key.name)
   // Resolving without a heartbeat rejects a TTL that this store would have to split.
   const { options } = resolver.resolve('try', { ttlMs: detached.ttlMs, heartbeat: false })

@@ -7,11 +7,13 @@ import type { AsyncResource } from 'node:async_hooks'
 import { hostname } from 'node:os'
 import { type Environment, systemEnvironment } from '../runtime/environment.js'
 import type { Life, WarningListener } from '../store.js'
+import { nearest } from '../util/nearest.js'
 import { duration, OFF_BY_DEFAULT, type OptionTable, type Resolved, text } from '../util/option-table.js'
 import * as check from '../util/validate.js'
 import type { Warn } from '../util/warnings.js'
 import type { Observe, Observers } from './events.js'
 import type { SplitTtl } from './long-ttl.js'
+import { adviseOnGuess, isStoreOption } from './option-hints.js'
 
 /** The longest delay of a Node.js timer. Longer timers fire immediately. */
 export const MAX_MS = 2 ** 31 - 1
@@ -200,12 +202,15 @@ export function checkCallOptions(method: string, options: unknown, names: readon
   check.knownOptions(method, options, names, describeUnknownOption)
 }
 
-export function describeUnknownOption(name: string, valid: readonly string[]): string {
+/** `mayBeForStore` is set for the options of an instance, beside which a caller may well write those of its store. */
+export function describeUnknownOption(name: string, valid: readonly string[], mayBeForStore = false): string {
   if (LEASES_OPTIONS.includes(name) && !ACQUIRE_OPTIONS.includes(name))
-    return 'It is an option of the Leases instance: pass it to createLeases() or connect()'
-  return check.listOptions(
-    name,
-    valid,
-    'If it is an option of the store, set it in the store URL, or pass it to the function that creates the store',
-  )
+    return 'It is an option of the Leases instance: pass it to connect() or createLeases()'
+  const advice = nearest(name, valid) === null ? adviseOnGuess(name, valid) : undefined
+  if (advice) return `${advice}. Valid options: ${valid.join(', ')}`
+  if (ACQUIRE_OPTIONS.includes(name))
+    return check.listOptions(name, valid, 'It is an option of a call that acquires a lease, such as run()')
+  const forStore =
+    'If it is an option of the store, set it in the store URL, or pass it to the function that creates the store'
+  return check.listOptions(name, valid, mayBeForStore || isStoreOption(name) ? forStore : undefined)
 }

@@ -5,11 +5,15 @@
 export const STORES_WITH = {
   /** Detached leases, lock delays and minimum holds. */
   expiry: {
-    library: 'Redis, etcd, SQLite, Kubernetes, MongoDB, DynamoDB, postgresTableStore or mysqlTableStore',
+    library:
+      'Redis, etcd, SQLite, Kubernetes, MongoDB, DynamoDB, postgresTableStore or mysqlTableStore (locks=table in a URL)',
     cli: 'Redis, etcd, SQLite, Kubernetes, MongoDB, DynamoDB, or PostgreSQL or MySQL with locks=table',
   },
   /** A TTL of any length without a restart grace period to match. */
-  longTtl: { library: 'postgresTableStore or mysqlTableStore', cli: 'PostgreSQL or MySQL with locks=table' },
+  longTtl: {
+    library: 'postgresTableStore or mysqlTableStore (locks=table in a URL)',
+    cli: 'PostgreSQL or MySQL with locks=table',
+  },
   /** Session locks that a watchdog can keep. */
   carrier: 'a single PostgreSQL or MySQL server',
   restartGrace: 'Redis, PostgreSQL, MySQL',

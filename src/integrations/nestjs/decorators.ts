@@ -1,4 +1,5 @@
 import type { Lease } from '../../core/lease.js'
+import { describeUnknownOption } from '../../core/options.js'
 import { SCHEDULE_OPTIONS, type ScheduledRun, type ScheduleOptions } from '../../jobs/schedule/options.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import * as check from '../../util/validate.js'
@@ -81,7 +82,7 @@ function checkArguments(subject: string, cron: unknown, options: DistributedCron
   // A key derived from the class would change with a rename, and collide with another application's.
   if (typeof options?.name !== 'string' || options.name === '')
     throw new TypeError(`${subject}: pass a name that no other job in the store has, as in { name: 'invoices' }`)
-  check.knownOptions(subject, options, OPTIONS, (name) => ADVICE.get(name))
+  check.knownOptions(subject, options, OPTIONS, (name) => ADVICE.get(name) ?? describeUnknownOption(name, OPTIONS))
   if ((options.waitForCompletion ?? true) !== true)
     throw new TypeError(`${subject}: runs never overlap; remove waitForCompletion, or keep @Cron if they must`)
 }

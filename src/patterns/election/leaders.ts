@@ -1,6 +1,6 @@
 import { onCancel, type PatternHost } from '../../core/host.js'
 import { withJson } from '../../core/json.js'
-import { MAX_MS } from '../../core/options.js'
+import { describeUnknownOption, MAX_MS } from '../../core/options.js'
 import { sleep } from '../../runtime/environment.js'
 import type { Holding } from '../../store.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
@@ -36,7 +36,7 @@ export async function* leaders(
   inspect: () => Promise<Holding | null>,
 ): AsyncGenerator<Leader | null, void, undefined> {
   check.key(key)
-  check.knownOptions('leaders', options, LEADERS_OPTIONS)
+  check.knownOptions('leaders', options, LEADERS_OPTIONS, describeUnknownOption)
   const { signal, pollMs = host.poll.capMs } = options
   if (signal !== undefined) check.abortSignal('signal', signal)
   check.positiveDuration('pollMs', pollMs, MAX_MS)

@@ -46,6 +46,6 @@ onFixture('B203: the error of a nested acquire explains that leases are not reen
   const nested = here.leases.run('k', () => here.leases.run('k', { waitMs: 200 }, () => assert.fail('never')))
   await assert.rejects(here.runUntil(nested), {
     code: 'ERR_LEASE_HELD',
-    message: /already holds the lease, and leases are not reentrant/,
+    message: /another call in this process holds the key.*leases are not reentrant/,
   })
 })

@@ -85,7 +85,7 @@ onFixture('B129: waiting for a key that the same instance holds times out with a
   await here.runUntil(here.leases.acquire('k'))
   await assert.rejects(here.runUntil(here.leases.acquire('k', { waitMs: 100 })), {
     code: 'ERR_LEASE_HELD',
-    message: /already holds the lease/,
+    message: /another call in this process holds the key/,
   })
   await assert.rejects(here.runUntil(second.acquire('k', { waitMs: 100 })), {
     code: 'ERR_LEASE_HELD',

@@ -7,7 +7,14 @@ const slowWork = (env) => () => sleep(env.clock, 900)
 const MISTAKES = {
   'a nested call': [
     ({ leases }) => leases.run('k', () => leases.run('k', { waitMs: 10 }, () => {})),
-    /already holds the lease.*reentrant: true/,
+    /nested.*reentrant: true in createLeases\(\)/,
+  ],
+  'two independent calls for one key': [
+    async ({ leases }) => {
+      await using _first = await leases.acquire('k')
+      await leases.run('k', { waitMs: 10 }, () => {})
+    },
+    /^could not acquire "k": another call in this process holds the key \(held by we, .*increase waitMs\. If /,
   ],
   'work that outlasts maxHoldMs': [
     ({ leases, env }) => leases.run('k', { maxHoldMs: 100 }, slowWork(env)),
