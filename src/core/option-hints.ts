@@ -67,7 +67,7 @@ const GUESSES: readonly Guess[] = [
 
 const normalize = (name: string): string => name.toLowerCase().replace(/ms$/, '')
 
-/** Returns the advice for an unknown option of a method that accepts `valid`, or `undefined` if it is no known guess. */
+/** Returns the advice for an unknown option of a method that accepts `valid`, if it is a known guess. */
 export function adviseOnGuess(name: string, valid: readonly string[]): string | undefined {
   const guess = GUESSES.find(({ names }) => names.toLowerCase().split(' ').includes(normalize(name)))
   const advice = Object.entries(guess?.meant ?? {}).flatMap(([option, text]) => (valid.includes(option) ? text : []))

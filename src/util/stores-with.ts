@@ -6,7 +6,8 @@ export const STORES_WITH = {
   /** Detached leases, lock delays and minimum holds. */
   expiry: {
     library:
-      'Redis, etcd, SQLite, Kubernetes, MongoDB, DynamoDB, postgresTableStore or mysqlTableStore (locks=table in a URL)',
+      'Redis, etcd, SQLite, Kubernetes, MongoDB, DynamoDB, ' +
+      'postgresTableStore or mysqlTableStore (locks=table in a URL)',
     cli: 'Redis, etcd, SQLite, Kubernetes, MongoDB, DynamoDB, or PostgreSQL or MySQL with locks=table',
   },
   /** A TTL of any length without a restart grace period to match. */

@@ -127,7 +127,7 @@ describe('PostgreSQL', async () => {
     })
 
     for (const schema of ['holdfast', 'own'])
-      test(`${kind}: one visit to the administrator gives locks and jobs their tables or grants in ${schema}`, async () => {
+      test(`${kind}: one visit to the administrator is enough for locks and jobs in the schema ${schema}`, async () => {
         const name = `${kind}_${schema}`
         await postgres.sql(`create database ${name}`)
         await postgres.sql(`create role ${name}_first login; create role ${name}_second login`)
@@ -206,7 +206,7 @@ describe('MySQL', async () => {
       await refused(url(user, name), /read.only/).finally(() => mariadb.sql('set global read_only = 0'))
     })
 
-    test(`${kind}: one visit to the administrator gives locks and jobs their tables or grants`, async () => {
+    test(`${kind}: one visit to the administrator is enough for locks and jobs`, async () => {
       const name = `${kind}_visit`
       await mariadb.sql(`create database ${name}`, `create table ${name}.orders (id int)`)
       const users = { first: `all on ${name}.orders`, second: `all on ${name}.orders`, reader: `select on ${name}.*` }
