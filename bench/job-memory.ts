@@ -11,7 +11,7 @@ export const summary = 'the heap that an every-minute job takes in each replica,
 
 const JOBS = 50
 const REPLICAS = 3
-const GOAL_KB = 20
+const GOAL_KB = 18
 const METHODS = ['acquire', 'readRecord', 'peekRecord'] as const
 
 function liveHeapBytes(): number {
