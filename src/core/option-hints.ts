@@ -5,11 +5,11 @@ interface Guess {
   readonly names: string
   /** The options that may be meant, each with its advice. Those that the method accepts are suggested. */
   readonly meant: Readonly<Record<string, string>>
-  /** The advice if the method accepts none of them. */
+  /** The advice if the method acquires leases, but accepts none of them. */
   readonly otherwise?: string
 }
 
-const WAIT = 'To limit the wait for the key, set waitMs'
+const WAIT = 'To limit the wait, set waitMs'
 const HOLD = 'To limit how long the lease is held, set maxHoldMs'
 const WAIT_ELSEWHERE = 'To wait for a key that is held, pass waitMs to run() or acquire()'
 
@@ -71,7 +71,7 @@ const normalize = (name: string): string => name.toLowerCase().replace(/ms$/, ''
 export function adviseOnGuess(name: string, valid: readonly string[]): string | undefined {
   const guess = GUESSES.find(({ names }) => names.toLowerCase().split(' ').includes(normalize(name)))
   const advice = Object.entries(guess?.meant ?? {}).flatMap(([option, text]) => (valid.includes(option) ? text : []))
-  return advice.join('. ') || guess?.otherwise
+  return advice.join('. ') || (valid.includes('ttlMs') ? guess?.otherwise : undefined)
 }
 
 /** The store options that messages recommend, and which a caller may therefore pass to any method. */

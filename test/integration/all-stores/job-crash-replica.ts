@@ -18,7 +18,7 @@ schedule(leases, 'invoices', { cron, timeZone: 'UTC', ttlMs: Number(ttlMs) }, ()
 schedule(leases, 'healthy', { cron, timeZone: 'UTC' }, () => {})
 
 for (;;) {
-  await leases.run(`customer ${process.pid}`, () => sleep(100)).then(() => console.log('served'), console.error)
+  await leases.run(`customer ${process.pid}`, () => sleep(300)).then(() => console.log('served'), console.error)
   const { values } = await registry.getSingleMetric('holdfast_job_last_run_failed').get()
   console.log(`last run failed: ${values.find(({ labels }) => labels.key === 'invoices')?.value}`)
 }

@@ -54,7 +54,7 @@ describe('a schedule without onAlert reports a run that was killed', { concurren
       const [victim, survivor] = replicas[0].count(/^working$/) ? replicas : replicas.toReversed()
       // Long enough for the survivor to see the run in progress.
       const served = survivor.count(/^served$/)
-      await until('the survivor serves requests', async () => survivor.count(/^served$/) > served + 3, 60_000)
+      await until('the survivor serves requests', async () => survivor.count(/^served$/) > served + 1, 60_000)
       await victim.kill()
 
       for (const replica of [survivor, startReplica(t, url, cron)]) {

@@ -91,6 +91,28 @@ test('jobs whose histories never answer do not keep the others from starting or 
   assert.deepEqual([count('succeeded'), count('missed')], [10, 10])
 })
 
+test('while the store is silent, no alert waits for the updates of other jobs', async () => {
+  const fleet = createFleet('2030-01-01T01:59Z')
+  const [replica, alerts] = [fleet.replica(), []]
+  const options = { ...NIGHTLY, catchUpMs: 10 * SECOND, onAlert: ({ key }) => alerts.push(key) }
+  for (const key of keys(600)) replica.schedule(options, undefined, key)
+  await fleet.until(DUE - 5 * SECOND)
+  fleet.intercept = never
+  await fleet.until(DUE + 30 * SECOND)
+  assert.equal(new Set(alerts).size, 600)
+})
+
+test('the replicas that watch 1,000 runs for a crash leave a busy store to their renewals', async () => {
+  const fleet = createFleet('2030-01-01T01:59Z', { roundTripMs: 2 })
+  for (const replica of [fleet.replica(), fleet.replica(), fleet.replica()]) {
+    for (const key of keys(1_000)) replica.schedule(NIGHTLY, () => replica.sleep(40 * SECOND), key)
+    await fleet.env.advance(10 * SECOND)
+  }
+  answerEvery(fleet, 2)
+  await fleet.until(DUE + 2 * MINUTE)
+  assert.equal(fleet.events.filter(({ outcome }) => outcome === 'succeeded').length, 1_000)
+})
+
 test('stop() does not wait for the turn of its schedule', async () => {
   const fleet = createFleet('2030-01-01T01:30Z')
   const written = answerEvery(fleet, 5)
