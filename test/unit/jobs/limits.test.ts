@@ -147,7 +147,7 @@ test('maxRunningJobs is a positive integer or Infinity, and belongs to the Lease
   const fleet = newFleet()
   for (const maxRunningJobs of [0, 1.5, '2']) assert.throws(() => fleet.replica({ maxRunningJobs }), /maxRunningJobs/)
   const replica = fleet.replica({ maxRunningJobs: Number.POSITIVE_INFINITY })
-  assert.throws(() => replica.schedule({ ...NIGHTLY, maxRunningJobs: 1 }), /pass it to createLeases/)
+  assert.throws(() => replica.schedule({ ...NIGHTLY, maxRunningJobs: 1 }), /pass it to connect\(\) or createLeases/)
 })
 
 test('a trigger that expires behind the limit is reported without onAlert, unless it ran elsewhere', async () => {
