@@ -77,7 +77,11 @@ const ROUTES: Record<string, Route> = {
     assert.equal(repeated.fence, first.fence)
     return repeated
   },
-  'a request that reads records': (scene, claim) => afterwards(expire)(scene, { ...claim, readAhead: [] }),
+  async 'a request that reads records'(scene, claim) {
+    // This creates the record table, without which the store would repeat the request in the usual way.
+    await scene.store.readRecord(scene.former, call)
+    return afterwards(expire)(scene, { ...claim, readAhead: [] })
+  },
   async 'a request that follows a poll'(scene, claim) {
     await expire(scene)
     const hinted = deferred()
@@ -143,11 +147,12 @@ const RULES: Record<string, Rule> = {
       assertAtLeast(await grant({ fenceFloor }), fenceFloor)
     },
   },
-  'the token exceeds the floor of a renewal that was sent in a batch': {
+  'the token exceeds the floor of an earlier renewal that was sent in a batch': {
     async check({ store, rival, former }, grant) {
       const neighbour = await hold(store, claimOf(neighbourOf(former.key)))
       const batch = [neighbour, former].map((held) => ({ ...held, fenceFloor: nextFloor() }))
       await rival.renew(batch)
+      await rival.renew([former])
       await rival.release([neighbour])
       assertAtLeast(await grant(), batch[1].fenceFloor + 1n)
     },

@@ -36,7 +36,7 @@ class Scene {
   write = (dialect: TableDialect, leases: Lease[], value: string, retainMs = HOUR_MS) =>
     dialect.records.write(leases.map((lease) => ({ ...lease, value, retainMs })))
 
-  onGrant(fence: bigint): void {
+  noteToken(fence: bigint): void {
     assert.ok(fence > this.#highest, `the token ${fence} follows ${this.#highest}`)
     this.#highest = fence
   }
@@ -44,7 +44,7 @@ class Scene {
   async hold(claim: Claim, dialect = this.tables.rival): Promise<Lease> {
     const [outcome] = await dialect.acquire([claim])
     assert.equal(outcome.kind, 'granted')
-    if (claim.key.name === this.key.name) this.onGrant(outcome.fence)
+    if (claim.key.name === this.key.name) this.noteToken(outcome.fence)
     return { ...claim, fence: outcome.fence, fenceFloor: 0n }
   }
 
@@ -57,6 +57,12 @@ class Scene {
 const CHANGES: Record<string, (scene: Scene, rival: TableDialect) => Promise<unknown>> = {
   'the lease is revoked': ({ key }, rival) => rival.revoke(key, false),
   'the lease expires': (scene) => scene.expire(),
+  async 'a renewal raises the floor, and the lease expires'(scene, rival) {
+    const fenceFloor = nextFloor()
+    await rival.renew([{ ...scene.lease, fenceFloor }])
+    scene.noteToken(fenceFloor)
+    await scene.expire()
+  },
   'another owner adopts the lease': ({ lease }, rival) =>
     rival.transfer({ ...lease, newOwner: 'adopter', label: 'adopter', state: '' }),
   'the lease is released and its key kept': ({ lease }, rival) => rival.keep([{ ...lease, keepMs: HOUR_MS / 2 }]),
@@ -75,6 +81,8 @@ type Result = TableGrant | { readonly kind: 'postponed' } | boolean | null
 interface Request {
   /** Frees the key before the request starts. A late copy of the first request is then granted before the change. */
   free?(scene: Scene): Promise<unknown>
+  /** How long the record from before the request is kept. */
+  readonly retainMs?: number
   /** The changes after which the request may still end the lease. */
   readonly except?: RegExp
   /** Returns the function that sends the request. */
@@ -87,9 +95,9 @@ const noResult = () => null
 const other = (scene: Scene) => scene.hold(claimOf())
 
 const REQUESTS: Record<string, Request> = {
-  'a request for a free key': {
+  'a batch of requests for free keys': {
     free: ({ tables, lease }) => tables.rival.release([lease]),
-    prepare: (scene, slow) => () => slow.acquire([{ ...scene.newClaim('late'), readAhead: [] }]).then(first),
+    prepare: (scene, slow) => () => slow.acquire([{ ...scene.newClaim('late'), readAhead: [] }, claimOf()]).then(first),
   },
   'a second copy of a request for a free key': {
     free: (scene) => scene.expire(),
@@ -133,6 +141,14 @@ const REQUESTS: Record<string, Request> = {
       return () => slow.release([lease]).then(noResult)
     },
   },
+  'the release of a request that was never granted': {
+    free: (scene) => scene.expire(),
+    async prepare(scene, slow) {
+      // Without any live lease, PostgreSQL could finish the statement before it has looked at the request.
+      await other(scene)
+      return () => slow.keep([{ ...scene.newClaim('late'), keepMs: 60_000 }]).then(noResult)
+    },
+  },
   'a release that keeps the key': {
     except: /revoked|expires/,
     prepare: (scene, slow) => () => slow.keep([{ ...scene.lease, keepMs: 60_000 }]).then(noResult),
@@ -149,13 +165,16 @@ const REQUESTS: Record<string, Request> = {
   },
   'the pruning of leases': {
     free: (scene) => scene.expire(),
-    prepare: (_scene, slow) => () => slow.prune(1_000).then(noResult),
+    async prepare(scene, slow) {
+      // MySQL then stores a pruned token that covers the key's next one too.
+      const higher = await scene.hold({ ...claimOf(), fenceFloor: nextFloor() })
+      await scene.tables.setRemaining(higher.key, -1)
+      return () => slow.prune(1_000).then(noResult)
+    },
   },
   'the pruning of records': {
-    async prepare(scene, slow) {
-      await scene.write(slow, [scene.lease], 'expired', 0)
-      return () => slow.records.prune(1_000).then(noResult)
-    },
+    retainMs: 0,
+    prepare: (_scene, slow) => () => slow.records.prune(1_000).then(noResult),
   },
 }
 
@@ -165,7 +184,7 @@ async function check(tables: Tables, request: Request, change: (typeof CHANGES)[
   const { slow, rival } = tables
   const scene = new Scene(tables)
   scene.lease = await scene.hold({ ...scene.claim, fenceFloor: nextFloor() }, slow)
-  await scene.write(slow, [scene.lease], 'outdated')
+  await scene.write(slow, [scene.lease], 'outdated', request.retainMs)
   await request.free?.(scene)
   const send = await request.prepare(scene, slow)
   let found: Holding | null | undefined
@@ -183,7 +202,7 @@ async function check(tables: Tables, request: Request, change: (typeof CHANGES)[
   if (result && result.kind === 'granted') {
     assert.equal(found, null, 'a key that was taken was granted')
     assert.equal(left?.fence, result.fence)
-    scene.onGrant(result.fence)
+    scene.noteToken(result.fence)
     if (result.records?.length) assert.deepEqual(result.records, [['latest']])
   } else {
     assert.deepEqual(summary(left), summary(found))

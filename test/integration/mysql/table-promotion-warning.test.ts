@@ -6,11 +6,16 @@ import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promi
 import { connect } from '../../../src/connect/index.js'
 import { createLeases } from '../../../src/index.js'
 import { systemEnvironment } from '../../../src/runtime/environment.js'
+import { mysqlTableBackend } from '../../../src/stores/mysql/table/backend.js'
+import { adaptClient } from '../../../src/stores/mysql/table/client.js'
 import { PRIMARY_ID } from '../../../src/stores/mysql/table/statements.js'
 import { mysqlTableStore } from '../../../src/stores/mysql.js'
+import { resolveTableOptions } from '../../../src/stores/sql-table/options.js'
 import { deferred } from '../../../src/util/async.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { mysqlDatabase, tableClients } from '../../support/checks/table-liveness.js'
+import { plainClaim } from '../../support/core/claims.js'
 import { relay } from '../../support/network/relay.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { until } from '../../support/waiting/until.js'
@@ -83,6 +88,16 @@ test('a promotion whose skip was not replicated is made up for', async () => {
   assert.equal(skipsIn(await client().grant('high')), 2n)
 })
 
+test('a second promotion skips further, even if the replica has missed every grant since the first', async () => {
+  await client(FLOOR).grant('high')
+  await promote()
+  assert.equal(skipsIn(await client().grant('high')), 1n)
+  await Promise.all(opened.map((leases) => leases.close()))
+  await server.sql("DELETE FROM holdfast_leases WHERE name = 'high'", 'DELETE FROM holdfast_pruned_fence')
+  await promote()
+  assert.equal(skipsIn(await client().grant('high')), 2n)
+})
+
 for (const key of ['high', 'never used'])
   test(`"${key}" skips after the row with the floor was pruned`, async () => {
     const witness = client()
@@ -110,6 +125,39 @@ test('the skip finds a floor on the last page of a large table', async () => {
   await promote()
   assert.equal(skipsIn(await client().grant('low')), 1n)
 })
+
+test('a scan starts again if another server becomes the primary between two pages', async () => {
+  await fill(20_100)
+  await promote()
+  let pages = 0
+  async function query(text, values) {
+    const result = await pool.query(text, values)
+    // The next primary has a floor in the page that has just been read.
+    if (text.includes(') scanned') && ++pages === 1) await addFloor('0').then(promote)
+    return result
+  }
+  assert.equal(skipsIn(await client(undefined, { query }).grant('low')), 1n)
+})
+
+for (const [situation, connectionId, ageMs] of [
+  ['used another connection', 'second', 0],
+  ['is no longer recent', 'first', 1_000],
+] as const)
+  test(`a poll does not hide a promotion from the next grant if it ${situation}`, async () => {
+    const environment = virtualEnvironment(1)
+    const adapted = adaptClient(pool)
+    const backend = mysqlTableBackend(adapted, resolveTableOptions('test', { environment }))
+    const [polling, granting] = ['first', connectionId].map((id) => backend.dialect(adapted.query, { id }))
+    const claim = plainClaim('waiter', { key: { namespace: 'default', name: 'polled' }, ttlMs: 30_000 })
+    await polling.inspectServer()
+    await polling.acquire([claim])
+    await polling.release([claim])
+    await polling.poll([claim.key])
+    await promote()
+    await environment.advance(ageMs)
+    assert.deepEqual(await granting.acquire([claim]), [{ kind: 'postponed' }])
+    assert.deepEqual(await granting.read([claim.key]), [null], 'a token was taken before the skip')
+  })
 
 /** The table needs six pages, and this process ends after five, as one does whose call has timed out. */
 async function grantBriefly(): Promise<bigint | undefined> {

@@ -309,6 +309,25 @@ describe('refusals', () => {
     await grant(store, claimOf('after begin'))
   })
 
+  const WRITES = {
+    async handover(from: Store, held: HeldRef) {
+      const released = from.release(held, { ...call, hasSuccessor: true }).catch(() => {})
+      await from.acquire(claimOf(held.key.name, { queue: true }), call).finally(() => released)
+    },
+    'record write': (from: Store, held: HeldRef) => from.writeRecord(held, { value: 'v', retainMs: 60_000 }, call),
+    revocation: (from: Store, held: HeldRef) => from.revoke(held.key, { force: false }, call),
+  }
+  for (const [name, write] of Object.entries(WRITES))
+    test(`a ${name} that the application's transaction could roll back`, async (t) => {
+      const client = await connect(t)
+      const shared = postgresTableStore(client)
+      const held = await grant(store, claimOf(`uncommitted ${name}`))
+      await shared.inspect(held.key, call)
+      await shared.readRecord(held, call)
+      await client.query('begin')
+      await assert.rejects(write(shared, held), /inside a transaction/)
+    })
+
   test('a user without CREATE gets statements that work', async () => {
     await server.sql('create role "Plain user" login')
     for (const schema of ['My locks', 'public', 'holdfast']) {

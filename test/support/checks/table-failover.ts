@@ -48,6 +48,14 @@ export async function assertWritesWait(open: () => Store, standby: Standby, obse
     shortRenewal: (store: Store, held: HeldRef) => store.renew({ ...held, ttlMs: 1_000 }, call),
     adoption: (store: Store, held: HeldRef) => store.adopt({ ...held, newOwner: randomUUID(), state: '' }, call),
     record: (store: Store, held: HeldRef) => store.writeRecord(held, { value: 'v', retainMs: 60_000 }, call),
+    async handover(store: Store, held: HeldRef) {
+      // A store that has yet to check the server sends two statements instead.
+      await store.inspect(held.key, call)
+      const released = store.release(held, { ...call, hasSuccessor: true })
+      return (await Promise.all([store.acquire({ ...claimOf(held.key.name), queue: true }, call), released]))[0]
+    },
+    keptKey: (store: Store, held: HeldRef) => store.release(held, { ...call, keepMs: 600_000 }),
+    revocation: (store: Store, held: HeldRef) => store.revoke(held.key, { force: false }, call),
   }
   for (const [name, send] of Object.entries(requests)) {
     const store = open()
@@ -71,7 +79,7 @@ export async function assertWritesWait(open: () => Store, standby: Standby, obse
       await standby.setAbsent(false)
     }
     await settled
-    assert.match(result.kind ?? result.message, /^(?:granted|renewed|written)$/)
+    assert.match(result.kind ?? result.message, /^(?:granted|renewed|written|released|refusing)$/)
     await sender.revoke(claimOf('unused bucket').key, { force: true }, call)
     await sender.close()
   }

@@ -52,6 +52,12 @@ function outcomeTests(database: TableDatabase): void {
     assert.deepEqual([state, label, fence >= fenceFloor, remainingMs > 60_000], ['held', 'next', true, true])
   })
 
+  test('a release that keeps the key does not pass it on', async (t) => {
+    const { next, handOver, holding } = await setUp(t, database)
+    assert.deepEqual(await handOver(next, { ...call, keepMs: 60_000 }), ['released', 'held'])
+    assert.equal((await holding())?.state, 'kept')
+  })
+
   test('an expired lease is reported as absent', async (t) => {
     const { handOver, holding } = await setUp(t, database, { ttlMs: 1_000 })
     await until('the lease has expired', async () => !(await holding()))
