@@ -63,6 +63,52 @@ test('B110, B193: on a shared clock, expiry is exact and an old row is taken imm
   })
 })
 
+test('a request that is repeated after its lease has expired gets a higher token', async () => {
+  await withHosts(async (_, open) => {
+    const host = new Host('one')
+    const request = longClaim({ fenceFloor: 2n ** 60n })
+    const { fence } = await hold(open(host), request)
+    // A store prunes the first few rows before it grants.
+    for (let n = 0; n < 8; n++) await hold(open(host), longClaim({ name: `earlier ${n}`, ttlMs: 60_000 }))
+    host.at += request.ttlMs
+    assert.ok((await hold(open(host), request)).fence > fence)
+  })
+})
+
+test("a renewal's floor does not lower a counter that is ahead of the clock", async () => {
+  await withHosts(async (_, open) => {
+    const store = open(new Host('one'))
+    const early = await hold(store, longClaim({ name: 'early' }))
+    const ahead = await hold(store, longClaim({ fenceFloor: 2n ** 60n }))
+    await store.release(ahead, call())
+    await store.renew({ ...early, fenceFloor: 2n ** 59n }, call())
+    assert.ok((await hold(store, longClaim())).fence > ahead.fence)
+  })
+})
+
+test('neither a repeated request nor an adoption by the same owner shortens a lease', async () => {
+  await withHosts(async (_, open) => {
+    const store = open(new Host('one'))
+    const brief = { ...(await hold(store, longClaim({ ttlMs: 60_000 }))), ttlMs: 1_000 }
+    await hold(store, brief)
+    assert.equal(await retryAfter(store), 60_000)
+    await store.adopt({ ...brief, newOwner: brief.owner, state: '' }, call())
+    assert.equal(await retryAfter(store), 60_000)
+  })
+})
+
+test('the lease of the same name in another namespace keeps its owner and its expiry', async () => {
+  await withHosts(async (_, open) => {
+    const store = open(new Host('one'))
+    const namesake = await hold(store, longClaim({ key: { namespace: 'other', name: 'k' }, ttlMs: 60_000 }))
+    const held = await hold(store, longClaim())
+    await store.adopt({ ...held, newOwner: 'adopter', state: '' }, call())
+    assert.equal((await store.release({ ...held, owner: 'adopter' }, call())).kind, 'released')
+    assert.equal(await retryAfter(store, longClaim({ key: namesake.key })), 60_000)
+    assert.equal((await store.renew(namesake, call())).kind, 'renewed')
+  })
+})
+
 test('I15: foreign clock: takeover requires observing one version for its whole term', async () => {
   await withHosts(async (path, open) => {
     // The clocks are far apart, so comparing them would free the lease immediately or never.

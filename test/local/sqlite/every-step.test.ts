@@ -1,28 +1,38 @@
 import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { after, type TestContext, test } from 'node:test'
 import { createLeases } from '../../../src/index.js'
+import type { Claim, HeldRef, Store } from '../../../src/store.js'
 import { LeaseFile } from '../../../src/stores/sqlite/lease-file.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
 import { takeoverTests } from '../../support/checks/takeover-steps.js'
+import { LINUX_ONLY } from '../../support/host/platform.js'
 import { StoreDriver } from '../../support/sqlite/database.js'
+import { call, hold, longClaim } from '../../support/sqlite/holds.js'
 import { until } from '../../support/waiting/until.js'
 
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-steps-'))
 after(() => rmSync(directory, { recursive: true }))
 const path = join(directory, 'leases.db')
 
+async function openWithFile(t: TestContext) {
+  const store = sqliteStore({ path })
+  const spy = t.mock.method(LeaseFile.prototype, 'read')
+  await store.inspect({ namespace: 'any', name: 'key' }, { signal: t.signal })
+  const file = spy.mock.calls[0].this as LeaseFile
+  spy.mock.restore()
+  return { store, file }
+}
+
 // A rival can act only between transactions, and only an acquisition has several.
 takeoverTests(
   (gate, t) => ({
     async open() {
-      const store = sqliteStore({ path })
-      const spy = t.mock.method(LeaseFile.prototype, 'read')
-      await store.inspect({ namespace: 'any', name: 'key' }, { signal: t.signal })
-      const file = spy.mock.calls[0].this as LeaseFile
-      spy.mock.restore()
+      const { store, file } = await openWithFile(t)
       gate.wrap(file, ['read', 'write'])
       return store
     },
@@ -30,6 +40,45 @@ takeoverTests(
   }),
   { only: /^(acquire|hand over)/ },
 )
+
+/** Runs `change` between the read and the write of an acquisition, and returns the kind of the outcome. */
+async function acquireDuring(t: TestContext, claim: Claim, change: () => Promise<unknown>): Promise<string> {
+  const { store, file } = await openWithFile(t)
+  t.after(() => store.close())
+  const write = file.write.bind(file)
+  const spy = t.mock.method(file, 'write', (...args) => change().then(() => write(...args)))
+  const { kind } = await store.acquire(claim, call())
+  assert.equal(spy.mock.callCount(), 1)
+  return kind
+}
+
+test('a repeated request does not undo a revocation that follows its read', async (t) => {
+  const other = sqliteStore({ path })
+  t.after(() => other.close())
+  const claim = longClaim({ name: t.name })
+  await hold(other, claim)
+  assert.equal(await acquireDuring(t, claim, () => other.revoke(claim.key, { force: false }, call())), 'held')
+  assert.equal((await other.inspect(claim.key, call()))?.state, 'revoked')
+})
+
+const ALIVE = { pids: [process.pid] }
+const AFTER_DEATH: Record<string, (store: Store, held: Claim & HeldRef) => Promise<unknown>> = {
+  'a rival takes the key': (store, { key }) => hold(store, longClaim({ key })),
+  'a renewal names a live process': (store, held) => store.renew({ ...held, life: ALIVE }, call()),
+  'a repeated request names a live process': (store, held) => hold(store, { ...held, life: ALIVE }),
+  'a release keeps the key': (store, held) => store.release(held, { ...call(), keepMs: 60_000 }),
+}
+for (const [name, change] of Object.entries(AFTER_DEATH))
+  test(`a request that has found the holder dead is refused if ${name} before its write`, LINUX_ONLY, async (t) => {
+    const other = sqliteStore({ path })
+    const worker = spawn('sleep', ['600'])
+    t.after(() => Promise.all([worker.kill(), other.close()]))
+    const held = await hold(other, longClaim({ name, life: { pids: [worker.pid] } }))
+    worker.kill()
+    await once(worker, 'exit')
+    assert.equal(await acquireDuring(t, longClaim({ name }), () => change(other, held)), 'held')
+    assert.equal((await other.acquire(longClaim({ name }), call())).kind, 'held', 'the next request got the key')
+  })
 
 /** The drivers are synchronous, so their statements cannot wait at a gate. */
 function interceptedStore(beforeStatement: () => void) {
