@@ -1,11 +1,16 @@
 /** Concurrent requests are batched into few statements, with the same results as individual requests. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { callbackify, promisify } from 'node:util'
+import { createConnection } from 'mysql2'
 import { createLeases, type Lease, type Leases } from '../../../src/index.js'
+import { lockOf } from '../../../src/stores/mysql/keys.js'
+import { mysqlStore } from '../../../src/stores/mysql.js'
 import { RequestGate } from '../../support/checks/every-step.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { mysqlFixture } from '../../support/mysql/fixture.js'
-import { call, hold } from '../../support/sql-session/scenarios.js'
+import { TRUST_RESTART } from '../../support/mysql/harness.js'
+import { call, claimOf, hold } from '../../support/sql-session/scenarios.js'
 import { until } from '../../support/waiting/until.js'
 
 const fixture = await mysqlFixture()
@@ -167,6 +172,37 @@ describe('batching on MySQL', () => {
       }
     })
   })
+
+  for (const [route, count, fenceFloor, statement] of [
+    ['one token', 1, 0n, /^UPDATE/],
+    ['a batch of tokens from the clock', 8, 0n, /^UPDATE .* bucket IN/],
+    ['a batch of tokens that are ahead of the clock', 8, 2n ** 53n, /^UPDATE .* CASE bucket/],
+  ] as const)
+    test(`a session that loses its locks just before it writes ${route} grants none of them`, async (t) => {
+      t.after(() => fixture.server.sql('UPDATE holdfast_lease_fences SET fence = 0'))
+      const rival = fixture.store(t)
+      const claims = KEYS.slice(0, count).map((key) => ({ ...claimOf(`${route}: ${key}`), fenceFloor }))
+      let lost: typeof claims | undefined = []
+      const connection = createConnection(fixture.server.config)
+      const send = promisify(connection.query.bind(connection))
+      async function query(request: { sql: string }) {
+        if (!lost && statement.test(request.sql)) {
+          lost = claims.filter(({ key }) => request.sql.includes(lockOf(key).id))
+          for (const { key } of lost) {
+            await send(`DO RELEASE_LOCK('${lockOf(key).id}')`)
+            await hold(rival, key.name)
+          }
+        }
+        return send(request)
+      }
+      const store = mysqlStore(() => Object.assign(connection, { query: callbackify(query) }), TRUST_RESTART)
+      t.after(() => store.close())
+      await hold(store, route)
+      lost = undefined
+      const outcomes = await Promise.all(claims.map((claim) => store.acquire(claim, call)))
+      assert.ok(lost?.length > 0, 'the statement was not sent')
+      for (const claim of lost) assert.equal(outcomes[claims.indexOf(claim)].kind, 'held')
+    })
 
   test('a failed token update grants no lease and leaves no lock behind', async (t) => {
     const leases = fixture.leases(t, LONG_TTL)

@@ -1,6 +1,8 @@
 /** Records, and a server that runs out of locks or connections, for both PostgreSQL stores. */
 import assert from 'node:assert/strict'
 import { describe, type TestContext, test } from 'node:test'
+import { lockOf } from '../../../src/stores/postgres/keys.js'
+import { sessionRecords } from '../../../src/stores/postgres/records.js'
 import { postgresStore, postgresTableStore } from '../../../src/stores/postgres.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
 import { openPool, patientStore } from '../../support/postgres/table.js'
@@ -56,6 +58,17 @@ describe('session locks', () => {
     const store = postgresStore(() => unused.pop() ?? server.client(), options)
     t.after(() => store.close())
     await assertServerChecksOwnership(store, () => client.query('select pg_advisory_unlock_all()'))
+  })
+
+  test("a record write that reaches another backend does not use that backend's lock", async (t) => {
+    const [backend, { key }] = [await connect(t), claimOf('another backend')]
+    const { rows } = await backend.query(`select pg_backend_pid() as pid, pg_advisory_lock(${lockOf(key).id})`)
+    const records = sessionRecords(
+      { query: (statement) => backend.query({ ...statement, rowMode: 'array' }) },
+      'routed',
+    )
+    const writeAs = (sessionId: number) => records.write([{ key, sessionId, ...recordOf('value') }])
+    assert.deepEqual([await writeAs(rows[0].pid + 1), await writeAs(rows[0].pid)], [[false], [true]])
   })
 
   test('a full lock table ends an unlimited wait, and leases can still be renewed and released', async (t) => {

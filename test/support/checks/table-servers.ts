@@ -1,6 +1,4 @@
 /** The servers of both table stores, for tests that reach into the tables or between the steps of a request. */
-import { writeFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { after } from 'node:test'
 import type { Key, Store } from '../../../src/store.js'
 import { mysqlTableBackend } from '../../../src/stores/mysql/table/backend.js'
@@ -16,7 +14,7 @@ import { resolveTableOptions } from '../../../src/stores/sql-table/options.js'
 import { PROMOTION_US } from '../../../src/stores/sql-table/promotions.js'
 import { openPool } from '../postgres/table.js'
 import { mariadbServer } from '../servers/mariadb.js'
-import { postgresServer } from '../servers/postgres.js'
+import { promotedPostgres } from '../servers/postgres.js'
 import { until } from '../waiting/until.js'
 
 type Interruption = () => Promise<unknown>
@@ -45,13 +43,9 @@ const SETTINGS = resolveTableOptions('test', {})
 let tableSets = 0
 
 async function startPostgres(): Promise<CreateTables> {
-  const server = await postgresServer()
-  after(() => server.end())
   // Only a server that has left its first timeline skips tokens.
-  await server.stopNow()
-  writeFileSync(join(server.data, 'standby.signal'), '')
-  await server.start()
-  await server.promote()
+  const server = await promotedPostgres()
+  after(() => server.end())
   await server.sql(`create function stalled(value text) returns text language plpgsql
     as $$ begin perform pg_advisory_xact_lock_shared(1); return value; end $$`)
   const pool = openPool(server)

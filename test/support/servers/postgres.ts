@@ -1,5 +1,5 @@
 /** Adds data templates, TLS, the clock shim and other server versions to the PostgreSQL launcher. */
-import { appendFileSync, chmodSync } from 'node:fs'
+import { appendFileSync, chmodSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import pg from 'pg'
 import { freePort } from '../../../src/verification/torture/servers/ports.js'
@@ -91,6 +91,16 @@ export async function establishedPostgres(options: PostgresLaunchOptions = {}): 
   // The statistics date from initdb, which may have just run, and a recent reset looks like crash recovery.
   await server.sql("select pg_stat_reset_shared(unnest(array['wal', 'bgwriter', 'archiver']))")
   server.stepClock(60_000)
+  return server
+}
+
+/** Starts a server that has been promoted once, and so is on its second timeline. */
+export async function promotedPostgres(): Promise<PostgresServer> {
+  const server = await postgresServer()
+  await server.stopNow()
+  writeFileSync(join(server.data, 'standby.signal'), '')
+  await server.start()
+  await server.promote()
   return server
 }
 
