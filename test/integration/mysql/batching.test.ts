@@ -187,7 +187,8 @@ describe('batching on MySQL', () => {
       const send = promisify(connection.query.bind(connection))
       async function query(request: { sql: string }) {
         if (!lost && statement.test(request.sql)) {
-          lost = claims.filter(({ key }) => request.sql.includes(lockOf(key).id))
+          // The first request can be sent before the others. A batch's statement names its locks in a comment.
+          lost = claims.filter(({ key }) => count === 1 || request.sql.includes(lockOf(key).id))
           for (const { key } of lost) {
             await send(`DO RELEASE_LOCK('${lockOf(key).id}')`)
             await hold(rival, key.name)
