@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { formatJobTable } from '../../../src/cli/output/jobs.js'
 import { countReplicas } from '../../../src/display/replica-counts.js'
-import { createLeases } from '../../../src/index.js'
+import { createLeases, StoreError } from '../../../src/index.js'
 import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
@@ -162,6 +162,80 @@ test('a rerun is refused at every moment of a retry', async () => {
     [results.includes(undefined), results.includes('queued'), results.at(-1)],
     [false, true, 'succeeded'],
   )
+})
+
+/** A replica whose work fails the first time, and an operator. It is two minutes before `TWO`. */
+async function setUpRerun(options = {}) {
+  const fleet = createFleet(START)
+  const [replica, { leases }] = [fleet.replica({ ttlMs: MINUTE }), fleet.replica()]
+  replica.schedule({ ...DAILY, catchUpMs: MINUTE, ...options }, () => assert.ok(fleet.starts.length > 1))
+  await fleet.env.advance(SECOND)
+  const wait = (promise) => fleet.env.runUntil(promise)
+  return { fleet, replica, leases, wait, rerun: () => wait(leases[OPERATOR_API].rerun('job', TWO, 'ada')) }
+}
+
+const isSlotWrite = ({ method, name, args }) =>
+  method === 'writeRecord' && name === 'job' && !args[1].value.includes('intent')
+
+test('a time that has run without a history is not rerun', async () => {
+  const { fleet, leases, wait, rerun } = await setUpRerun()
+  await wait(leases.once('job', { slot: TWO, history: false }, () => {}))
+  await fleet.until(+TWO + 5 * MINUTE)
+  assert.deepEqual([await rerun(), fleet.starts], ['succeeded', []])
+})
+
+test('a time that the schedule will still start is not rerun, although a trigger for it has failed', async () => {
+  const { fleet, leases, wait, rerun } = await setUpRerun()
+  assert.equal((await wait(leases.triggerJob('job', { plannedAt: TWO, waitMs: MINUTE }))).outcome, 'failed')
+  assert.equal(await rerun(), 'queued')
+  await fleet.until(+TWO + 5 * MINUTE)
+  assert.deepEqual(await fleet.outcomes(), ['succeeded', 'failed'])
+})
+
+test('a rerun is refused while a trigger that has just expired is starting', async () => {
+  const { fleet, leases, wait, rerun } = await setUpRerun()
+  await fleet.until(+TWO + 5 * MINUTE)
+  const holder = await wait(leases.acquire('job'))
+  const { expiresAt } = await wait(leases.triggerJob('job', { plannedAt: TWO }))
+  await fleet.until(+expiresAt - 4 * SECOND)
+  fleet.intercept = (call) => isSlotWrite(call) && call.replica.sleep(+expiresAt + 2 * SECOND - fleet.now())
+  await wait(holder.release())
+  await fleet.until(+expiresAt + 1)
+  assert.equal(await rerun(), 'queued')
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual(await fleet.outcomes(), ['succeeded', 'failed'])
+})
+
+test('a rerun is refused while the history still shows the failed start of a trigger that starts again', async () => {
+  const { fleet, rerun } = await setUpRerun({ catchUpMs: 10 * MINUTE })
+  await fleet.until(+TWO + 15 * MINUTE)
+  fleet.intercept = (call) => isSlotWrite(call) && Promise.reject(new StoreError('read-only', 'none'))
+  assert.equal(await rerun(), undefined)
+  while ((await fleet.outcomes()).length < 2) await fleet.env.advance(SECOND)
+  // The slot is written, but its reply is late, so the start has not reached the history.
+  await fleet.env.runUntil(
+    new Promise((resolve) => {
+      fleet.intercept = (call) => isSlotWrite(call) && void resolve(call.replica.clock.pause(3 * SECOND))
+    }),
+  )
+  fleet.intercept = () => {}
+  assert.equal(await rerun(), 'running')
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual([fleet.starts.length, (await fleet.outcomes())[0]], [2, 'succeeded'])
+})
+
+test('a run whose lease the operator cannot see is not rerun, also after it has caused a miss', async () => {
+  const fleet = createFleet(START)
+  fleet.replica().schedule({ cron: '*/5 * * * *', catchUpMs: MINUTE }, (_lease, _run, self) => self.sleep(HOUR))
+  const store = fleet.server.connect()
+  const findings = [{ isIncident: true, hidesLeases: true, hiddenKeys: ['job'], message: 'another kind of lock' }]
+  const inspect = async (key, call) => (key.name === 'job' ? null : store.inspect(key, call))
+  const leases = createLeases({ ...store, inspect, probe: async () => ({ findings }) }, { environment: fleet.env })
+  for (const minutes of [1, 8]) {
+    await fleet.until(+TWO + minutes * MINUTE)
+    assert.equal(await finish(fleet, leases[OPERATOR_API].rerun('job', TWO, 'ada')), 'unverified')
+  }
+  assert.deepEqual(await fleet.outcomes(), ['missed', 'running'])
 })
 
 test('a rerun whose reply is lost is not mistaken for a rival', async () => {

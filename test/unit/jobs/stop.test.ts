@@ -135,6 +135,21 @@ test('with retry, a named slot of once() runs again after a stop, and a time sta
   await assert.rejects(leases.stopJob('export', { by: '' }), /by/)
 })
 
+test('a stopped time of once() is recorded at the end of its work if the store refused that at the stop', async () => {
+  const { fleet, wait, stop } = await setUp(() => {})
+  const { leases, sleep } = fleet.replica()
+  const options = { slot: new Date(0), retry: true }
+  const result = leases.once('export', options, async () => {
+    fleet.intercept = ({ method, name }) => method === 'writeRecord' && name === 'export' && fail()
+    await sleep(8 * SECOND)
+    fleet.intercept = () => {}
+  })
+  await fleet.env.advance(SECOND)
+  assert.equal((await stop('export')).outcome, 'ended')
+  assert.equal((await wait(result)).ran, true)
+  assert.deepEqual(await wait(leases.once('export', options, () => 1)), { ran: false, reason: 'done' })
+})
+
 test('a cancelled retry stays cancelled when a triggered run is stopped', async () => {
   let work = fail
   const { fleet, leases, replicas, wait, stop } = await setUp((lease) => work(lease), { cron: '10 * * * *' })

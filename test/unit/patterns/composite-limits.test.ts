@@ -23,6 +23,20 @@ const PATTERNS = {
   },
 }
 
+/** The ways in which a holder learns of a loss. */
+const CHECKS = {
+  held: (lease) => !lease.held,
+  signal: (lease) => lease.signal.aborted,
+  'assertHeld()'(lease) {
+    try {
+      lease.assertHeld()
+      return false
+    } catch (error) {
+      return error.reason === 'expired'
+    }
+  },
+}
+
 for (const [name, { acquire, block, rival }] of Object.entries(PATTERNS)) {
   const blockFor = ({ others, env }, ms) => {
     void block(others, ({ signal }) => sleep(env.clock, ms, { signal })).catch(() => {})
@@ -39,6 +53,20 @@ for (const [name, { acquire, block, rival }] of Object.entries(PATTERNS)) {
       assert.equal((await f.runUntil(rival(f.others))).ran, false)
       await f.advance(20)
       assert.equal((await f.runUntil(rival(f.others))).ran, true)
+    })
+
+  for (const [check, isLost] of Object.entries(CHECKS))
+    onFixture(`${name}: ${check} shows that a later part has expired, even before its timer fires`, async (f) => {
+      const store = f.server.connect()
+      let grants = 0
+      const shorten = (claim, call) => store.acquire(++grants === 2 ? { ...claim, ttlMs: 300 } : claim, call)
+      const leases = createLeases({ ...store, acquire: shorten }, { environment: f.env })
+      const lease = await f.runUntil(acquire(leases, {}))
+      assert.equal(isLost(lease), false)
+      f.env.clock.block(300)
+      assert.equal(isLost(lease), true)
+      assert.equal(await f.runUntil(lease.release()), 'lost')
+      await f.runUntil(leases.close())
     })
 
   onFixture(`${name}: close() with acceptCalls does not wait for a call that is only waiting`, async (f) => {
@@ -82,6 +110,28 @@ onFixture('acquireAll fails if an early key has expired by the last grant, even 
   assert.equal(f.ownerOf('d'), null)
   await f.runUntil(leases.close())
 })
+
+for (const [name, parts] of [
+  ['acquireMany', 2],
+  ['write', 65],
+] as const)
+  onFixture(
+    `${name} starts again if an early part has expired by the last grant, before its timer fires`,
+    async (f) => {
+      const store = f.server.connect()
+      let grants = 0
+      const acquire = async (claim, call) => {
+        const position = ++grants
+        const outcome = await store.acquire(position === 1 ? { ...claim, ttlMs: 300 } : claim, call)
+        if (position === parts) await sleep(f.env.clock, 1).then(() => f.env.clock.block(300))
+        return outcome
+      }
+      const leases = createLeases({ ...store, acquire }, { environment: f.env })
+      const lease = await f.runUntil(PATTERNS[name].acquire(leases, {}))
+      assert.deepEqual([lease.held, await f.runUntil(lease.release())], [true, 'released'])
+      await f.runUntil(leases.close())
+    },
+  )
 
 onFixture('a write lease has the remaining time of the part that expires first', async (f) => {
   const store = f.server.connect()

@@ -23,6 +23,21 @@ onFixture('B030: one waitMs covers all keys; a failure releases them', async ({ 
   await assert.rejects(env.runUntil(waiting), { key: 'a', reason: 'revoked' })
 })
 
+onFixture('a group that is acquired in batches has every key, whichever one it had to wait for', async (f) => {
+  const keys = [...'abcdefghijkl']
+  for (const taken of keys) {
+    const rival = await f.others.acquire(taken)
+    await assert.rejects(f.runUntil(f.leases.acquireAll(keys, { waitMs: 0 })), { key: taken })
+    assert.deepEqual(keys.filter(f.ownerOf), [taken])
+    f.env.clock.timer(100, () => void rival.release())
+    await using group = await f.runUntil(f.leases.acquireAll(keys))
+    assert.deepEqual(
+      keys.map((key) => group.get(key).owner),
+      keys.map(f.ownerOf),
+    )
+  }
+})
+
 onFixture('losing one key aborts the group and keeps the others locked', async ({ leases, others, env, ownerOf }) => {
   const run = leases.runAll(['a', 'b'], async (group) => {
     assert.throws(() => group.get('c'), RangeError)
@@ -184,4 +199,25 @@ onFixture(
     })
   },
   { reentrant: true },
+)
+
+onFixture(
+  'a nested group does not start if a key that it has joined is lost while it waits for another',
+  async ({ leases, others, env }) => {
+    const rival = await others.acquire('b')
+    env.clock.timer(200, () => void rival.release())
+    env.clock.timer(100, () => void others.revoke('a', { force: true }))
+    const run = leases.run('a', () => leases.runAll(['a', 'b'], () => assert.fail('the work ran')))
+    await assert.rejects(env.runUntil(run), { code: 'ERR_LEASE_LOST', key: 'a' })
+  },
+  REENTRANT,
+)
+
+onFixture(
+  'a nested group is not held after its work, although it has only joined its keys',
+  async ({ leases }) => {
+    const group = await leases.run('a', () => leases.runAll(['a'], (group) => group))
+    assert.equal(group.held, false)
+  },
+  REENTRANT,
 )

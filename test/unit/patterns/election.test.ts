@@ -194,3 +194,16 @@ onElection('invalid arguments throw instead of being retried', async ({ leases }
   assert.throws(() => leases.elect('', lead), RangeError)
   await assert.rejects(leases.leaders('k', { pollMs: 0 }).next(), RangeError)
 })
+
+onElection('a candidate does not lead if its lease expires between the grant and the callback', async (f) => {
+  const stopObserving = f.leases.observe(({ type }) => {
+    if (type !== 'acquired') return
+    stopObserving()
+    f.env.clock.block(2_000)
+  })
+  const terms: boolean[] = []
+  const election = f.leases.elect('k', (lease) => terms.push(lease.held) && lead(lease))
+  const first = election.firstResult.then(() => election.isLeader)
+  await f.advance(3_000)
+  assert.deepEqual([terms, await first], [[true], true])
+})

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { coreOf } from '../../../src/core/lease.js'
 import { AcquireTimeoutError, type Leases, StoreUnavailableError, sleep } from '../../../src/index.js'
 import { SlotRecord } from '../../../src/jobs/slot-record.js'
-import { breakOff, delayReply, pass } from '../../../src/verification/faults/index.js'
+import { breakOff, delayReply, pass, refuse } from '../../../src/verification/faults/index.js'
 import { onFixture } from '../../support/core/fixture.js'
 
 const mustNotRun = () => assert.fail('the work ran')
@@ -69,6 +69,18 @@ onFixture('with retry, a holder that lost its lease records nothing', async ({ l
   assert.equal((await others.once('job', options, () => {})).ran, true)
 })
 
+onFixture('with retry, a success whose slot is not recorded is an error', async ({ leases, store, env, runUntil }) => {
+  const once = (work: () => unknown) => runUntil(leases.once('job', { slot: 'a', retry: true }, work))
+  const refuseSlots = () =>
+    store.plan((...call) => (call[4] === 'writeRecord' && call[2].name === 'job' ? refuse : pass))
+  await assert.rejects(once(refuseSlots), StoreUnavailableError)
+  store.heal()
+  await assert.rejects(
+    once(() => env.clock.block(2_000)),
+    { reason: 'expired' },
+  )
+})
+
 onFixture('work starts only after a confirmed write, under a valid lease', async ({ leases, store, ...f }) => {
   store.plan((...call) => (call[4] === 'writeRecord' ? breakOff(true) : pass))
   await assert.rejects(f.runUntil(leases.once('job', { slot: 'a' }, mustNotRun)), StoreUnavailableError)
@@ -76,6 +88,12 @@ onFixture('work starts only after a confirmed write, under a valid lease', async
   store.plan((...call) => (call[4] === 'writeRecord' ? delayReply(10) : pass))
   f.env.clock.timer(5, () => f.env.clock.pause(2_000))
   await assert.rejects(f.runUntil(leases.once('job', { slot: 'b' }, mustNotRun)), { code: 'ERR_LEASE_LOST' })
+})
+
+onFixture('work does not start if the lease expires while its start is written to the history', async (f) => {
+  f.store.plan((...call) => (call[4] === 'writeRecord' && call[2].name !== 'job' ? delayReply(10) : pass))
+  f.env.clock.timer(5, () => f.env.clock.block(2_000))
+  await assert.rejects(f.runUntil(f.leases.once('job', { slot: 'a' }, mustNotRun)), { reason: 'expired' })
 })
 
 onFixture('slots are kept for retainMs, but at least two periods', async ({ leases, advance }) => {
@@ -137,6 +155,21 @@ test('records have a stable format and merge in any order', () => {
   }
 })
 
+test('a record evicts the oldest name, also if a member of a quorum has an old copy or the clock steps back', () => {
+  const names = Array.from({ length: 64 }, (_, n) => `name ${n}`)
+  // The first name has run again since the old copy was written.
+  const values = [...encoded([names[0]]), ...encoded(names.toReversed())]
+  for (const order of [values, values.toReversed()]) {
+    const record = new SlotRecord('job', order)
+    record.add('new', 0)
+    const stored = new SlotRecord('job', [record.encode()])
+    assert.deepEqual(
+      [...names, 'new'].filter((name) => !stored.has(name)),
+      ['name 63'],
+    )
+  }
+})
+
 onFixture('a short retainMs does not shorten the retention of other slots', async ({ leases, advance }) => {
   await leases.once('job', { slot: 'month', retainMs: 60_000 }, () => {})
   await leases.once('job', { slot: 'brief', retainMs: 100 }, () => {})
@@ -159,4 +192,13 @@ onFixture('slots far in the future make a due slot an error instead of done', as
     message: new RegExp(`up to ${tomorrow(5).slot.toISOString()}.*--future-slots`),
   })
   assert.deepEqual(await leases.once('job', tomorrow(0), mustNotRun), DONE)
+})
+
+onFixture('futureSlots frees only the times that are more than a minute ahead', async ({ leases, env }) => {
+  const slots = [-3_600_000, 0, 60_000, 60_001].map((ms) => new Date(env.clock.wall() + ms))
+  const ran = []
+  for (const slot of slots) await leases.once('job', { slot }, () => {})
+  await leases.clearHistory('job', { futureSlots: true })
+  for (const slot of slots) ran.push((await leases.once('job', { slot }, () => {})).ran)
+  assert.deepEqual(ran, [false, false, false, true])
 })
