@@ -140,6 +140,7 @@ test('a missed time can be rerun once, also after later misses have joined its e
     return result
   }
   assert.equal((await fleet.history()).runs[0].count, 3)
+  assert.equal(await rerun(-24), 'unlisted')
   assert.deepEqual(
     [await rerun(0), await rerun(0), await rerun(-24), await rerun(1)],
     [undefined, 'succeeded', 'unlisted', 'unlisted'],
@@ -228,9 +229,10 @@ test('a run whose lease the operator cannot see is not rerun, also after it has 
   const fleet = createFleet(START)
   fleet.replica().schedule({ cron: '*/5 * * * *', catchUpMs: MINUTE }, (_lease, _run, self) => self.sleep(HOUR))
   const store = fleet.server.connect()
-  const findings = [{ isIncident: true, hidesLeases: true, hiddenKeys: ['job'], message: 'another kind of lock' }]
+  const finding = { isIncident: true, hidesLeases: true, message: 'another kind of lock' }
+  const probe = async ({ keys }) => ({ findings: [{ ...finding, hiddenKeys: keys }] })
   const inspect = async (key, call) => (key.name === 'job' ? null : store.inspect(key, call))
-  const leases = createLeases({ ...store, inspect, probe: async () => ({ findings }) }, { environment: fleet.env })
+  const leases = createLeases({ ...store, inspect, probe }, { environment: fleet.env })
   for (const minutes of [1, 8]) {
     await fleet.until(+TWO + minutes * MINUTE)
     assert.equal(await finish(fleet, leases[OPERATOR_API].rerun('job', TWO, 'ada')), 'unverified')

@@ -101,14 +101,12 @@ for (const [when, afterMs] of [
 ] as const)
   test(`a trigger does not run again if the store loses its data ${when}`, async () => {
     const { fleet, trigger } = await setUpIdle((_lease, _run, self) => self.sleep(SECOND))
-    await trigger()
-    await fleet.env.advance(10 * SECOND)
     const { expiresAt } = await trigger()
-    while (fleet.starts.length < 2) await fleet.env.advance(100)
+    while (fleet.starts.length === 0) await fleet.env.advance(100)
     await fleet.env.advance(afterMs)
     fleet.loseData()
     await fleet.until(+expiresAt + MINUTE)
-    assert.equal(fleet.starts.length, 2)
+    assert.equal(fleet.starts.length, 1)
   })
 
 test('a time whose window closes just before the grant does not start', async () => {
@@ -117,6 +115,21 @@ test('a time whose window closes just before the grant does not start', async ()
   await beforeGrant(() => fleet.until(+TWO + 20 * SECOND + 1))
   await fleet.env.advance(MINUTE)
   assert.deepEqual([fleet.starts, await fleet.outcomes()], [[], ['missed']])
+})
+
+test('a replica that learns only under the lease that its clock is far behind does not start', async () => {
+  const { fleet } = setUp('2030-01-01T01:59:50Z')
+  fleet.replica().schedule(OPTIONS)
+  await fleet.env.advance(SECOND)
+  const behind = fleet.replica({ skewMs: -30 * DAY })
+  let hasAsked = false
+  fleet.intercept = ({ replica, method, name }) => {
+    hasAsked ||= replica === behind && method === 'acquire' && name === 'job'
+    return replica === behind && !hasAsked && name.endsWith('history') && refuse()
+  }
+  behind.schedule(OPTIONS)
+  await fleet.env.advance(2 * MINUTE)
+  assert.deepEqual([hasAsked, fleet.started()], [true, ['2030-01-01T02:00']])
 })
 
 const HISTORY_READS = { prompt: () => {}, slow: (replica) => replica.sleep(SECOND), refused: refuse }

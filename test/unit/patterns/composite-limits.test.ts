@@ -146,3 +146,18 @@ onFixture('a write lease has the remaining time of the part that expires first',
     await f.runUntil(lease.release())
   }
 })
+
+onFixture('renew() extends every part of a write lease', async ({ leases, others, advance, runUntil }) => {
+  await using lease = await runUntil(leases.readWrite('doc').write.acquire({ heartbeat: false }))
+  await advance(900)
+  await lease.renew()
+  await advance(900)
+  assert.deepEqual([lease.held, await runUntil(others.readWrite('doc').read.tryAcquire())], [true, null])
+})
+
+onFixture('acquireMany has only the permits that it asked for, also after a wait', async (f) => {
+  const rival = await pool(f.others).acquire()
+  f.env.clock.timer(500, () => void rival.release())
+  await using group = await f.runUntil(pool(f.leases).acquireMany(2))
+  assert.deepEqual(group.permits.map(({ key }) => key).sort(), ['pool', 'pool#holdfast-permit-1'])
+})
