@@ -207,6 +207,23 @@ test('a rerun is refused while a trigger that has just expired is starting', asy
   assert.deepEqual(await fleet.outcomes(), ['succeeded', 'failed'])
 })
 
+for (const isAlive of [true, false])
+  test(`a slow start of an expired trigger prevents a rerun until it has ${isAlive ? 'run' : 'lost the key'}`, async () => {
+    const { fleet, replica, leases, wait, rerun } = await setUpRerun()
+    await fleet.until(+TWO + 5 * MINUTE)
+    const holder = await wait(leases.acquire('job'))
+    const { expiresAt } = await wait(leases.triggerJob('job', { plannedAt: TWO }))
+    await fleet.until(+expiresAt - 4 * SECOND)
+    fleet.intercept = (call) => isSlotWrite(call) && Promise.reject(new StoreError('read-only', 'none'))
+    await wait(holder.release())
+    await fleet.until(+expiresAt + 20 * SECOND)
+    assert.equal(await rerun(), 'queued')
+    if (isAlive) fleet.intercept = () => {}
+    else void replica.kill()
+    await fleet.env.advance(2 * MINUTE)
+    assert.deepEqual([fleet.starts.length, await rerun()], isAlive ? [2, 'succeeded'] : [1, undefined])
+  })
+
 test('a rerun is refused while the history still shows the failed start of a trigger that starts again', async () => {
   const { fleet, rerun } = await setUpRerun({ catchUpMs: 10 * MINUTE })
   await fleet.until(+TWO + 15 * MINUTE)
