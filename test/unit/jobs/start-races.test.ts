@@ -1,7 +1,7 @@
 /** A replica chooses what to try before it has the job's key. These tests change the facts before the work begins. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { StoreError } from '../../../src/index.js'
+import { createLeases, StoreError } from '../../../src/index.js'
 import { createFleet, DAY, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const OPTIONS = { cron: '0 2 * * *', catchUpMs: MINUTE, onError() {} }
@@ -17,13 +17,12 @@ function setUp(start: string) {
   const wait = (promise) => fleet.env.runUntil(promise)
 
   /** Keeps the slow replica's next request for the key from reaching the store until `meanwhile` has ended. */
-  async function beforeGrant(meanwhile: () => Promise<unknown>, limitMs = DAY) {
+  async function beforeGrant(meanwhile: () => Promise<unknown>, key = 'job') {
     const deliver = await fleet.env.runUntil(
       new Promise<() => void>((reached) => {
         fleet.intercept = ({ replica, method, name }) =>
-          replica === slow && method === 'acquire' && name === 'job' && new Promise(reached)
+          replica === slow && method === 'acquire' && name === key && new Promise(reached)
       }),
-      limitMs,
     )
     fleet.intercept = () => {}
     await meanwhile()
@@ -116,6 +115,35 @@ test('a time whose window closes just before the grant does not start', async ()
   await fleet.env.advance(MINUTE)
   assert.deepEqual([fleet.starts, await fleet.outcomes()], [[], ['missed']])
 })
+
+test('a replica that loses the key before it counts its attempt leaves the success of another alone', async () => {
+  const { fleet, slow, wait, beforeGrant, runElsewhere, startsOfSlow } = setUp('2030-01-01T01:59:50Z')
+  const admin = createLeases(fleet.server.connect(), { environment: fleet.env })
+  slow.schedule({ ...OPTIONS, retries: 1 })
+  await fleet.until(+TWO - SECOND)
+  await beforeGrant(async () => {
+    await wait(admin.revoke('job', { force: true }))
+    await runElsewhere({ retries: 1 })
+  }, 'job#holdfast-history')
+  await fleet.env.advance(2 * MINUTE)
+  assert.deepEqual([startsOfSlow(), await fleet.outcomes()], [0, ['succeeded']])
+})
+
+for (const [name, cron] of [
+  ['has recorded as missed', OPTIONS.cron],
+  ['has followed with a later one', '0,2 2 * * *'],
+])
+  test(`a replica whose clock is behind does not start a time that another ${name}`, async () => {
+    const { fleet, operator, wait } = setUp('2030-01-01T01:55Z')
+    for (const skewMs of [0, -3 * MINUTE]) fleet.replica({ skewMs }).schedule({ ...OPTIONS, cron })
+    const holder = await wait(operator.acquire('job'))
+    await fleet.until(+TWO + 90 * SECOND)
+    await wait(holder.release())
+    // The operator makes up for the time before it comes on the second replica.
+    await wait(operator.triggerJob('job', { plannedAt: TWO }))
+    await fleet.env.advance(10 * MINUTE)
+    assert.equal(fleet.starts.filter(({ plannedAt }) => plannedAt === +TWO).length, 1)
+  })
 
 test('a replica that learns only under the lease that its clock is far behind does not start', async () => {
   const { fleet } = setUp('2030-01-01T01:59:50Z')

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
-import { StoreError } from '../../../src/index.js'
+import { createLeases, StoreError } from '../../../src/index.js'
 import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
 import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
@@ -143,6 +143,22 @@ test('a start that is under way prevents a rerun until its replica has lost the 
   )
   await fleet.env.advance(MINUTE)
   assert.deepEqual([fates(await fleet.history()), await rerun()], [[], undefined])
+})
+
+test('a start that is under way is noticed although a member of a quorum has the intent of an earlier one', async () => {
+  const { fleet, replica, wait, trigger } = await setUp()
+  fleet.intercept = ({ method, args }) =>
+    method === 'writeRecord' && args[1].value.includes('intent') && replica.clock.stop()
+  const { id } = await trigger()
+  await fleet.env.advance(6 * SECOND)
+  const store = fleet.server.connect()
+  const earlier = JSON.stringify({ v: 1, floor: null, times: [], names: [], intent: [`trigger-${id}`, '1'] })
+  const peekRecord = async (key, call) => [
+    ...(await store.peekRecord(key, call)),
+    ...(key.name === 'job' ? [earlier] : []),
+  ]
+  const leases = createLeases({ ...store, peekRecord }, { environment: fleet.env })
+  assert.deepEqual(fates(await wait(leases.stopJob('job', { cancelTriggers: true }))), ['starting'])
 })
 
 test('a trigger that starts during the call is withdrawn or stopped', async () => {
