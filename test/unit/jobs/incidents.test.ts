@@ -185,6 +185,27 @@ test('a time that has run without a history is not rerun', async () => {
   assert.deepEqual([await rerun(), fleet.starts], ['succeeded', []])
 })
 
+test('a run keeps its key until its end is stored, so that a rerun does not take it for dead', async () => {
+  const fleet = createFleet(START)
+  const [replica, { leases }] = [fleet.replica({ ttlMs: MINUTE }), fleet.replica()]
+  replica.schedule(DAILY)
+  fleet.intercept = ({ method, args }) =>
+    method === 'writeRecord' && args[1].value.includes('succeeded') && replica.sleep(3 * SECOND)
+  await fleet.until(+TWO + SECOND)
+  assert.equal(await finish(fleet, leases[OPERATOR_API].rerun('job', TWO, 'ada')), 'running')
+})
+
+test('a missed time that has since run without a history is not rerun, also when it is no longer listed', async () => {
+  const { fleet, replica, leases, wait, rerun } = await setUpRerun()
+  void replica.kill()
+  await fleet.until(+TWO + 36 * HOUR)
+  fleet.replica().schedule(DAILY)
+  await fleet.env.advance(MINUTE)
+  await wait(leases.once('job', { slot: TWO, history: false }, () => {}))
+  for (let count = 0; count < 9; count++) await wait(leases.triggerJob('job', { waitMs: MINUTE }))
+  assert.deepEqual([(await fleet.outcomes()).at(-1), await rerun()], ['missed', 'unlisted'])
+})
+
 test('a time that the schedule will still start is not rerun, although a trigger for it has failed', async () => {
   const { fleet, leases, wait, rerun } = await setUpRerun()
   assert.equal((await wait(leases.triggerJob('job', { plannedAt: TWO, waitMs: MINUTE }))).outcome, 'failed')

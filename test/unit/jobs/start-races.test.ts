@@ -131,13 +131,13 @@ test('a replica that loses the key before it counts its attempt leaves the succe
 
 for (const [name, cron] of [
   ['has recorded as missed', OPTIONS.cron],
-  ['has followed with a later one', '0,2 2 * * *'],
+  ['has recorded as missed with a later one', '0,1 2 * * *'],
 ])
   test(`a replica whose clock is behind does not start a time that another ${name}`, async () => {
     const { fleet, operator, wait } = setUp('2030-01-01T01:55Z')
-    for (const skewMs of [0, -3 * MINUTE]) fleet.replica({ skewMs }).schedule({ ...OPTIONS, cron })
+    for (const skewMs of [0, -4 * MINUTE]) fleet.replica({ skewMs }).schedule({ ...OPTIONS, cron })
     const holder = await wait(operator.acquire('job'))
-    await fleet.until(+TWO + 90 * SECOND)
+    await fleet.until(+TWO + 150 * SECOND)
     await wait(holder.release())
     // The operator makes up for the time before it comes on the second replica.
     await wait(operator.triggerJob('job', { plannedAt: TWO }))
@@ -183,9 +183,11 @@ for (const [name, read] of Object.entries(HISTORY_READS)) {
   })
 
   test(`a schedule without retries honours an attempt just before the grant (${name} history)`, async () => {
-    const world = setUp('2030-01-01T01:59:50Z')
+    const world = setUp('2030-01-01T01:54:50Z')
     const { fleet, slow, beforeGrant, runElsewhere, startsOfSlow } = world
     const retrying = { cron: '*/5 * * * *', retries: 1 }
+    await runElsewhere(retrying)
+    await fleet.until(+TWO - SECOND)
     await runElsewhere(retrying)
     slow.schedule({ ...OPTIONS, ...retrying, retries: 0 })
     await fleet.until(+TWO + 4 * MINUTE)
@@ -194,6 +196,6 @@ for (const [name, read] of Object.entries(HISTORY_READS)) {
       affectReads(world)
     })
     await fleet.env.advance(2 * MINUTE)
-    assert.deepEqual([startsOfSlow(), fleet.started()], [0, ['2030-01-01T02:00', '2030-01-01T02:05']])
+    assert.deepEqual([startsOfSlow(), await fleet.outcomes()], [0, ['failed', 'succeeded', 'succeeded']])
   })
 }

@@ -161,6 +161,24 @@ test('a start that is under way is noticed although a member of a quorum has the
   assert.deepEqual(fates(await wait(leases.stopJob('job', { cancelTriggers: true }))), ['starting'])
 })
 
+test('a trigger that runs between the reads of its intent and of the key is not called withdrawn', async () => {
+  const { fleet, replica, wait, trigger, cancel } = await setUp()
+  const isSlotWrite = ({ method, name, args }) =>
+    method === 'writeRecord' && name === 'job' && !args[1].value.includes('intent')
+  await trigger()
+  const deliver = await wait(
+    new Promise((reached) => {
+      fleet.intercept = (call) => isSlotWrite(call) && new Promise(reached)
+    }),
+  )
+  fleet.intercept = ({ method, name }) => {
+    if (method !== 'inspect' || name !== 'job') return undefined
+    deliver()
+    return replica.sleep(SECOND)
+  }
+  assert.deepEqual([fates(await cancel()), fleet.starts.length], [[], 1])
+})
+
 test('a trigger that starts during the call is withdrawn or stopped', async () => {
   const seen = new Set()
   for (let delayMs = 0; delayMs < 900; delayMs += 60) {

@@ -202,6 +202,21 @@ onFixture(
 )
 
 onFixture(
+  'a term keeps its key until the calls that have joined it have ended',
+  async ({ leases, env, advance, ownerOf }) => {
+    const election = leases.elect('k', () => void leases.run('k', () => sleep(env.clock, 3_000)))
+    await advance(1)
+    const owner = ownerOf('k')
+    void election.stop()
+    await advance(2_998)
+    assert.deepEqual([typeof owner, ownerOf('k')], ['string', owner])
+    await advance(2)
+    assert.equal(ownerOf('k'), null)
+  },
+  { ...REENTRANT, onWarning() {} },
+)
+
+onFixture(
   'a nested group does not start if a key that it has joined is lost while it waits for another',
   async ({ leases, others, env }) => {
     const rival = await others.acquire('b')
