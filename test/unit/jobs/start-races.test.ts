@@ -149,7 +149,7 @@ test('a replica that learns only under the lease that its clock is far behind do
   const { fleet } = setUp('2030-01-01T01:59:50Z')
   fleet.replica().schedule(OPTIONS)
   await fleet.env.advance(SECOND)
-  const behind = fleet.replica({ skewMs: -30 * DAY })
+  const behind = fleet.replica({ skewMs: -30 * DAY + 5 * SECOND })
   let hasAsked = false
   fleet.intercept = ({ replica, method, name }) => {
     hasAsked ||= replica === behind && method === 'acquire' && name === 'job'

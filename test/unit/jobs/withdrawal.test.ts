@@ -172,9 +172,11 @@ test('a trigger that runs between the reads of its intent and of the key is not 
     }),
   )
   fleet.intercept = ({ method, name }) => {
+    // The history would reveal the run too.
+    if (method === 'writeRecord' && name.endsWith('history')) throw new StoreError('connection refused', 'none')
     if (method !== 'inspect' || name !== 'job') return undefined
     deliver()
-    return replica.sleep(SECOND)
+    return replica.sleep(1_500)
   }
   assert.deepEqual([fates(await cancel()), fleet.starts.length], [[], 1])
 })
