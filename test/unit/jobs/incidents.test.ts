@@ -229,7 +229,7 @@ test('a rerun is refused while a trigger that has just expired is starting', asy
 })
 
 for (const isAlive of [true, false])
-  test(`a slow start of an expired trigger prevents a rerun until it has ${isAlive ? 'run' : 'lost the key'}`, async () => {
+  test(`a slow start of an expired trigger prevents a rerun until it ${isAlive ? 'runs' : 'dies'}`, async () => {
     const { fleet, replica, leases, wait, rerun } = await setUpRerun()
     await fleet.until(+TWO + 5 * MINUTE)
     const holder = await wait(leases.acquire('job'))

@@ -145,7 +145,7 @@ test('a start that is under way prevents a rerun until its replica has lost the 
   assert.deepEqual([fates(await fleet.history()), await rerun()], [[], undefined])
 })
 
-test('a start that is under way is noticed although a member of a quorum has the intent of an earlier one', async () => {
+test('a start that is under way is noticed although a member of a quorum has an earlier intent', async () => {
   const { fleet, replica, wait, trigger } = await setUp()
   fleet.intercept = ({ method, args }) =>
     method === 'writeRecord' && args[1].value.includes('intent') && replica.clock.stop()
