@@ -2,6 +2,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { coreOf } from '../../../src/core/lease.js'
 import { AcquireTimeoutError, type Leases, StoreUnavailableError, sleep } from '../../../src/index.js'
+import { beginHeldSlot } from '../../../src/jobs/run/once.js'
+import { planSlot } from '../../../src/jobs/run/slot-plan.js'
 import { SlotRecord } from '../../../src/jobs/slot-record.js'
 import { breakOff, delayReply, pass, refuse } from '../../../src/verification/faults/index.js'
 import { onFixture } from '../../support/core/fixture.js'
@@ -60,6 +62,15 @@ onFixture('failed work is repeated only with retry', async ({ leases }) => {
     assert.equal((await leases.once('job', options, () => {})).ran, retry)
     assert.deepEqual(await leases.once('job', options, mustNotRun), DONE)
   }
+})
+
+onFixture('with retry, a failure that the CLI calls final uses the slot up', async ({ leases, env }) => {
+  const options = { slot: 'a', retry: true }
+  await leases.run('job', async (lease) => {
+    const run = await beginHeldSlot(leases, lease, planSlot(options, env.clock.wall()))
+    await run.end({ error: new Error('background work was terminated'), isFinal: true })
+  })
+  assert.deepEqual(await leases.once('job', options, mustNotRun), DONE)
 })
 
 onFixture('with retry, a holder that lost its lease records nothing', async ({ leases, others, runUntil }) => {
