@@ -10,8 +10,8 @@ export const isQuick = matcher([
 ])
 
 /**
- * CI leaves these out to stay within 45 minutes, so only `npm run test:slow` and a release run them. A file belongs here
- * only if CI has another test of each guarantee that it checks, on the same store and runtime.
+ * CI leaves these out to stay within 45 minutes, so only `npm run test:slow` and a release run them. A file belongs
+ * here only if CI has another test of each guarantee that it checks, on the same store and runtime.
  */
 export const isSlow = matcher([
   /^unit\/patterns\/latency\./,

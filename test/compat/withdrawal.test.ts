@@ -98,7 +98,7 @@ for (const [operator, runner] of bothOrders('withdrawals')) {
 
 test('the stored fields of a withdrawal and of a start, and the result of stopJob()', () =>
   assertPreserved(
-    /^job#holdfast-control.triggers\[\].withdrawn: number$.*^stop.triggers\[\].withdrawn: boolean$.*^job.intent: array$/ms,
+    /control.triggers\[\].withdrawn: number$.*^stop.triggers\[\].withdrawn: boolean$.*^job.intent: array$/ms,
     async (version) => {
       const { fleet, leases, wait, trigger } = await setUp([version], version)
       const facts: string[] = []

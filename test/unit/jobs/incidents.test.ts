@@ -245,6 +245,34 @@ for (const isAlive of [true, false])
     assert.deepEqual([fleet.starts.length, await rerun()], isAlive ? [2, 'succeeded'] : [1, undefined])
   })
 
+for (const retries of [0, 1])
+  test(`a slow start at the end of the window prevents a rerun, with ${retries} retries`, async () => {
+    const fleet = createFleet(START)
+    const [replica, { leases }] = [fleet.replica({ ttlMs: 30 * SECOND }), fleet.replica()]
+    replica.schedule({ ...DAILY, catchUpMs: MINUTE, retries })
+    const holder = await finish(fleet, leases.acquire('job'))
+    await fleet.until(+TWO + 56 * SECOND)
+    fleet.intercept = (call) =>
+      (retries > 0 ? call.method === 'writeRecord' && call.replica === replica : isSlotWrite(call)) &&
+      Promise.reject(new StoreError('read-only', 'none'))
+    await finish(fleet, holder.release())
+    await fleet.until(+TWO + 80 * SECOND)
+    assert.deepEqual([await fleet.outcomes(), fleet.starts], [['missed'], []])
+    assert.equal(await finish(fleet, leases[OPERATOR_API].rerun('job', TWO, 'ada')), 'running')
+    fleet.intercept = () => {}
+    await fleet.env.advance(MINUTE)
+    assert.deepEqual([await fleet.outcomes(), fleet.starts.length], [['succeeded'], 1])
+  })
+
+test('a rerun of a time that was missed long ago is queued behind another holder of the key', async () => {
+  const fleet = createFleet(START)
+  const { leases, schedule } = fleet.replica()
+  schedule({ ...DAILY, catchUpMs: MINUTE })
+  await finish(fleet, fleet.replica().leases.acquire('job'))
+  await fleet.until(+TWO + 10 * MINUTE)
+  assert.equal(await finish(fleet, leases[OPERATOR_API].rerun('job', TWO, 'ada')), undefined)
+})
+
 test('a rerun is refused while the history still shows the failed start of a trigger that starts again', async () => {
   const { fleet, rerun } = await setUpRerun({ catchUpMs: 10 * MINUTE })
   await fleet.until(+TWO + 15 * MINUTE)
