@@ -8,6 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type Leases, StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
 import { freePort } from '../../../src/verification/torture/servers/ports.js'
 import type { RawConnection } from '../../../src/verification/torture/servers/resp.js'
+import { TESTS_A_DEADLINE } from '../../support/host/stalls.js'
 import { assertRenewalsFailed, EventLog, waitForLoss } from '../../support/redis/events.js'
 import { now, ownerAt, redisFixture, SHORT_TTL } from '../../support/redis/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
@@ -161,7 +162,7 @@ describe('temporary server errors', { concurrency: 6 }, () => {
     test(`${condition.description}: the error is reported and the lease survives`, () => checkRecovery(condition))
   }
 
-  test('an error that outlasts the TTL is named in the loss message', async () => {
+  test('an error that outlasts the TTL is named in the loss message', TESTS_A_DEADLINE, async () => {
     const server = await redisServer()
     const fixture = await redisFixture(server, DRIVER, SHORT_TTL)
     try {
