@@ -1,9 +1,10 @@
 /** Requests that share a script call keep their own parameters and outcomes. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
-import type { Claim, HeldRef, Store } from '../../../src/store.js'
+import type { Claim, Store } from '../../../src/store.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { type OpenOptions, RedisContext } from '../../support/redis/context.js'
+import { hold, inOneBatch } from '../../support/redis/requests.js'
 import { redisServer } from '../../support/servers/redis.js'
 import { MINIMUM_ACL } from '../../support/servers/redis-acl.js'
 import { until } from '../../support/waiting/until.js'
@@ -13,18 +14,6 @@ const claim = (name: string, overrides: Partial<Claim> = {}): Claim =>
   plainClaim(`owner of ${name}`, { key: { namespace: 'n', name }, ttlMs: 30_000, ...overrides })
 const kindsOf = (results: readonly PromiseSettledResult<{ kind: string }>[]) =>
   results.map((result) => (result.status === 'fulfilled' ? result.value.kind : result.reason.effect))
-
-async function hold(store: Store, request: Claim): Promise<HeldRef> {
-  const outcome = await store.acquire(request, call())
-  assert.ok(outcome.kind === 'granted')
-  return { ...request, fence: outcome.fence }
-}
-
-/** Keeps the connection busy, so that the first request is not sent alone. */
-function inOneBatch<T>(store: Store, send: () => T): T {
-  void store.inspect({ namespace: 'n', name: 'busy' }, call())
-  return send()
-}
 
 describe('Redis batches', async () => {
   const redis = new RedisContext(await redisServer())
@@ -106,6 +95,38 @@ describe('Redis batches', async () => {
       const offsets = (all) => all.map(({ fence }) => Number(fence - base))
       assert.deepEqual([offsets(held), offsets(stored)], [tokens, tokens])
       assert.deepEqual(offsets([await hold(store, claim(`next ${index}`))]), [Math.max(...tokens) + 1])
+    }
+  })
+
+  for (const term of ['ttlMs', 'lockDelayMs', 'minHoldMs']) {
+    test(`requests that differ only in ${term} each get their own expiry`, async () => {
+      const store = await open()
+      const longer = { [term]: 900_000 }
+      const assertExpiries = async (short: Claim, long: Claim) => {
+        const [first, second] = await Promise.all([short, long].map(({ key }) => store.inspect(key, call())))
+        assert.ok(Number(first?.remainingMs) <= 30_000, `the short lease has ${first?.remainingMs} ms`)
+        assert.ok(Number(second?.remainingMs) > 800_000, `the long lease has ${second?.remainingMs} ms`)
+      }
+      await hold(store, claim('creates the counter'))
+      await inOneBatch(store, () => Promise.all([hold(store, claim('a')), hold(store, claim('b', longer))]))
+      await assertExpiries(claim('a'), claim('b'))
+      if (term === 'minHoldMs') return
+
+      const [c, d] = [await hold(store, claim('c')), await hold(store, claim('d'))]
+      await inOneBatch(store, () => Promise.all([store.renew(c, call()), store.renew({ ...d, ...longer }, call())]))
+      await assertExpiries(claim('c'), claim('d'))
+    })
+  }
+
+  test("a former holder's release spares the successor, wherever it is in the batch", async () => {
+    const store = await open()
+    for (const position of [0, 1, 2]) {
+      const held = await Promise.all(['a', 'b', 'c'].map((name) => hold(store, claim(name + position))))
+      const refs = held.with(position, { ...held[position], owner: 'former' })
+      const releases = inOneBatch(store, () => refs.map((ref) => store.release(ref, call())))
+      const expected = ['released', 'released', 'released'].with(position, 'absent')
+      assert.deepEqual(kindsOf(await Promise.allSettled(releases)), expected)
+      assert.equal((await store.renew(held[position], call())).kind, 'renewed')
     }
   })
 

@@ -9,6 +9,7 @@ import { plainClaim } from '../../support/core/claims.js'
 import { type RedisContext, redisContext } from '../../support/redis/context.js'
 import { now } from '../../support/redis/fixture.js'
 import { hostedProxy, type Restrictions } from '../../support/redis/hosted.js'
+import { hold } from '../../support/redis/requests.js'
 import { loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { CLUSTER_CLIENTS } from '../../support/servers/redis-cluster-clients.js'
 import { until } from '../../support/waiting/until.js'
@@ -52,6 +53,21 @@ describe('restricted servers', { concurrency: true }, () => {
       await assertGracePeriodAfter(() => redis.server.start(), await redis.store(options))
     })
   }
+
+  test('a lease from a snapshot cannot be adopted a second time during the grace period', async (t) => {
+    const redis = await redisContext(t)
+    const client = await behindProxy(redis, CLOUD)
+    const trusting = await redis.store({ client })
+    const held = await hold(trusting, plainClaim('detached', { ttlMs: 600_000 }))
+    const adopt = async (store: Store, newOwner: string) =>
+      store.adopt?.({ ...held, newOwner, life: 'outlives-process', state: '' }, call())
+    await redis.server.send('SAVE')
+    assert.equal((await adopt(trusting, 'first'))?.kind, 'renewed')
+    await redis.server.kill()
+    await redis.server.start()
+    const store = await redis.store({ client, store: { ...CHECKED, maxTtlMs: 600_000 } })
+    await assert.rejects(adopt(store, 'second'), { effect: 'none', message: /grace period/ })
+  })
 
   test('foreign data in the incarnation record is left unchanged', async (t) => {
     const redis = await redisContext(t)

@@ -1,7 +1,8 @@
 /** A proxy that gives a real Redis server the restrictions of hosted services that its configuration cannot express. */
 
 import { crc16, SLOTS } from '../../../src/stores/redis/cluster/slots.js'
-import { type Relay, relay } from '../network/relay.js'
+import type { Relay } from '../network/relay.js'
+import { commandProxy } from './command-proxy.js'
 
 export interface Restrictions {
   /** Fields to remove from INFO. */
@@ -44,35 +45,5 @@ function restrict(command: string[], restrictions: Restrictions): string[] {
   return restrictions.forbidsInfoInScripts ? command.with(1, script.replace("('INFO'", "('SUBSCRIBE'")) : command
 }
 
-/** Reads a command, which is an array of bulk strings. Returns `null` if it is incomplete. */
-function parseCommand(bytes: Buffer): { args: string[]; end: number } | null {
-  let end = 0
-  const readLength = () => {
-    const [start, lineEnd] = [end + 1, bytes.indexOf('\r\n', end)]
-    end = lineEnd < 0 ? Infinity : lineEnd + 2
-    return Number(bytes.toString('utf8', start, lineEnd))
-  }
-  const args = Array.from({ length: readLength() }, () => {
-    const length = readLength()
-    end += length + 2
-    return bytes.toString('utf8', end - length - 2, end - 2)
-  })
-  return end <= bytes.length ? { args, end } : null
-}
-
-export function hostedProxy(port: number, restrictions: Restrictions): Promise<Relay> {
-  const incomplete = new WeakMap<object, Buffer>()
-  return relay(
-    port,
-    (chunk, client) => client.write(chunk),
-    (chunk, upstream) => {
-      let bytes = Buffer.concat([incomplete.get(upstream) ?? Buffer.alloc(0), chunk])
-      for (let parsed = parseCommand(bytes); parsed; parsed = parseCommand(bytes)) {
-        bytes = bytes.subarray(parsed.end)
-        const args = restrict(parsed.args, restrictions)
-        upstream.write(`*${args.length}\r\n${args.map((arg) => `$${Buffer.byteLength(arg)}\r\n${arg}\r\n`).join('')}`)
-      }
-      incomplete.set(upstream, bytes)
-    },
-  )
-}
+export const hostedProxy = (port: number, restrictions: Restrictions): Promise<Relay> =>
+  commandProxy(port, (command) => restrict(command, restrictions))
