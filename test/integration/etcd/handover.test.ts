@@ -47,6 +47,18 @@ test("one transaction hands over, with the waiter's floor and lock delay", async
   assert.equal((await busy.other.inspect(busy.key, call))?.fence, acquired.fence)
 })
 
+for (const hasSuccessor of [true, false]) {
+  test(`a floor that another client sets during the wait applies after a ${hasSuccessor ? 'handover' : 'release'}`, async (t) => {
+    const { store, other, key, holder, waiter, handOver } = await busyKey(t)
+    const fenceFloor = 1_000_000n
+    const { fence = 0n } = (await other.inspect(key, call)) ?? {}
+    assert.equal((await other.renew({ ...holder, fence, fenceFloor }, call)).kind, 'renewed')
+    if (!hasSuccessor) await store.release(holder, call)
+    const [, acquired] = await Promise.all(hasSuccessor ? handOver() : [null, store.acquire(waiter, call)])
+    assert.ok(acquired?.kind === 'granted' && acquired.fence > fenceFloor)
+  })
+}
+
 test("another client's waiter keeps its turn, and the refusal costs no transaction", async (t) => {
   const { outcomes, countTransactions, other, rival } = await busyKey(t, { hasRival: true })
   assert.deepEqual(await outcomes(), ['released', 'held'])

@@ -8,10 +8,9 @@ import type { Claim, HeldRef, Store } from '../../../src/store.js'
 import { READ_AHEAD } from '../../../src/stores/redis/lua/reads.js'
 import type { RedisOptions } from '../../../src/stores/redis.js'
 import { deferred } from '../../../src/util/async.js'
-import { plainClaim } from '../../support/core/claims.js'
+import { hold, plainClaim } from '../../support/core/claims.js'
 import { commandProxy } from '../../support/redis/command-proxy.js'
 import { RedisContext } from '../../support/redis/context.js'
-import { hold } from '../../support/redis/requests.js'
 import { redisServer } from '../../support/servers/redis.js'
 
 const redis = new RedisContext(await redisServer())

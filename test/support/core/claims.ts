@@ -1,4 +1,5 @@
-import type { Claim } from '../../../src/store.js'
+import assert from 'node:assert/strict'
+import type { Claim, HeldRef, Store } from '../../../src/store.js'
 
 /** Creates an acquire request with default values. */
 export const plainClaim = (owner: string, overrides: Partial<Claim> = {}): Claim => ({
@@ -12,3 +13,10 @@ export const plainClaim = (owner: string, overrides: Partial<Claim> = {}): Claim
   life: 'outlives-process',
   ...overrides,
 })
+
+/** Acquires a key, and asserts that it is granted. */
+export async function hold(store: Store, claim: Claim): Promise<Claim & HeldRef> {
+  const outcome = await store.acquire(claim, { signal: new AbortController().signal })
+  assert.ok(outcome.kind === 'granted', `${claim.owner} was refused ${claim.key.name}`)
+  return { ...claim, fence: outcome.fence, fenceFloor: 0n }
+}

@@ -163,6 +163,28 @@ for (const isReplyLost of [false, true])
     assert.equal((await hold(wanted)).fence, held.fence)
   })
 
+test('a token exceeds that of an entry that was deleted just before a freeze ended', async () => {
+  const { server, other, hold, freeze } = await usedStore()
+  await freeze(60_000)
+  const { fence } = await other.acquire(claim('b'), call)
+  await freeze(10)
+  server.entries.clear()
+  assert.ok((await hold(claim('a', { ttlMs: 600_000 }))).fence > fence)
+})
+
+for (const cause of ['a freeze', 'a lost reply'])
+  test(`a token that is ahead of the clock is not lowered when its write is repeated after ${cause}`, async () => {
+    const { store, faults, hold, freeze } = await usedStore()
+    const former = await hold(claim('former', { fenceFloor: 2n ** 60n }))
+    await store.release(former, call)
+    if (cause === 'a freeze') await freeze(5_000)
+    else {
+      faults.push(loseReply)
+      await assert.rejects(hold(), { effect: 'unknown' })
+    }
+    assert.equal((await hold()).fence, former.fence + 1n)
+  })
+
 test('a store stops expecting new keys when one exists, even if it may not create entries', async () => {
   for (const mayCreate of [true, false]) {
     const { other, faults, requests, hold } = await usedStore()
