@@ -89,6 +89,29 @@ describe('ZooKeeper: losses', { concurrency: true }, () => {
     assert.ok(ttlMs <= 7_500, `${ttlMs} ms were granted`)
   })
 
+  for (const isFirst of [false, true]) {
+    const when = isFirst ? 'before it collects its turn late' : 'while it waits'
+    test(`a waiter whose znode is deleted ${when} does not become a second holder`, async (t) => {
+      const environment = virtualEnvironment(1)
+      const { store, key, nodes, admin } = await setUp(t, `deleted ${when}`, 8_000, environment)
+      const claims = ['holder', 'waiter', 'next'].map((owner) => plainClaim(owner, { key, ttlMs: 8_000, queue: true }))
+      const [holder, waiter, next] = claims
+      for (const claim of claims) await store.acquire(claim, call())
+      const name = (await nodes()).find((each) => each.startsWith(hashOwner(waiter.owner)))
+      const deleteWaiter = () => admin.send(deleteNode(`${keyPath('/holdfast', key)}/${name}`))
+      const hinted = deferred()
+      await store.watch(waiter, hinted.resolve, call())
+      if (!isFirst) await deleteWaiter()
+      await Promise.all([store.release(holder, call()), hinted.promise])
+      if (isFirst) await deleteWaiter()
+      await until('the next waiter is granted', async () => (await store.acquire(next, call())).kind === 'granted')
+      // After half of the session timeout, the store no longer relies on the position that it has read.
+      if (isFirst) environment.clock.block(4_500)
+      const outcome = await store.acquire(waiter, call()).catch(({ effect }) => effect)
+      assert.equal(outcome.kind ?? outcome, isFirst ? 'unknown' : 'held')
+    })
+  }
+
   test('a revocation reaches the successor if the key changes hands before any of its requests', async (t) => {
     const { store, key } = await setUp(t, 'revoked')
     const gate = new RequestGate()

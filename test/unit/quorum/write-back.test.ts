@@ -24,3 +24,14 @@ virtualTest('tokens rise whenever members lose their grants, even without the hi
   })
   assert.ok(requests.includes('renew'), 'no token was written back')
 })
+
+virtualTest("a renewal's floor also reaches the members whose own token is lower", async (environment) => {
+  const { connect } = await unevenServers(environment)
+  const [first, next] = [connect(), connect()]
+  const held = await hold(first.store, 'first')
+  const fenceFloor = held.fence + 1_000n
+  assert.equal((await first.store.renew({ ...held, fenceFloor }, call)).kind, 'renewed')
+  await first.store.release(held, call)
+  next.a.hang()
+  assert.ok((await hold(next.store, 'next')).fence > fenceFloor, "the next holder's token is below the floor")
+})
