@@ -48,7 +48,8 @@ test("one transaction hands over, with the waiter's floor and lock delay", async
 })
 
 for (const hasSuccessor of [true, false]) {
-  test(`a floor that another client sets during the wait applies after a ${hasSuccessor ? 'handover' : 'release'}`, async (t) => {
+  const route = hasSuccessor ? 'a handover' : 'a release'
+  test(`a floor that another client sets during the wait applies after ${route}`, async (t) => {
     const { store, other, key, holder, waiter, handOver } = await busyKey(t)
     const fenceFloor = 1_000_000n
     const { fence = 0n } = (await other.inspect(key, call)) ?? {}

@@ -4,8 +4,8 @@ import { after, describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases, systemEnvironment } from '../../../src/index.js'
 import type { Clock } from '../../../src/runtime/environment.js'
-import { createContainer, deleteNode } from '../../../src/stores/zookeeper/client/messages.js'
-import { hashOwner, keyPath } from '../../../src/stores/zookeeper/keys.js'
+import { createContainer, createSequential, deleteNode } from '../../../src/stores/zookeeper/client/messages.js'
+import { encodeData, hashOwner, keyPath } from '../../../src/stores/zookeeper/keys.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { deferred } from '../../../src/util/async.js'
 import { type TcpProxy, tcpProxy } from '../../../src/verification/faults/index.js'
@@ -111,6 +111,22 @@ describe('ZooKeeper: losses', { concurrency: true }, () => {
       assert.equal(outcome.kind ?? outcome, isFirst ? 'unknown' : 'held')
     })
   }
+
+  test('a waiter whose entry has expired is not granted while its znode is being deleted', async (t) => {
+    const environment = virtualEnvironment(1)
+    const { link, store, key, nodes } = await setUp(t, 'expired waiter', 8_000, environment)
+    const [holder, waiter] = ['holder', 'waiter'].map((owner) => plainClaim(owner, { key, ttlMs: 1_000, queue: true }))
+    for (const claim of [holder, waiter]) await store.acquire(claim, call())
+    const turn = deferred()
+    await store.watch(waiter, turn.resolve, call())
+    await Promise.all([store.release(holder, call()), turn.promise])
+    await environment.advance(999)
+    link.hang()
+    await environment.advance(2)
+    await assert.rejects(store.acquire(waiter, call()), /expired or was deleted/)
+    link.heal()
+    await until('the znode is deleted', async () => (await nodes()).length === 0)
+  })
 
   test('a revocation reaches the successor if the key changes hands before any of its requests', async (t) => {
     const { store, key } = await setUp(t, 'revoked')
@@ -237,5 +253,18 @@ describe('ZooKeeper: losses', { concurrency: true }, () => {
     assert.deepEqual(new Set((await now.nodes()).map((name) => name.slice(0, 32))), new Set([hashOwner('o')]))
     await until('the key is granted', async () => (await now.store.acquire(claim, call())).kind === 'granted')
     assert.equal((await now.nodes()).length, 1)
+  })
+
+  test("B171: another session's znode is not adopted after the response to a create was lost", async (t) => {
+    const { link, store, key, nodes, admin } = await setUp(t, 'other session')
+    const parentPath = keyPath('/holdfast', key)
+    await admin.send(createContainer(parentPath, 'anyone')).catch(() => {})
+    await admin.send(createSequential(`${parentPath}/${hashOwner('o')}-`, encodeData(''), 'anyone'))
+    link.loseReplies()
+    const claim = plainClaim('o', { key, ttlMs: 8_000, queue: true })
+    const acquiring = store.acquire(claim, call()).catch(() => null)
+    await until('the second znode exists', async () => (await nodes()).length === 2)
+    link.heal()
+    assert.equal(((await acquiring) ?? (await store.acquire(claim, call()))).kind, 'held')
   })
 })
