@@ -264,6 +264,8 @@ describe('ZooKeeper: losses', { concurrency: true }, () => {
     const claim = plainClaim('o', { key, ttlMs: 8_000, queue: true })
     const acquiring = store.acquire(claim, call()).catch(() => null)
     await until('the second znode exists', async () => (await nodes()).length === 2)
+    // The response may not have reached the proxy yet.
+    link.cut()
     link.heal()
     assert.equal(((await acquiring) ?? (await store.acquire(claim, call()))).kind, 'held')
   })
