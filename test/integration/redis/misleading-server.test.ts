@@ -81,7 +81,9 @@ describe('misleading server information', { concurrency: 4 }, () => {
       await server.kill()
       truncateSync(file, size)
       await server.start({ args: ALWAYS })
-      assert.equal((await acquired(server, 'job', {})).kind, 'not-ready')
+      // The second client finds the persistence marker that the first has written.
+      for (const client of ['first', 'second'])
+        assert.equal((await acquired(server, 'job', {})).kind, 'not-ready', `the ${client} client did not wait`)
     }))
 
   test('every prefix of a durable server grants at once after a restart', () =>
