@@ -54,6 +54,32 @@ describe('lost and late replies', { concurrency: true }, () => {
     })
   }
 
+  for (const library of NEWEST_CLIENTS) {
+    test(`${library.name}: the release of a lost lease follows its unanswered renewal`, async (t) => {
+      const { redis, fixture, others } = await setUp(t, {}, library)
+      fixture.proxy.delay(30)
+      const lease = await acquireSoon(fixture.leases, 'k', { ttlMs: 10_000, heartbeat: false })
+      fixture.proxy.loseReplies()
+      await assert.rejects(lease.renew(), UNAVAILABLE)
+      // Only the release can free the key now.
+      assert.equal(await redis.server.send('PEXPIRE', KEY, 600_000), 1)
+      await until('the lease is lost', async () => !lease.held, 30_000)
+      const releasing = lease.release()
+      await others.run('k', { waitMs: 20_000 }, ({ fence }) => assert.ok(fence > lease.fence))
+      assert.equal(await releasing, 'lost')
+    })
+  }
+
+  test('a release reports that the server has lost the lease, although a renewal has no reply', async (t) => {
+    const { redis, fixture } = await setUp(t, { callTimeoutMs: 4_000 })
+    const lease = await acquireSoon(fixture.leases, 'k', { ttlMs: 30_000, heartbeat: false })
+    fixture.proxy.loseReplies()
+    await assert.rejects(lease.renew(), UNAVAILABLE)
+    await redis.server.send('DEL', KEY)
+    fixture.proxy.heal()
+    assert.equal(await lease.release(), 'lost')
+  })
+
   test('a release is only presumed while its copy on a stalled connection has no reply', async (t) => {
     const redis = await redisContext(t)
     let [latest, silent] = []

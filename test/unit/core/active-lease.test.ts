@@ -271,12 +271,19 @@ describe('a loss', () => {
     assert.equal(clock.pendingTimers, 0)
   })
 
+  test('the release of a lease that is still held is not marked as following a loss', async () => {
+    const { releases, release } = hold()
+    assert.equal(await release(), 'released')
+    assert.equal('isAfterLoss' in releases[0].options, false)
+  })
+
   test('a release after a loss keeps the key for the rest of the lock delay, and reports the loss', async () => {
     const { lease, releases, release, events, types, advanceTo } = hold({ lockDelayMs: 300 })
     lease.end('revoked')
     await advanceTo(1110)
     assert.equal(await release(), 'lost')
     assert.equal(releases[0].options.keepMs, 200)
+    assert.equal(releases[0].options.isAfterLoss, true)
     assert.equal(lease.wasHeldUntilRelease, false)
     assert.deepEqual(types(), ['acquired', 'lost', 'released'])
     assert.deepEqual(events.at(-1), { type: 'released', ...EVENT, outcome: 'lost', heldForMs: 10 })

@@ -64,6 +64,20 @@ describe('a release that the store answers', () => {
 })
 
 describe('retries', () => {
+  test('each request tells the store if the lease is already lost, and otherwise says nothing', async () => {
+    for (const isLost of [true, undefined]) {
+      const { release, releases, advanceTo } = prepare()
+      if (isLost) release.isAfterLoss = true
+      release.submit(1000)
+      await releases[0].fail(REFUSED)
+      await advanceTo(1020)
+      assert.deepEqual(
+        releases.map(({ options }) => options.isAfterLoss),
+        [isLost, isLost],
+      )
+    }
+  })
+
   test('I8: the pauses double up to a limit, and after two call timeouts the result is unknown', async () => {
     const { releases, results, done, advanceTo, sent } = submit()
     const times = [1000, 1020, 1060, 1110, 1160, 1210, 1260, 1310, 1360]
