@@ -7,24 +7,12 @@ import { fileURLToPath } from 'node:url'
 import { connect } from '../../../src/connect/index.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { portOf, withPort } from '../../support/servers/loopback-url.js'
-import { postgresServer } from '../../support/servers/postgres.js'
-import { redisServer } from '../../support/servers/redis.js'
 import { until } from '../../support/waiting/until.js'
+import { SERVERS } from './job-servers.js'
 
 const REPLICA = fileURLToPath(new URL('./job-crash-replica.js', import.meta.url))
 const TTL_MS = 5_000
 const WITHIN_MS = TTL_MS + 120_000
-
-const SERVERS = {
-  async redis() {
-    const server = await redisServer()
-    return { server, url: `redis://127.0.0.1:${server.port}?trust-restart=yes` }
-  },
-  async 'postgres table'() {
-    const server = await postgresServer()
-    return { server, url: `${server.url()}?locks=table` }
-  },
-}
 
 function startReplica(t, url: string, cron: string) {
   const child = spawn(process.execPath, [REPLICA, url, cron, `${TTL_MS}`], { stdio: ['ignore', 'pipe', 'pipe'] })

@@ -6,20 +6,8 @@ import { schedule } from '../../../src/jobs/schedule/index.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { checkKilledJob, checkSurvivingJob } from '../../support/checks/blocked-job.js'
 import { portOf, withPort } from '../../support/servers/loopback-url.js'
-import { postgresServer } from '../../support/servers/postgres.js'
-import { redisServer } from '../../support/servers/redis.js'
 import { until } from '../../support/waiting/until.js'
-
-const SERVERS = {
-  async redis() {
-    const server = await redisServer()
-    return { server, url: `redis://127.0.0.1:${server.port}?trust-restart=yes` }
-  },
-  async 'postgres table'() {
-    const server = await postgresServer()
-    return { server, url: `${server.url()}?locks=table` }
-  },
-}
+import { SERVERS } from './job-servers.js'
 
 async function checkHangingJob(leases): Promise<void> {
   let [starts, errors] = [0, 0]
