@@ -7,7 +7,7 @@ import { NO_CHANNEL, type Reply } from './protocol.js'
 import type { Notifications, Subscription } from './subscriber.js'
 
 /** Makes the server skip a queue entry if its waiter has not acquired the key, and notify the next waiter. */
-type SkipEntry = (path: string, entry: string) => Promise<Reply<'overdue'>>
+type SkipEntry = (path: string, owner: string) => Promise<Reply<'overdue'>>
 
 /** Tracks which of this store's callers are queued and how each is notified. */
 export class Waiters {
@@ -44,7 +44,7 @@ export class Waiters {
 
   onReleaseReply(path: string, reply: Reply<'release'>): void {
     if (reply.kind === 'local-handover') this.#subscriber.dispatch(this.channel, reply.owner)
-    if (reply.kind === 'remote-handover') this.#handovers.track(path, reply.entry)
+    if (reply.kind === 'remote-handover') this.#handovers.track(path, reply.owner)
   }
 
   close(): void {
@@ -60,7 +60,7 @@ export class Waiters {
 }
 
 interface Handover {
-  entry: string
+  owner: string
   notifiedAt: number
   timer: Timer
 }
@@ -79,11 +79,11 @@ class HandoverMonitor {
     this.#skipEntry = skipEntry
   }
 
-  track(path: string, entry: string): void {
+  track(path: string, owner: string): void {
     const notifiedAt = this.#clock.now()
     const handover = this.#pending.get(path)
-    if (handover) Object.assign(handover, { entry, notifiedAt })
-    else this.#pending.set(path, { entry, notifiedAt, timer: this.#scheduleCheck(path, RESERVATION_MS) })
+    if (handover) Object.assign(handover, { owner, notifiedAt })
+    else this.#pending.set(path, { owner, notifiedAt, timer: this.#scheduleCheck(path, RESERVATION_MS) })
   }
 
   close(): void {
@@ -104,8 +104,8 @@ class HandoverMonitor {
       return
     }
     this.#pending.delete(path)
-    this.#skipEntry(path, handover.entry).then(
-      (reply) => reply.kind === 'remote-handover' && this.track(path, reply.entry),
+    this.#skipEntry(path, handover.owner).then(
+      (reply) => reply.kind === 'remote-handover' && this.track(path, reply.owner),
       () => {},
     )
   }

@@ -5,6 +5,7 @@ import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases, type Leases } from '../../../src/index.js'
 import type { Claim, Store } from '../../../src/store.js'
+import { RESERVATION_MS } from '../../../src/stores/redis/lua/wait-queue.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { type TcpProxy, tcpProxy } from '../../../src/verification/faults/index.js'
 import { plainClaim } from '../../support/core/claims.js'
@@ -124,6 +125,30 @@ describe('the wait queue', () => {
     assert.deepEqual((await store.inspect(c.key, call))?.waiters, [])
     await store.release(c, call)
     assert.deepEqual(await redis.server.send('KEYS', 'holdfast:l*'), [])
+  })
+
+  test('the check of an earlier handover does not skip the first waiter of a new queue', async (t) => {
+    const redis = await redisContext(t)
+    const [first, second, third] = [await redis.store(), await redis.store(), await redis.store()]
+    const [a, b, c] = [waiter('a'), waiter('b'), waiter('c')]
+    const join = async (store: Store, claim: Claim) => {
+      await store.acquire(claim, call)
+      await store.watch?.(claim, () => {}, call)
+      await store.acquire(claim, call)
+    }
+    await first.acquire(a, call)
+    await join(second, b)
+    await first.release(a, call)
+    assert.equal(await kindOf(second, b), 'granted')
+    await join(third, c)
+    // Closing the store cancels its own check, which would rightly skip c.
+    await second.release(b, call)
+    await second.close()
+    await sleep(RESERVATION_MS + 50)
+    // The check may need a second request, to load its script.
+    for (let trip = 0; trip < 2; trip++) await first.inspect(a.key, call)
+    assert.equal(await kindOf(first, waiter('newcomer', { queue: false })), 'held')
+    assert.equal(await kindOf(third, c), 'granted')
   })
 
   test('a killed waiter is skipped without delay', async (t) => {

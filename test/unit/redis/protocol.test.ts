@@ -11,7 +11,7 @@ function decode(operation: ScriptName, ...lines: string[]) {
 
 test('the meaning of a reply code depends on the operation', () => {
   assert.deepEqual(decode('renew', 't'), [{ kind: 'lost', reason: 'taken' }])
-  assert.deepEqual(decode('release', 't 3'), [{ kind: 'remote-handover', entry: '3' }])
+  assert.deepEqual(decode('release', 't b'), [{ kind: 'remote-handover', owner: 'b' }])
   assert.deepEqual(decode('revoke', 'd'), [{ kind: 'freed' }])
   const outcome = { kind: 'held', queued: true, holder: 'web 1', retryAfterMs: 250 }
   assert.deepEqual(decode('acquire', 'd 250 =web 1'), [{ kind: 'held', outcome, missedNotification: true }])

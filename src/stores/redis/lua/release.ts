@@ -44,8 +44,8 @@ end
  * Releases a lease or removes the owner's queue entry.
  *
  * Parameters: tombstone duration in ms. Channel: the caller's own handover channel.
- * Replies: `y` released, `y <owner>` released and the caller must notify this local waiter, `t <entry>` released and
- * this queue entry was notified, `n` not held by this owner.
+ * Replies: `y` released, `y <owner>` released and the caller must notify this local waiter, `t <owner>` released and
+ * this waiter was notified, `n` not held by this owner.
  *
  * Inputs: `n`, `KEYS`, `owners`, `parameters`, `CHANNEL`, `PUBLISH`, `call`, `run` and `read_lease`.
  * `RELEASE_UNCONTENDED` supplies `has_queues`, and `WAIT_QUEUE` supplies `open_queue`.
@@ -64,7 +64,7 @@ local function notify(key, queue_key, keep)
     local owner, channel = string.match(call('HMGET', queue_key, first)[1] or '', '^(%S+) %d+ (%S+) ')
     if channel == CHANNEL then return 'y ' .. owner end
     if channel == '-' then return end
-    if owner and call(PUBLISH, channel, owner) ~= 0 then return 't ' .. first end
+    if owner and call(PUBLISH, channel, owner) ~= 0 then return 't ' .. owner end
   end
   if keep == '0' then open_queue().hand_off(key, queue_key) else pcall(open_queue().hint, queue_key) end
 end
@@ -85,7 +85,7 @@ end
 
 /**
  * Skips a waiter that was notified but has not acquired the key.
- * Parameters: the waiter's queue entry number. Replies: `t <entry>` this entry was notified instead, `n` none was.
+ * Parameters: the waiter's owner token. Replies: `t <owner>` this waiter was notified instead, `n` none was.
  *
  * Inputs: `n`, `KEYS`, `parameters`, `run`, and `open_queue` from `WAIT_QUEUE`.
  * Defines: `handle(i)`.

@@ -181,13 +181,15 @@ local function hand_off(key, queue_key)
   if not ok or not number then redis.pcall(PUBLISH, key, '') end
 end
 
--- Skips a notified waiter that has not acquired the key, unless it polls. Returns the entry that is notified next.
-local function overdue(queue_key, number)
+-- Skips a notified waiter that has not acquired the key, unless it polls. Returns the owner that is notified next.
+-- An entry number would not identify the waiter, because each new queue starts at 1.
+local function overdue(queue_key, notified)
   local now_ms = clock()
   local first, owner, expiry, channel, label = head(queue_key, now_ms)
-  if first ~= tonumber(number) or channel == '-' then return nil end
+  if owner ~= notified or channel == '-' then return nil end
   miss(queue_key, first, owner, expiry, channel, label)
-  return (reserve(queue_key, now_ms))
+  local number = reserve(queue_key, now_ms)
+  return number and (read_entry(queue_key, number))
 end
 
 -- Wakes the first waiter because the expiry time of the key has changed.
