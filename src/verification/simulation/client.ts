@@ -236,7 +236,7 @@ export class Client {
 function describeEvent(event: LeaseEvent): string {
   switch (event.type) {
     case 'attempt':
-      return `attempt: ${event.outcome}`
+      return `attempt: ${event.outcome}${event.queued ? ', queued' : ''}`
     case 'acquired':
       return `holds with fence ${event.fence}`
     case 'renewed':

@@ -14,6 +14,8 @@ export interface Schedule extends Setting {
     readonly tries: boolean
   }[]
   readonly servers: readonly { readonly rate: number; readonly offsetMs: number }[]
+  /** Whether the servers accept waiters into a queue, as Redis does and a lease table does not. */
+  readonly hasQueues?: boolean
   readonly weather: Weather
   readonly incidents: readonly Incident[]
   /** The time at which all faults end, except permanent ones. The key must become available soon afterwards. */
@@ -24,6 +26,8 @@ export interface Schedule extends Setting {
 const DRIFT = 0.005
 /** The maximum offset of a server's wall clock, in either direction. */
 const OFFSET_MS = 100
+/** The servers have wait queues if the seed is a multiple of this. */
+const QUEUES_EVERY = 4
 
 /**
  * Generates a schedule. The same seed and setting always produce the same schedule.
@@ -57,6 +61,7 @@ export function scheduleOf(seed: number, setting: Setting): Schedule {
       rate: rate(),
       offsetMs: (random.next() * 2 - 1) * offsetMs,
     })),
+    hasQueues: seed % QUEUES_EVERY === 0,
     weather: { delayMs: [0.1, random.pick([1, 5, 20])], loss: faultRate(0.08), duplicates: faultRate(0.1) },
     incidents: isFaultFree ? [] : generateIncidents(random, setting),
     healsAt: HEALS_AT,

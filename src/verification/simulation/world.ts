@@ -52,6 +52,20 @@ export async function play(schedule: Schedule, recordTimeline = false): Promise<
   return new World(schedule, recordTimeline).play()
 }
 
+/**
+ * Tells each waiter that it is queued, so that it keeps its owner token. The queue has no order, and a release notifies
+ * every waiter. Safety must depend on neither.
+ */
+function withQueue(member: Store): Store {
+  return {
+    ...member,
+    async acquire(claim, call) {
+      const outcome = await member.acquire(claim, call)
+      return outcome.kind === 'held' && claim.queue ? { ...outcome, queued: true } : outcome
+    },
+  }
+}
+
 class World {
   readonly #schedule: Schedule
   readonly #root: VirtualEnvironment
@@ -185,7 +199,8 @@ class World {
       // The name seeds the generator, so changing it changes every fingerprint.
       const link = new Link(environment.random.fork(`way to ${i}`), this.#isHealed ? RELIABLE_NETWORK : weather)
       this.#links.set(`${name}${i}`, link)
-      return connect(server, environment, link)
+      const member = connect(server, environment, link)
+      return this.#schedule.hasQueues ? withQueue(member) : member
     })
     const quorum = quorumStore(members, { allowLocalMembers: true, allowFewer: true, environment })
     return this.#schedule.workload === 'burst' ? { ...quorum, tuning: BURST_TUNING } : quorum
