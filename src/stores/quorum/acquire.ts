@@ -86,11 +86,25 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       this.#resolve = resolve
       this.#reject = reject
       this.#startTimeout('first', this.#startedAt)
-      // A waiter contacts only the arbiter until it is granted there. This avoids a thundering herd and split votes.
-      const { contention } = this.#context
-      if (this.#state.queuedAt || (this.#wantsQueue && contention.hasWaiters(this.#claim.key))) this.#requestArbiter()
-      else this.#requestRemaining()
+      if (this.#takeTurn()) this.#request(this.#arbiter, this.#wantsQueue)
+      // Until its turn, a waiter contacts only the arbiter. This avoids a thundering herd and split votes.
+      else if (this.#isBehindOthers) return this.#requestArbiter()
+      this.#requestRemaining()
     })
+  }
+
+  /**
+   * Returns whether the arbiter has just notified this waiter, which may then ask all members at once. That is not so
+   * if there can be a second queue, or with a minimum hold, whose release notifies before the key is free. A waiter
+   * that got only some of the votes would have to release them, and lose its place.
+   */
+  #takeTurn(): boolean {
+    return this.#state.takeNotification() && this.#isArbiterShared && this.#claim.minHoldMs === 0
+  }
+
+  get #isBehindOthers(): boolean {
+    if (this.#state.queuedAt) return true
+    return this.#wantsQueue && this.#context.contention.expectsWaiters(this.#claim.key, this.#startedAt)
   }
 
   /** The arbiter alone reveals neither an outage nor a leftover, so a waiter inspects the others from time to time. */
@@ -149,8 +163,23 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       case 'inspect-arbiter':
         return this.#checkArbiter(inspectArbiter(this.#requests, this.#arbiter, this.#timeoutMs))
       case 'lose':
-        return this.#lose()
+        return this.#mayKeepPlace ? this.#startGrace() : this.#lose()
     }
+  }
+
+  /** A waiter that was notified too early keeps its place in the queue if the pending members refuse too. */
+  get #mayKeepPlace(): boolean {
+    return this.#queueEntry !== undefined && this.#votes.granted === 0 && this.#expectsVotes
+  }
+
+  /** The arbiter's refusal, if it has queued this owner. */
+  get #queueEntry(): Extract<Vote, { kind: 'held' }> | undefined {
+    const vote = this.#votes.get(this.#arbiter)
+    return vote?.kind === 'held' && vote.queued ? vote : undefined
+  }
+
+  get #expectsVotes(): boolean {
+    return this.#votes.countExpected(this.#context.members.all) > 0
   }
 
   #resolveSplit(): void {
@@ -309,19 +338,19 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
 
   #lose(verdict: Verdict = 'held'): void {
     this.#finish()
-    const arbiterVote = this.#votes.get(this.#arbiter)
+    const entry = this.#queueEntry
     const outage = this.#votes.requested === 1 ? this.#outage : undefined
     // A waiter keeps its place only if it has nothing to release elsewhere, because a release ends the owner token.
-    if (arbiterVote?.kind === 'held' && arbiterVote.queued && !outage && this.#state.claimed === this.#arbiter.bit) {
+    if (entry && !outage && this.#state.claimed === this.#arbiter.bit) {
       this.#state.markQueued(this.#arbiter)
       const { pollMs } = this.#context.contention
-      return this.#resolve({ ...arbiterVote, retryAfterMs: Math.min(arbiterVote.retryAfterMs ?? pollMs, pollMs) })
+      return this.#resolve({ ...entry, retryAfterMs: Math.min(entry.retryAfterMs ?? pollMs, pollMs) })
     }
     const shouldRelease = this.#state.mayRelease(this.#attempt)
     const hadClaims = this.#state.claimed !== 0
     if (shouldRelease) {
       this.#context.releaseEverywhere(this.#state)
-      this.#requests.abandon(this.#votes.countExpected(this.#context.members.all) > 0 ? this.#timeoutMs : 0)
+      this.#requests.abandon(this.#expectsVotes ? this.#timeoutMs : 0)
     }
     // The effect `released` would end the lease of another attempt that has kept its grants.
     const effect = this.#state.isReleased ? 'released' : 'unknown'

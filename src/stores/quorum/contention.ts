@@ -17,6 +17,8 @@ export class Contention {
   #total = 0
   /** The keys that this process held without the arbiter's vote, each with the time until which that matters. */
   readonly #overtaken = new Map<string, number>()
+  /** The keys for which the latest caller of this process had to queue, each with the time until which that matters. */
+  readonly #busy = new Map<string, number>()
   readonly #otherQueues = new Map<string, { member: Member; until: number }>()
 
   /** Registers a local waiter for the key. Returns a function that removes it. */
@@ -35,8 +37,19 @@ export class Contention {
     }
   }
 
-  hasWaiters(key: Key): boolean {
-    return this.#total > 0 && this.#waiters.has(keyId(key))
+  /** Whether the key has local waiters, or probably remote ones. A request to all members would take their votes. */
+  expectsWaiters(key: Key, now: number): boolean {
+    if (this.#total > 0 && this.#waiters.has(keyId(key))) return true
+    return this.#busy.size > 0 && now < (this.#busy.get(keyId(key)) ?? now)
+  }
+
+  recordBusy(key: Key, until: number): void {
+    if (this.#busy.size >= MAX_KEYS) this.#busy.clear()
+    this.#busy.set(keyId(key), until)
+  }
+
+  forgetBusy(key: Key): void {
+    if (this.#busy.size > 0) this.#busy.delete(keyId(key))
   }
 
   get pollMs(): number {

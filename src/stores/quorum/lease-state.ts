@@ -15,6 +15,9 @@ export class QuorumLeaseState implements ClaimRef {
   #claim: Claim
   #attempts = 0
   #queuedAt: Member | null = null
+  #hasQueued = false
+  /** The member with the queue has sent a hint since the last attempt began. */
+  #isNotified = false
   #fence: bigint | null = null
   /** The local time by which the members' grants have expired. */
   #expiresAt = Number.POSITIVE_INFINITY
@@ -61,6 +64,11 @@ export class QuorumLeaseState implements ClaimRef {
   /** The member whose wait queue contains this owner. */
   get queuedAt(): Member | null {
     return this.#queuedAt
+  }
+
+  /** This owner is in a wait queue, or has been. */
+  get hasQueued(): boolean {
+    return this.#hasQueued
   }
 
   /** The fencing token of the lease, once selected. */
@@ -137,6 +145,18 @@ export class QuorumLeaseState implements ClaimRef {
 
   markQueued(member: Member): void {
     this.#queuedAt = member
+    this.#hasQueued = true
+  }
+
+  markNotified(): void {
+    this.#isNotified = true
+  }
+
+  /** Returns whether this owner is queued and has been notified. Each notification counts for one attempt. */
+  takeNotification(): boolean {
+    const isNotified = this.#isNotified
+    this.#isNotified = false
+    return isNotified && this.#queuedAt !== null
   }
 
   leaveQueue(): void {

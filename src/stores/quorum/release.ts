@@ -25,6 +25,9 @@ export function release(
   const arbiter = context.members.arbiterFor(ref.key)
   if (state?.isAcquired && !(state.claimed & arbiter.bit))
     context.contention.recordOvertaking(ref.key, now + context.graceMs(state.claim.ttlMs))
+  // Others have probably queued behind this owner. If the process asks again at once, it must not take their votes.
+  if (state?.hasQueued) context.contention.recordBusy(ref.key, now + context.timeoutMs(state.claim.ttlMs))
+  else if (state?.isAcquired) context.contention.forgetBusy(ref.key)
   return new ReleaseRound(context, state, ref, arbiter, call).run(timeoutMs, now)
 }
 

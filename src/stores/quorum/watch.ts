@@ -11,9 +11,14 @@ export async function watch(
   if ('fence' in ref) return watchAll(context, ref, onHint, call)
   // While this watch is open, local acquire requests for the key join the arbiter's queue.
   const removeWaiter = context.contention.addWaiter(ref.key, context.environment.clock.now())
-  const member = context.findState(ref)?.queuedAt ?? context.members.arbiterFor(ref.key)
+  const state = context.findState(ref)
+  const member = state?.queuedAt ?? context.members.arbiterFor(ref.key)
+  const onNotified = () => {
+    state?.markNotified()
+    onHint()
+  }
   try {
-    const inner = await member.watch(ref, onHint, call)
+    const inner = await member.watch(ref, onNotified, call)
     return {
       ...(inner.sinceAsked !== undefined && { sinceAsked: inner.sinceAsked }),
       close() {

@@ -601,6 +601,100 @@ describe('a waiter', () => {
   })
 })
 
+describe('a waiter that the arbiter has notified', () => {
+  /** Queues a waiter, notifies it, and starts its next attempt. */
+  async function notified(claim = {}, prepare = (_: ScriptedQuorum) => {}) {
+    const quorum = await scriptedQuorum()
+    wait(quorum)
+    await quorum.a.refuse({ queued: true })
+    quorum.state().markNotified()
+    prepare(quorum)
+    quorum.sent()
+    return { ...quorum, attempt: quorum.acquire({ queue: true, ...claim }) }
+  }
+
+  test('it asks every member at once, and queues only at the arbiter', async () => {
+    const { attempt, sent, all, a, b } = await notified()
+    assert.deepEqual(sent(), ASK_ALL)
+    assert.deepEqual(
+      all.map((member) => member.last('acquire').argument.queue),
+      [true, false, false],
+    )
+    for (const member of [a, b]) await member.grant()
+    assert.deepEqual(attempt.outcome, granted(5n))
+  })
+
+  test('it asks only the arbiter if it has a minimum hold', async () => {
+    assert.deepEqual((await notified({ minHoldMs: 1 })).sent(), ['acquire a'])
+  })
+
+  test('it asks only the arbiter while a member is down', async () => {
+    const { sent } = await notified({}, ({ c }) => {
+      c.member.isUnresponsive = true
+    })
+    assert.deepEqual(sent(), ['acquire a'])
+  })
+
+  test('it keeps its place if every member refuses, and then asks only the arbiter again', async () => {
+    const { attempt, acquire, sent, all } = await notified()
+    for (const member of all) {
+      assert.ok(attempt.isPending)
+      await member.refuse({ queued: member === all[0] })
+    }
+    assert.equal(attempt.outcome.queued, true)
+    acquire({ queue: true })
+    assert.deepEqual(sent(), [...ASK_ALL, 'acquire a'])
+  })
+
+  test('it gives up its place and its owner token if the last member stays silent for the grace period', async () => {
+    const { attempt, sent, a, b } = await notified()
+    await a.refuse({ queued: true })
+    await b.refuse()
+    const { outcome, endedAt } = await attempt.end()
+    assert.deepEqual([outcome, endedAt], [HELD, 50])
+    assert.deepEqual(sent(), [...ASK_ALL, 'release a', 'release c'])
+  })
+
+  test('it does not wait for the last member if the arbiter has not kept its place', async () => {
+    const { attempt, a, b } = await notified()
+    for (const member of [a, b]) await member.refuse()
+    assert.deepEqual(attempt.outcome, HELD)
+  })
+
+  test('it releases a vote at once if a majority refuses, because the next holder may need it', async () => {
+    const quorum = await scriptedQuorum({ size: 5 })
+    const { acquire, state, a, b, c, d } = quorum
+    wait(quorum)
+    await a.refuse({ queued: true })
+    state().markNotified()
+    const attempt = acquire({ queue: true })
+    await b.grant()
+    await a.refuse({ queued: true })
+    quorum.sent()
+    for (const member of [c, d]) await member.refuse()
+    assert.deepEqual(attempt.outcome, HELD)
+    assert.deepEqual(quorum.sent(), ['release a', 'release b', 'release e'])
+  })
+
+  test('it does not overtake the waiter for which the arbiter has reserved the key', async () => {
+    const { attempt, sent, a, b, c } = await notified()
+    for (const member of [b, c]) await member.grant()
+    await a.refuse({ queued: true })
+    await a.reply('inspect', null)
+    assert.deepEqual(attempt.outcome, HELD)
+    assert.deepEqual(sent(), [...ASK_ALL, 'inspect a', ...RELEASE_ALL])
+  })
+
+  test('it keeps the vote of the arbiter if the release has yet to reach the other members', async () => {
+    const { attempt, advance, a, b, c } = await notified()
+    await a.grant()
+    for (const member of [b, c]) await member.refuse()
+    await advance(1)
+    await b.grant()
+    assert.deepEqual(attempt.outcome, granted(5n))
+  })
+})
+
 describe("a waiter's check of the other members", () => {
   const CHECK = ['acquire a', 'inspect a', 'inspect b', 'inspect c']
 
