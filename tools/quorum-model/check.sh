@@ -33,10 +33,12 @@ fi
 # Early expiries break exclusion, so these cases check only the tokens.
 EXPIRIES=(-DRESTARTS=0 -DJUMPS=3 -DEXCLUSION=0)
 RETRY=("${EXPIRIES[@]}" -DRETRIES=1 -DRENEWALS=0 -DHORIZON=0)
+EARLY=(-DEARLY=1 -DRESTARTS=0 -DRENEWALS=0)
 
 check safe 'the protocol as built'
 check safe 'durable counters need no clocks for tokens' "${EXPIRIES[@]}" -DNO_CLOCK=1 -DAHEAD=5
 check safe 'a retry returns no outdated token' "${RETRY[@]}"
+check safe 'a waiter that was notified too early asks again' "${EARLY[@]}"
 check unsafe 'no grace period' -DGRACE=0
 check unsafe 'grace period shorter than the TTL' -DGRACE=1 -DSKEW=0
 check unsafe 'one clock jump' -DJUMPS=1 -DRESTARTS=0
@@ -44,6 +46,7 @@ check unsafe 'deadline counted from the reply' -DFROM_REPLY=1 -DRESTARTS=0
 check unsafe 'no write-back' -DNO_WRITE_BACK=1 -DRESTARTS=0
 check unsafe 'write-back counts a refusal' -DBLIND_WRITE_BACK=1 -DRESTARTS=0 -DJUMPS=1 -DEXCLUSION=0
 check unsafe 'a retry counts higher grants' "${RETRY[@]}" -DCOUNT_HIGHER=1
+check unsafe 'a repeated grant keeps its old expiry' "${EARLY[@]}" -DNO_RESTORE=1
 check unsafe 'counters restart from zero' -DNO_CLOCK=1
 check unsafe 'skew above the grace period' -DSKEW=3
 check unsafe 'one counter ahead of correct clocks' -DAHEAD=100 -DSKEW=0

@@ -3,6 +3,7 @@
  * It follows stores/quorum/{acquire,renew,holder-round}.ts, stores/redis/lua/*.ts and core/renewer.ts in src/.
  *
  * A sent request may be executed at any later time, or never. A refusal changes nothing, so it is the same as a delay.
+ * So is a waiter's choice to ask the arbiter before the other members.
  * A client acts on any sufficient subset of its replies, at any later time, which covers lost replies and pauses.
  * docs/internals/stores/quorum.md gives the bounds, and what is left out.
  */
@@ -23,6 +24,9 @@
 #ifndef RETRIES
 #define RETRIES 0           /* a holder repeats its acquire request, with the same owner token */
 #endif
+#ifndef EARLY
+#define EARLY 0             /* a waiter is notified too early, is refused, and keeps its owner token */
+#endif
 #ifndef SKEW
 #define SKEW 1              /* member 0's clock is ahead by this many ticks */
 #endif
@@ -41,6 +45,9 @@
 #endif
 #ifndef COUNT_HIGHER
 #define COUNT_HIGHER 0
+#endif
+#ifndef NO_RESTORE
+#define NO_RESTORE 0
 #endif
 #ifndef FROM_REPLY
 #define FROM_REPLY 0
@@ -70,10 +77,10 @@ typedef Client {
   mtype phase = idle;
   bit isRetry;
   byte left, roundLeft, floor, fence, renewals, mustExceed, got[3];
-  byte acquires, repairs, renews, acks /* sets of members */
+  byte early, acquires, repairs, renews, acks /* sets of members */
 }
 Member M[3]; Client C[2];
-byte now, restarts, jumps, retries, issued;
+byte now, restarts, jumps, retries, notified, issued;
 hidden byte i;
 
 inline drop(m) { M[m].owner = 0; M[m].fence = 0; M[m].left = 0 }
@@ -110,6 +117,18 @@ inline grant(c, m, atLeast) {
   :: d_step { C[c].phase == ended && M[m].owner == c + 1 -> \
        drop(m); printf("member %d executes the release of client %d\n", m, c) }
 
+/*
+ * A request of a waiter's earlier attempt can still be granted, without the waiter's knowledge. A later request finds
+ * that grant, and the member restores its TTL.
+ */
+#define SERVE_EARLY(c, m) \
+  :: d_step { C[c].early & BIT(m) && !M[m].owner && !M[m].grace -> \
+       M[m].counter = MAX(M[m].counter + 1, CLOCK(m)); M[m].owner = c + 1; M[m].fence = M[m].counter; M[m].left = TTL; \
+       C[c].early = C[c].early & ~BIT(m); printf("member %d grants an earlier request of client %d\n", m, c) } \
+  :: d_step { EARLY && C[c].phase != ended && C[c].acquires & BIT(m) && M[m].owner == c + 1 -> \
+       M[m].left = (NO_RESTORE -> M[m].left : TTL); C[c].got[m] = M[m].fence; C[c].acquires = C[c].acquires & ~BIT(m); \
+       printf("member %d repeats that grant to client %d\n", m, c) }
+
 /* A retry keeps its token. It counts no higher grant, and asks members outside `s` to confirm an earlier one. */
 #define COUNTS(c, s, m) (GOT(c, s, m) == C[c].fence || COUNT_HIGHER && GOT(c, s, m) > C[c].fence)
 #define LAGS(c, s, m) ((s & BIT(m) || C[c].isRetry) && C[c].got[m] && C[c].got[m] <= C[c].fence)
@@ -135,6 +154,9 @@ inline grant(c, m, atLeast) {
 #define CLIENT(c) \
   BEGIN(c, 0) BEGIN(c, (NO_CLOCK -> 0 : (now + 2) * STEP)) \
   SERVE(c, 0) SERVE(c, 1) SERVE(c, 2) COMMIT(c, 3) COMMIT(c, 5) COMMIT(c, 6) COMMIT(c, 7) \
+  SERVE_EARLY(c, 0) SERVE_EARLY(c, 1) SERVE_EARLY(c, 2) \
+  :: d_step { C[c].phase == idle && !C[c].early && notified < EARLY -> \
+       notified++; C[c].early = 7; printf("client %d asks too early\n", c) } \
   :: d_step { C[c].phase == writing && MAJORITY(C[c].acks) -> \
        printf("client %d holds with %d\n", c, C[c].fence); \
        assert(!EXCLUSION || C[1 - c].phase != holding); \
