@@ -264,6 +264,19 @@ for (const retries of [0, 1])
     assert.deepEqual([await fleet.outcomes(), fleet.starts.length], [['succeeded'], 1])
   })
 
+test('a key that is only kept after its release does not prevent a rerun of the time that it made miss', async () => {
+  const fleet = createFleet(START)
+  const { leases, schedule } = fleet.replica()
+  schedule({ ...DAILY, catchUpMs: MINUTE })
+  await fleet.until(+TWO - SECOND)
+  await finish(
+    fleet,
+    fleet.replica().leases.run('job', { minHoldMs: 10 * MINUTE }, () => {}),
+  )
+  await fleet.until(+TWO + 2 * MINUTE)
+  assert.equal(await finish(fleet, leases[OPERATOR_API].rerun('job', TWO, 'ada')), undefined)
+})
+
 test('a rerun of a time that was missed long ago is queued behind another holder of the key', async () => {
   const fleet = createFleet(START)
   const { leases, schedule } = fleet.replica()
