@@ -1,6 +1,6 @@
 import { parseArgs } from 'node:util'
 import { type PostgresServer, postgresServer } from '../test/support/servers/postgres.js'
-import { POSTGRES } from './contestants/postgres.js'
+import { ALL_CONTESTANTS } from './contestants/index.js'
 import { type Compared, handoff, uncontended, withWorker } from './support/databases.js'
 import { inRounds, middle, nameOf, ratioToBaseline } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
@@ -36,7 +36,7 @@ export async function run(args: readonly string[]): Promise<void> {
   const server = await postgresServer()
   try {
     console.log('Compare figures only within one run.\n')
-    for (const { name, note } of Object.values(POSTGRES)) console.log(`- ${name}: ${note}`)
+    for (const id of [...COMPARED, NAIVE] as const) console.log(`- ${nameOf(id)}: ${ALL_CONTESTANTS[id].note}`)
     if (parts.includes('uncontended'))
       for (const inFlight of [1, 16, 256]) await uncontended(server, COMPARED, inFlight, rounds, ms)
     if (parts.includes('handoff'))

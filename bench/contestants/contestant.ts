@@ -10,6 +10,8 @@ export interface Contestant {
   acquire(key: string): Promise<Held>
   /** Like `acquire`, but also renews the lease: every third of the TTL, if the library allows that. */
   hold(key: string): Promise<Held>
+  /** The library's own way to hold a lease while a function runs, if it has one. */
+  using?(key: string, work: () => Promise<void>): Promise<void>
   /** If present, replaces `acquire` and `release` in throughput measurements. */
   cycle?(key: string): Promise<unknown>
 }

@@ -47,7 +47,7 @@ function openLeases(clients: readonly RedisClientLike[], ttlMs: number): Leases 
   return createLeases(only && stores.length === 1 ? only : quorumStore(stores), { ttlMs })
 }
 
-function contestantFor(leases: Leases): Contestant {
+export function contestantFor(leases: Leases): Contestant {
   const acquire = (key: string) => leases.acquire(key)
-  return { acquire, hold: acquire }
+  return { acquire, hold: acquire, using: (key, work) => leases.run(key, { waitMs: 60_000 }, work) }
 }

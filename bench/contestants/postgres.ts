@@ -2,10 +2,12 @@
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import pg from 'pg'
+import { connect } from '../../src/connect/index.js'
 import { createLeases } from '../../src/index.js'
 import { postgresStore, postgresTableStore } from '../../src/stores/postgres.js'
 import type { Contestant, Entry, Setup } from './contestant.js'
 import { entry } from './database.js'
+import { contestantFor } from './holdfast.js'
 
 /** The pool size. The server allows 100 connections in total. */
 const POOL = 70
@@ -79,6 +81,9 @@ const tableLeases = async (setup: Setup): Promise<Contestant> => {
   return { acquire, hold: acquire }
 }
 
+const connectedTable = async ({ ports: [port], ttlMs }: Setup): Promise<Contestant> =>
+  contestantFor(await connect(`postgres://postgres@127.0.0.1:${port}/postgres?locks=table`, { ttlMs }))
+
 export const POSTGRES = {
   'postgres-raw': entry(
     'raw pg',
@@ -94,6 +99,11 @@ export const POSTGRES = {
     'holdfast table',
     'Default settings: fencing token, renewal and deadline, on a pool.',
     tableLeases,
+  ),
+  'postgres-connect': entry(
+    'holdfast locks=table',
+    'Opened with connect(), as in the README. Default settings: fencing token, renewal and deadline.',
+    connectedTable,
   ),
   'postgres-naive': entry(
     'naive table',

@@ -78,5 +78,6 @@ async function openRedlock5(Redlock: MakeRedlock5, { ports, ttlMs }: Setup): Pro
   return {
     acquire: (key) => redlock.acquire([key], ttlMs),
     hold: (key) => heldWhile((work) => redlock.using([key], ttlMs, work)),
+    using: (key, work) => redlock.using([key], ttlMs, work),
   }
 }

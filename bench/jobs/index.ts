@@ -2,7 +2,8 @@
 import { contend } from './contend.js'
 import { cycles } from './cycles.js'
 import { keep, rest } from './keep.js'
+import { occupy } from './occupy.js'
 import { storm } from './storm.js'
 
-export const JOBS = { contend, cycles, keep, rest, storm }
+export const JOBS = { contend, cycles, keep, occupy, rest, storm }
 export type Jobs = typeof JOBS

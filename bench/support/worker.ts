@@ -1,8 +1,10 @@
 /** A child process that runs jobs for one contestant: `worker.js ID SETUP`. */
 import { ALL_CONTESTANTS, type AnyId } from '../contestants/index.js'
 import { JOBS } from '../jobs/index.js'
+import { trackSockets } from './socket-bytes.js'
 import type { JobReply, JobRequest } from './workers.js'
 
+trackSockets()
 const [id, setup] = process.argv.slice(2)
 const opened = ALL_CONTESTANTS[id as AnyId].open(JSON.parse(setup ?? ''))
 

@@ -4,7 +4,9 @@ import { spawnSync } from 'node:child_process'
 import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import type { Acquisition } from '../../../bench/jobs/contend.js'
+import type { HeldLease } from '../../../bench/jobs/occupy.js'
 import { summarizeHandoffs } from '../../../bench/support/handoffs.js'
+import { summarizeHeld } from '../../../bench/support/held-leases.js'
 
 const bench = (...args: string[]) =>
   spawnSync(process.execPath, [fileURLToPath(new URL('../../../scripts/bench.js', import.meta.url)), ...args], {
@@ -67,5 +69,30 @@ describe('turns of waiters', () => {
   })
   test('control: two that hold at once are noticed', () => {
     assert.equal(summarizeHandoffs([...all, turn('e', 100, 110, 115)], 5, 100, 200).overlaps, 1)
+  })
+})
+
+describe('leases that are held', () => {
+  const lease = (waiter: string, requested: number, held: number, freed: number): HeldLease => ({
+    waiter,
+    requested,
+    held,
+    freed,
+    released: freed + 10,
+  })
+  const inTurn = [lease('a', 0, 10, 110), lease('b', 0, 140, 240)]
+  const together = [lease('a', 0, 10, 90), lease('b', 50, 60, 240)]
+  const expected = { callers: 2, holdMs: 100, isOneKey: true }
+  test('have one rate on a busy key, and the sum of the rates of the callers on separate keys', () => {
+    assert.deepEqual(summarizeHeld(inTurn, expected), { perSecond: 8, longestWaitMs: 140 })
+    assert.deepEqual(summarizeHeld(together, { ...expected, isOneKey: false }), { perSecond: 15, longestWaitMs: 10 })
+  })
+  test('fail the run if two callers hold one key at once', () => {
+    assert.throws(() => summarizeHeld(together, expected), /held the key at once/)
+  })
+  test('fail the run if a caller got none, or if the work was cut short or never ran', () => {
+    assert.throws(() => summarizeHeld(inTurn, { ...expected, callers: 3 }), /only 2 of 3 callers/)
+    for (const unfinished of [lease('a', 300, 310, 320), lease('a', 300, Number.NaN, Number.NaN)])
+      assert.throws(() => summarizeHeld([...inTurn, unfinished], expected), /before its work was done/)
   })
 })
