@@ -14,11 +14,17 @@ const planetScale = likePlanetScale(fixture.pool())
 test('if DDL is disabled, the error contains the migration', async () => {
   const store = mysqlTableStore(planetScale)
   const acquire = () => hold(store, claimOf('migrated', 'a'))
-  for (const use of [acquire, async () => store.readRecord?.(await acquire(), call)]) {
+  const readRecord = async () => store.readRecord?.(await acquire(), call)
+  const migrateFor = async (use) => {
     const message = await use().then(String, String)
     assert.match(message, /direct DDL is disabled/)
     await fixture.server.sql(...(message.match(/CREATE TABLE [^;]+/g) ?? []))
+    assert.deepEqual(await readRecord(), { kind: 'read', values: [] })
   }
+  await migrateFor(acquire)
+  // Earlier versions recommended a migration without the record table.
+  await fixture.server.sql('DROP TABLE holdfast_lease_records')
+  await migrateFor(readRecord)
 })
 
 test('a grant carries the record at every isolation level', async () => {
