@@ -11,17 +11,17 @@ export interface FenceTableName {
   readonly schema?: string | undefined
 }
 
-const qualifiedName = (dialect: SqlDialect, { table, schema }: FenceTableName): string =>
+export const qualifiedName = (dialect: SqlDialect, { table, schema }: FenceTableName): string =>
   `${schema === undefined ? '' : `${quoteName(dialect, schema)}.`}${quoteName(dialect, table)}`
 
-export function createTable(dialect: SqlDialect, tableName: FenceTableName): string {
+export function createTable(dialect: SqlDialect, tableName: FenceTableName, { mayExist = true } = {}): string {
   const name = qualifiedName(dialect, tableName)
   // MySQL needs binary columns: its collations can ignore trailing spaces and case.
   const [key, scope] = dialect === 'mysql' ? ['VARBINARY(1024)', 'VARBINARY(255)'] : ['TEXT', 'TEXT']
   const end = { postgres: '', mysql: ' ENGINE = InnoDB', sqlite: ' WITHOUT ROWID' }[dialect]
   return (
-    `CREATE TABLE IF NOT EXISTS ${name} (resource ${key} NOT NULL PRIMARY KEY, scope ${scope} NOT NULL, ` +
-    `fence BIGINT NOT NULL)${end}`
+    `CREATE TABLE ${mayExist ? 'IF NOT EXISTS ' : ''}${name} (resource ${key} NOT NULL PRIMARY KEY, ` +
+    `scope ${scope} NOT NULL, fence BIGINT NOT NULL)${end}`
   )
 }
 

@@ -15,7 +15,7 @@ import {
 import { advance } from '../reader.js'
 import { waitToRetry } from '../retry.js'
 import { raiseFence } from './check-fence.js'
-import { createTable, FENCE_TABLE } from './fence-table.js'
+import { createTable, FENCE_TABLE, type FenceTableName } from './fence-table.js'
 import type { SqlDialect, Statement } from './statement.js'
 
 export interface SqlGuardOptions extends GuardOptions {
@@ -78,6 +78,10 @@ export interface PoolAdapter<Client> {
   connect(): Promise<GuardSession<Client>>
   /** Recognises a missing fence table and a retryable conflict between transactions. Null for other errors. */
   classifyError(error: unknown): 'missing-table' | 'conflict' | null
+  /** Returns the SQL that creates the fence table, if that depends on the server. */
+  createTable?(session: GuardSession<Client>, tableName: FenceTableName): Promise<string>
+  /** Runs after each commit. If it fails, the write still succeeds. */
+  afterCommit?(session: GuardSession<Client>, tableName: FenceTableName): Promise<void>
 }
 
 /** Creates the error for a transaction that ended before the guard could commit it. */
@@ -140,7 +144,8 @@ export function pooledGuard<Client>(
 
   async function create(session: GuardSession<Client>): Promise<void> {
     try {
-      await session.run({ sql: createTable(dialect, tableName), params: [] })
+      const sql = (await adapter.createTable?.(session, tableName)) ?? createTable(dialect, tableName)
+      await session.run({ sql, params: [] })
     } catch (error) {
       // Another connection created the table concurrently.
       if (adapter.classifyError(error) === 'conflict') return
@@ -187,6 +192,9 @@ export function pooledGuard<Client>(
       const working = enclosingWrites.run([...outer, { pool, resourceId }], async () => work(session.client))
       const result = await Promise.race([working, session.broken.catch(throwConnectionLost)])
       await session.commit()
+      await adapter.afterCommit?.(session, tableName).catch(() => {
+        isBroken = true
+      })
       return result
     } catch (error) {
       isBroken = await session.run(ROLLBACK).then(

@@ -30,6 +30,9 @@ const FENCES = {
  * Returns the statements that `holdfast fence sql` prints, for use in a migration tool. They add a token column to a
  * table, and triggers that reject any update that lowers it.
  *
+ * Without `table`, they create the fence table with the server's default grants. On Supabase, add
+ * `REVOKE ALL ON public.holdfast_fences FROM anon, authenticated`, so that the Data API cannot change it.
+ *
  * @example
  * ```ts
  * import { fenceMigration } from 'holdfast/fencing'

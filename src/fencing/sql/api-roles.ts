@@ -1,0 +1,56 @@
+/**
+ * Keeps the fence table from Supabase's Data API. Supabase grants every new table in `public` to the roles of that API,
+ * and whoever deletes a resource's row makes the guard accept a stale write.
+ */
+import { createTable, type FenceTableName, qualifiedName } from './fence-table.js'
+import { extractRows } from './results.js'
+import type { Statement } from './statement.js'
+
+type Run = (statement: Pick<Statement, 'sql' | 'params'>) => Promise<unknown>
+
+export const API_ROLES = ['anon', 'authenticated']
+const IN_API_ROLES = `IN (${API_ROLES.map((role) => `'${role}'`).join(', ')})`
+
+const ROLES_TO_REVOKE = `SELECT CAST(rolname AS TEXT) AS name FROM pg_roles
+  WHERE rolname ${IN_API_ROLES} AND current_user NOT ${IN_API_ROLES}`
+
+/** Reads only the catalog, so it waits for no lock on the table. */
+const WRITERS = `SELECT DISTINCT CAST(rolname AS TEXT) AS name
+  FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace, aclexplode(relacl) JOIN pg_roles r ON r.oid = grantee
+  WHERE nspname = $1 AND relname = $2 AND NOT relrowsecurity AND privilege_type IN ('INSERT', 'UPDATE', 'DELETE')
+    AND rolname ${IN_API_ROLES} AND rolname <> current_user AND has_schema_privilege(r.oid, n.oid, 'usage')
+  ORDER BY name`
+
+const selectRoles = async (run: Run, sql: string, params: unknown[] = []): Promise<string> =>
+  extractRows(await run({ sql, params }))
+    .map(({ name }) => name)
+    .join(', ')
+
+export const revokeAll = (table: string, roles: string): string => `REVOKE ALL ON ${table} FROM ${roles};`
+
+/** Returns the SQL that creates the table. It must be sent as one query, which the server runs as one transaction. */
+export async function createClosedTable(run: Run, tableName: FenceTableName): Promise<string> {
+  const roles = await selectRoles(run, ROLES_TO_REVOKE)
+  if (roles === '') return createTable('postgres', tableName)
+  // If the table exists by now, the CREATE must fail, so that the table keeps its grants.
+  const create = createTable('postgres', tableName, { mayExist: false })
+  return `${create}; ${revokeAll(qualifiedName('postgres', tableName), roles)}`
+}
+
+/** The tables that have been checked, for each pool. A program may create a guard for each write. */
+const checked = new WeakMap<object, Set<string>>()
+
+/** Emits a process warning if the API's roles may change the table. Checks once for each pool and table. */
+export async function warnIfOpen(run: Run, pool: object, tableName: FenceTableName): Promise<void> {
+  const name = qualifiedName('postgres', tableName)
+  const tables = checked.get(pool) ?? new Set()
+  if (tables.has(name)) return
+  checked.set(pool, tables.add(name))
+  const roles = await selectRoles(run, WRITERS, [tableName.schema, tableName.table])
+  if (roles === '') return
+  process.emitWarning(
+    `the roles of Supabase's Data API (${roles}) may change the fence table ${name}, so anyone who can call that API ` +
+      `could make the guard accept a stale write. Run: ${revokeAll(name, roles)}`,
+    { type: 'HoldfastWarning', code: 'HOLDFAST_TABLE_ACCESS' },
+  )
+}

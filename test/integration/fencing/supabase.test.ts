@@ -1,0 +1,152 @@
+/** The guard's table under Supabase's default grants, which open every new table to the roles of its public API. */
+import assert from 'node:assert/strict'
+import { after, type TestContext, test } from 'node:test'
+import pg from 'pg'
+import { fenceMigration, postgresGuard } from '../../../src/fencing/index.js'
+import { StaleFenceError } from '../../../src/index.js'
+import { cliFixture } from '../../support/cli/fixture.js'
+import { postgresServer } from '../../support/servers/postgres.js'
+
+const cli = cliFixture()
+const server = await postgresServer()
+after(() => server.end())
+await server.sql(`create role anon login; create role authenticated login; create role service_role login;
+  grant create on schema public to authenticated;
+  alter default privileges for role postgres, authenticated in schema public
+    grant all on tables to anon, authenticated, service_role`)
+
+const lease = (fence: bigint) => ({ key: 'job', fence })
+const quote = (name: string) => server.client().escapeIdentifier(name)
+
+function openPool(t: TestContext, user = 'postgres') {
+  const pool = new pg.Pool({ ...server.config, user }).on('error', () => {})
+  t.after(() => pool.end())
+  return pool
+}
+
+function watchWarnings(t: TestContext): () => string[] {
+  const { mock } = t.mock.method(process, 'emitWarning', () => {})
+  return () => mock.calls.map(({ arguments: [message, options] }) => `${options.code}: ${message}`)
+}
+
+/** Returns the roles that the server lets delete from the table. */
+async function writersOf(table: string): Promise<string[]> {
+  const writers: string[] = []
+  for (const user of ['anon', 'authenticated', 'service_role'])
+    await server.sql(`delete from ${quote(table)} where false`, { user }).then(
+      () => writers.push(user),
+      (error) => assert.match(error.message, /permission denied/),
+    )
+  return writers
+}
+
+const createOpen = (table: string) =>
+  server.sql(
+    fenceMigration({ dialect: 'postgres' })
+      .up.join()
+      .replace('"holdfast_fences"', () => quote(table)),
+  )
+
+/** Calls `before` with each statement that the guard is about to send. */
+const intercepted = (pool: pg.Pool, before: (sql: string, client: pg.PoolClient) => unknown) => ({
+  totalCount: 0,
+  async connect() {
+    const client = await pool.connect()
+    return {
+      on: client.on.bind(client),
+      off: client.off.bind(client),
+      release: client.release,
+      async query(sql: string, params?: unknown[]) {
+        await before(sql, client)
+        return client.query(sql, params)
+      },
+    }
+  },
+})
+
+test('a table that guards create, even at once, is closed to the API and to no other role', async (t) => {
+  const warnings = watchWarnings(t)
+  const table = `new "table'; $1`
+  const guards = Array.from({ length: 6 }, () => postgresGuard(openPool(t), { table }))
+  await Promise.all(guards.map((guard) => guard.advance(lease(2n))))
+  assert.deepEqual(await writersOf(table), ['service_role'])
+  await assert.rejects(guards[0].advance(lease(1n)), StaleFenceError)
+  assert.deepEqual(warnings(), [])
+})
+
+test('the table is closed if only one of the roles exists', async (t) => {
+  await server.sql('alter role anon rename to former')
+  await postgresGuard(openPool(t), { table: 'one_role' })
+    .advance(lease(1n))
+    .finally(() => server.sql('alter role former rename to anon'))
+  assert.deepEqual(await writersOf('one_role'), ['anon', 'service_role'])
+})
+
+test('an API role that creates the table keeps its grants, and is warned about the other role', async (t) => {
+  const warnings = watchWarnings(t)
+  await postgresGuard(openPool(t, 'authenticated'), { table: 'by_api' }).advance(lease(1n))
+  assert.deepEqual(await writersOf('by_api'), ['anon', 'authenticated', 'service_role'])
+  assert.match(warnings().join('\n'), /^HOLDFAST_TABLE_ACCESS: .*\(anon\) may change .* FROM anon;$/)
+})
+
+test('an open table keeps its grants, and each pool gets one warning with a statement that closes it', async (t) => {
+  const warnings = watchWarnings(t)
+  const [pool, table] = [openPool(t), `Old "table'`]
+  await createOpen(table)
+  await Promise.all([1, 2, 3].map(() => postgresGuard(pool, { table }).advance(lease(1n))))
+  assert.equal(warnings().length, 1)
+  await postgresGuard(openPool(t), { table }).advance(lease(1n))
+  await createOpen('second')
+  await postgresGuard(pool, { table: 'second' }).advance(lease(1n))
+  assert.equal(warnings().length, 3)
+  assert.deepEqual(await writersOf(table), ['anon', 'authenticated', 'service_role'])
+
+  await server.sql(/^HOLDFAST_TABLE_ACCESS: .*Run: (.*)/.exec(warnings()[0])[1])
+  assert.deepEqual(await writersOf(table), ['service_role'])
+  await postgresGuard(openPool(t), { table }).advance(lease(1n))
+  assert.equal(warnings().length, 3)
+})
+
+test('a table that a migration creates just before the guard does keeps its grants', async (t) => {
+  const warnings = watchWarnings(t)
+  const pool = intercepted(openPool(t), (sql) => sql.startsWith('CREATE TABLE') && createOpen('raced'))
+  await postgresGuard(pool, { table: 'raced' }).advance(lease(1n))
+  assert.deepEqual(await writersOf('raced'), ['anon', 'authenticated', 'service_role'])
+  assert.equal(warnings().length, 1)
+})
+
+test('row-level security, or a schema that the API cannot use, needs no warning', async (t) => {
+  const warnings = watchWarnings(t)
+  await createOpen('secured')
+  await createOpen('hidden')
+  await server.sql(`alter table secured enable row level security;
+    create schema private; alter table hidden set schema private`)
+  await postgresGuard(openPool(t), { table: 'secured' }).advance(lease(1n))
+  await postgresGuard(openPool(t), { table: 'hidden', schema: 'private' }).advance(lease(1n))
+  assert.deepEqual(warnings(), [])
+})
+
+for (const [fault, statement] of [
+  ['is refused', 'select 1 / 0'],
+  ['loses its connection', 'select pg_terminate_backend(pg_backend_pid())'],
+])
+  test(`a write succeeds if the check of the grants ${fault}`, async (t) => {
+    let checks = 0
+    const pool = intercepted(
+      openPool(t),
+      (sql, client) => sql.includes('relacl') && ++checks && client.query(statement),
+    )
+    const guard = postgresGuard(pool, { table: fault })
+    assert.equal(await guard.write(lease(2n), () => 'written'), 'written')
+    await assert.rejects(guard.advance(lease(1n)), StaleFenceError)
+    await guard.advance(lease(3n))
+    assert.equal(checks, 1)
+  })
+
+test('holdfast fence sql leaves the table open, and has a comment that closes it', async () => {
+  const { stdout } = await cli.run(['fence', 'sql', '--dialect', 'postgres'])
+  await server.sql(stdout)
+  assert.deepEqual(await writersOf('holdfast_fences'), ['anon', 'authenticated', 'service_role'])
+  await server.sql(/^-- +(REVOKE .*)/m.exec(stdout)?.[1] ?? assert.fail(stdout))
+  assert.deepEqual(await writersOf('holdfast_fences'), ['service_role'])
+})
