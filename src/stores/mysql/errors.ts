@@ -12,7 +12,6 @@ export const ERRNO = {
   noDatabaseSelected: 1046,
   unknownDatabase: 1049,
   serverShutdown: 1053,
-  duplicateColumn: 1060,
   parseError: 1064,
   noSuchThread: 1094,
   killDenied: 1095,

@@ -16,6 +16,7 @@ import type { QueryResult } from '../sql-session/driver.js'
 import type { Executor } from '../sql-session/operations.js'
 import { brief } from './brief.js'
 import { describeError, ERRNO, serverErrno } from './errors.js'
+import { privilegesOn } from './grants.js'
 import { lockOf } from './keys.js'
 import { SELECT_GRANTEE } from './privileges.js'
 import { CREATE_RECORD_TABLE, describeSetup, READ_WRITE, RECORDS as TABLE } from './setup.js'
@@ -52,6 +53,9 @@ export const isLockConflict = (error: unknown): boolean => LOCK_CONFLICTS.includ
 
 const BY_RECORD_ID = `${TABLE} FORCE INDEX (PRIMARY)`
 const LIVE_ROWS = `LOWER(HEX(id)) AS a, HEX(value) AS b FROM ${BY_RECORD_ID} WHERE expires_at > ${NOW}`
+const FIND_TABLE =
+  "SELECT COALESCE(DATABASE(), '') AS a, CONCAT(COUNT(*)) AS b FROM information_schema.tables " +
+  `WHERE table_schema = DATABASE() AND table_name = '${TABLE}'`
 const fromHex = (hex = ''): string => Buffer.from(hex, 'hex').toString()
 
 /** A column for a query on the lease table: `=` and the key's record in hexadecimal, or `-` if it has none. */
@@ -128,26 +132,18 @@ class MysqlRecords implements RecordTable {
 
   async checkAccess(): Promise<AccessProblem | null> {
     const connection = this.#connection
-    // The server checks privileges first, so a user that has them learns that the table is missing.
-    const attempt = (statement: Statement | string) =>
-      connection.select(statement).then(
-        () => true,
-        (error) => (isMissingTable(error) ? false : Promise.reject(error)),
-      )
-    let exists = true
-    try {
-      // Unlike EXPLAIN, this does not wait for a table lock.
-      exists = await attempt(select(`1 AS a FROM ${TABLE} WHERE id IS NULL`, 1, 'FOR UPDATE'))
-      await attempt(`EXPLAIN INSERT INTO ${TABLE} VALUES ('', '', 0) ON DUPLICATE KEY UPDATE expires_at = 0`)
-      await attempt(`EXPLAIN DELETE FROM ${TABLE} WHERE id = ''`)
-      // For the same reason, this invalid definition tests the CREATE privilege without creating anything.
-      if (!exists) await connection.create(`CREATE TABLE ${TABLE} (a INT PRIMARY KEY, a INT)`)
-    } catch (error) {
-      if (DENIED.includes(serverErrno(error)))
-        return { remedy: await this.#describeSetup(READ_WRITE), isMissing: !exists }
-      if (serverErrno(error) !== ERRNO.duplicateColumn) throw error
-    }
-    return null
+    // Some proxies refuse this statement. The first job then reports a missing privilege.
+    const grants = await connection
+      .select('SHOW GRANTS')
+      .catch((error) => (serverErrno(error) === 0 ? Promise.reject(error) : []))
+    const [[database, count] = []] = await connection.select(FIND_TABLE)
+    if (!database) throw this.#noDatabaseError()
+    const held = privilegesOn(grants, database, TABLE)
+    const exists = count !== '0'
+    const needed = [...READ_WRITE.split(', '), ...(exists ? [] : ['CREATE'])]
+    if (!held || needed.every((privilege) => held.has(privilege))) return null
+    // The catalog hides a table from a user who has no privilege on it.
+    return { remedy: await this.#describeSetup(READ_WRITE), isMissing: !exists && held.has('SELECT') }
   }
 
   async prune(limit: number): Promise<number> {
@@ -176,11 +172,14 @@ class MysqlRecords implements RecordTable {
 
   async #throwUnlessMissing(error: unknown, privileges: string): Promise<void> {
     if (DENIED.includes(serverErrno(error))) throw await this.#setupError('permission denied for', error, privileges)
-    if (serverErrno(error) === ERRNO.noDatabaseSelected)
-      throw new StoreUnsafeError(
-        `${this.#connection.location}: no database is selected for ${TABLE}; add one to the connection settings`,
-      )
+    if (serverErrno(error) === ERRNO.noDatabaseSelected) throw this.#noDatabaseError()
     if (!isMissingTable(error)) throw error
+  }
+
+  #noDatabaseError(): Error {
+    return new StoreUnsafeError(
+      `${this.#connection.location}: no database is selected for ${TABLE}; add one to the connection settings`,
+    )
   }
 
   async #withTable<T>(use: () => Promise<T>): Promise<T> {

@@ -86,6 +86,21 @@ test('a policy that may hide some rows keeps working, with a warning', async () 
   assert.match(await findingsOf(store), /^warning: .*row-level security limits .* partial\.leases/)
 })
 
+test('privileges and policies are checked while a migration has locked the tables', async (t) => {
+  const open = await sharedTables('migrating')
+  await server.sql(`alter table migrating.leases enable row level security;
+    create policy everyone on migrating.leases using (true) with check (true);
+    alter table migrating.lease_fences enable row level security;
+    create policy nobody on migrating.lease_fences using (true) with check (false)`)
+  const migration = await owner.connect()
+  t.after(() => migration.query('rollback').finally(() => migration.release()))
+  await migration.query('begin; lock table migrating.leases, migrating.lease_fences')
+  const findings = await findingsOf(open())
+  assert.match(findings, /row-level security limits this role's access to migrating\.lease_fences, but/)
+  assert.match(findings, /need the record table, which this user cannot create/)
+  assert.deepEqual((await owner.query('select from pg_locks where not granted')).rows, [])
+})
+
 test('two transactions that start within one tick of the clock are not taken for one', async () => {
   const client = await owner.connect()
   let statements = 0

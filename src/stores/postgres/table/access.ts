@@ -6,14 +6,19 @@ const tablesIn = (names: string) => `pg_class c join pg_namespace n on n.oid = r
 
 const ALL_TABLES = "'{leases,lease_fences,lease_records}'::text[]"
 
+/**
+ * Whether a policy's expression is absent or the constant `true`. This reads the stored form, because `pg_get_expr`
+ * waits for a lock on the table.
+ */
+const acceptsAll = (column: string) => `coalesce(${column}::text ~ '^[{]CONST .* :constvalue 1 [[][ 0]* 1 ', true)`
+
 /** An SQL expression for the {@link SecuredTable}s of schema `$1`. */
 export const securedTables = (names = ALL_TABLES): string => `array(select json_build_object(
   'name', relname, 'table', format('%I.%I', nspname, relname),
   'remedy', format('create policy %I on %I.%I to %I using (true)',
     'holdfast_' || current_user, nspname, relname, current_user),
   'policies', array(select json_build_object('command', polcmd, 'isPermissive', polpermissive, 'isTrue',
-      coalesce(pg_get_expr(polqual, polrelid), 'true') = 'true'
-      and coalesce(pg_get_expr(polwithcheck, polrelid), 'true') = 'true')
+      ${acceptsAll('polqual')} and ${acceptsAll('polwithcheck')})
     from pg_policy where polrelid = c.oid and exists(
       select from unnest(polroles) r where case when r = 0 then true else pg_has_role(r, 'usage') end)))
   from ${tablesIn(names)} and row_security_active(c.oid) order by relname)`
