@@ -23,10 +23,13 @@ export interface Facts extends DurabilityFacts {
   readonly standbyWaitMs: number | null
   readonly timeMs: number
   readonly named: boolean
+  readonly isPglite: boolean
 }
 
 /** Overrides the role's or database's timeout. It is just below the default call timeout. */
 export const STATEMENT_TIMEOUT = 'statement_timeout = 1600'
+
+export const IS_PGLITE = "(version() like '%PGlite%')"
 
 /** Unlike the timeline of `pg_control_checkpoint()`, this changes at the moment of a promotion. */
 export const TIMELINE = `case when not pg_is_in_recovery()
@@ -50,7 +53,7 @@ const factsSql = (timeline: string, statsReset: string, replayed: string): strin
   'standbyWaitMs', ${LONGEST_STANDBY_WAIT},
   'startedMs', floor(extract(epoch from pg_postmaster_start_time()) * 1000),
   'timeMs', floor(extract(epoch from clock_timestamp()) * 1000),
-  ${DISK_SETTINGS},
+  ${DISK_SETTINGS}, 'isPglite', ${IS_PGLITE},
   'neon', coalesce(current_setting('neon.timeline_id', true), '') <> ''
 )::text`
 

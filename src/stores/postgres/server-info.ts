@@ -9,7 +9,7 @@ import { restartGrace, restartGraceFindings, type ServerInfo } from '../sql-sess
 import type { Session } from '../sql-session/session.js'
 import { assertCommitsFinish, isSuspect } from '../sql-session/stuck-commits.js'
 import { classifyDurability } from './classify.js'
-import { type Facts, readFacts, STATEMENT_TIMEOUT } from './facts.js'
+import { type Facts, IS_PGLITE, readFacts, STATEMENT_TIMEOUT } from './facts.js'
 import { prepareFenceTable } from './fences.js'
 import type { Settings } from './options.js'
 import { claimBackend, describePooler, describeUnchecked, type Endpoint } from './poolers.js'
@@ -37,7 +37,9 @@ export async function inspectServer(
 ): Promise<PostgresServerInfo> {
   const { location } = session
   // RDS Proxy pins a client to a backend at its first SET, which must precede reading the process ID.
-  if (settings.pooler) await session.run({ text: `set ${STATEMENT_TIMEOUT}` })
+  // On PGlite, which is refused below, the setting would reach every client.
+  if (settings.pooler && (await session.run({ text: `select ${IS_PGLITE}::text` })) !== 'true')
+    await session.run({ text: `set ${STATEMENT_TIMEOUT}` })
   const facts = await readFacts(session)
   const refusal = await checkSafety(session, facts, endpoint, settings)
   const readiness = initialGrace(facts, settings)
@@ -113,6 +115,11 @@ async function checkSafety(
   if (facts.standby)
     return new StoreUnsafeError(
       `${location} is a standby (pg_is_in_recovery) and does not share locks with its primary; connect to the primary`,
+    )
+  if (facts.isPglite)
+    return new StoreUnsafeError(
+      `${location} is PGlite, whose clients all share one session, and therefore its locks and timeouts; ` +
+        useTableStore('postgres'),
     )
   const problem = describePooler(endpoint, facts, pooler !== undefined)
   if (problem) return new StoreUnsafeError(`${location}: ${problem}`)

@@ -38,6 +38,12 @@ const aurora = await createDatabase(
   grant select on pg_stat_wal to public`,
 )
 const neon = await createDatabase('neon', "alter database neon set neon.timeline_id = 'a454c1a8'", neonServer)
+const pglite = await createDatabase(
+  'pglite',
+  `set allow_system_table_mods = on;
+  alter function version rename to hidden_version;
+  create function pg_catalog.version() returns text return 'PostgreSQL 19.0 (PGlite 0.6.3) on wasm32-unknown-emscripten'`,
+)
 const supabase = await createDatabase('supabase', 'create schema private authorization app')
 
 const pooler = await pgbouncer(server, 'session', 120)
@@ -105,6 +111,17 @@ test("Neon's proxy and wake-ups are explained, and its fsync setting is accepted
   assert.doesNotMatch(findings, /fsync/)
   assert.match(await findingsOf(t, { port: neonServer.port }), /fsync/)
 })
+
+for (const pooler of [undefined, 'session'] as const)
+  test(`a server that calls itself PGlite is refused with its settings unchanged, with pooler: ${pooler}`, async (t) => {
+    const client = server.client(pglite)
+    const store = postgresStore(() => client, { trustRestart: true, connectTimeoutMs: 20_000, pooler })
+    t.after(() => store.close())
+    const [finding] = (await store.probe(call)).findings
+    assert.match(`${finding?.level}: ${finding?.message}`, /^unsafe: .*PGlite.*locks=table/)
+    assert.deepEqual((await client.query("select name from pg_settings where source = 'session'")).rows, [])
+    await assert.rejects(store.acquire(plainClaim('a'), call), { code: 'ERR_LEASE_UNSAFE', message: /PGlite/ })
+  })
 
 test('the transaction poolers of Neon and Supabase are refused even if declared as session', () => {
   const problem = (host: string, port: number) =>
