@@ -1,6 +1,8 @@
 /** Creates `mysql2` connections and pools from a URL. */
 import type { EventEmitter } from 'node:events'
 import { connect, type Socket } from 'node:net'
+import { registeredModules } from '../runtime/optional-module.js'
+import { hasRequestTimers } from '../runtime/request-clock.js'
 import type { MysqlConnect, MysqlConnectionLike } from '../stores/mysql.js'
 import { dedicatedPools } from '../stores/sql-table/client.js'
 import type { Warn } from '../util/warnings.js'
@@ -66,6 +68,17 @@ function sslOptions({ ssl, sslCa, sslCert, sslKey }: MysqlDescription['transport
   return options
 }
 
+/** By default, mysql2 compiles a parser for each kind of result. Its other parser is slower. */
+function canGenerateCode(): boolean {
+  // Cloudflare Workers allow it only during startup, which is over before the first query.
+  if (hasRequestTimers()) return false
+  try {
+    return new Function('return true')()
+  } catch {
+    return false
+  }
+}
+
 function configure(
   { endpoints: [server], credentials, database, parameters, transport }: MysqlDescription,
   warn: Warn,
@@ -74,7 +87,10 @@ function configure(
   const ssl = mode === 'false' ? undefined : mode
   // Early versions of mysql2 ignore these settings, so they are entrusted only to the tested version or later.
   const needsRecent = ssl === 'verify' || serverPublicKey || Object.keys(driverOptions).length > 0
-  const older = needsRecent || installedDriver('mysql2', 3, 27) ? undefined : installedDriver('mysql2', 3)
+  const disableEval = !canGenerateCode()
+  // That option came with version 3.13. A registered driver has an unknown version, and no copy to fall back on.
+  const minMinor = disableEval && !registeredModules.has('mysql2') ? 13 : 0
+  const older = needsRecent || installedDriver('mysql2', 3, 27) ? undefined : installedDriver('mysql2', 3, minMinor)
   const mysql = (older ?? installedDriver('mysql2', 3, 27) ?? bundledDriver('mysql2')) as Mysql
   const isExposed = server && !LOOPBACK.test(server.host) && !socket && !ssl
   // Unverified TLS would reveal a password that the URL protects with a known key, or refuses to send.
@@ -98,6 +114,7 @@ function configure(
         authPlugins: watchedPlugins(mysql, credentials?.password, onExposed),
       }),
     ...(serverPublicKey && { serverPublicKey: readLoginFile('server-public-key', serverPublicKey, warn) }),
+    ...(disableEval && { disableEval }),
     ...driverOptions,
     ...(ssl && { ssl: sslOptions(transport, warn) }),
   }
