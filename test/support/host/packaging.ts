@@ -64,3 +64,13 @@ export function consumerTool(path: string): string {
   assert.ok(existsSync(tool), `${tool} is missing. Run: npm ci --ignore-scripts --prefix tools/consumers`)
   return tool
 }
+
+/** Installs the packages of a directory in `tools` that only one slow test needs. Returns their `node_modules`. */
+export async function installTools(name: string): Promise<string> {
+  const [home, modules] = [join(ROOT, 'tools', name), join(ROOT, 'tools', name, 'node_modules')]
+  const read = (directory: string) => JSON.parse(readFileSync(join(directory, 'package.json'), 'utf8'))
+  const isCurrent = ([dependency, version]: [string, unknown]) =>
+    existsSync(join(modules, dependency, 'package.json')) && read(join(modules, dependency)).version === version
+  if (!Object.entries(read(home).dependencies).every(isCurrent)) await npm(['ci', '--ignore-scripts'], home)
+  return modules
+}
