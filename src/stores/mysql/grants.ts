@@ -25,8 +25,8 @@ function matches(pattern: string, database: string): boolean {
 }
 
 /**
- * Returns those of SELECT, INSERT, UPDATE, DELETE and CREATE that `grants` gives on the table. Returns `null` if it gives
- * none anywhere in the database. The user then has access by other means, such as the grants of another account.
+ * Returns those of SELECT, INSERT, UPDATE, DELETE and CREATE that `grants` gives on the table. Returns `null` if it
+ * gives none anywhere in the database. The user then has access by other means, such as the grants of another account.
  */
 export function privilegesOn(grants: QueryResult['rows'], database: string, table: string): Set<string> | null {
   const global = new Set<string>()

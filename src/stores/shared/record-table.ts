@@ -48,7 +48,7 @@ export interface RecordTable {
   page(request: PageRequest): Promise<RecordPage>
   /** Deletes up to `limit` expired records, and returns their number. */
   prune(limit: number): Promise<number>
-  /** Returns the remedy if the user can neither use the table nor create it. Changes nothing, and takes no lock on it. */
+  /** Returns the remedy if the user can neither use the table nor create it. Changes and locks nothing. */
   checkAccess(): Promise<AccessProblem | null>
 }
 

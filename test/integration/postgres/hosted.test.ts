@@ -42,7 +42,7 @@ const pglite = await createDatabase(
   'pglite',
   `set allow_system_table_mods = on;
   alter function version rename to hidden_version;
-  create function pg_catalog.version() returns text return 'PostgreSQL 19.0 (PGlite 0.6.3) on wasm32-unknown-emscripten'`,
+  create function pg_catalog.version() returns text return 'PostgreSQL 19.0 (PGlite 0.6.3) on wasm32'`,
 )
 const supabase = await createDatabase('supabase', 'create schema private authorization app')
 
@@ -113,7 +113,7 @@ test("Neon's proxy and wake-ups are explained, and its fsync setting is accepted
 })
 
 for (const pooler of [undefined, 'session'] as const)
-  test(`a server that calls itself PGlite is refused with its settings unchanged, with pooler: ${pooler}`, async (t) => {
+  test(`a server that calls itself PGlite is refused before any setting changes, pooler: ${pooler}`, async (t) => {
     const client = server.client(pglite)
     const store = postgresStore(() => client, { trustRestart: true, connectTimeoutMs: 20_000, pooler })
     t.after(() => store.close())
