@@ -3,8 +3,8 @@
  * drops unused code reliably only by whole files.
  */
 import { readFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
-import { type BuildOptions, build, type Plugin } from 'esbuild'
+import { basename, join, resolve } from 'node:path'
+import { type BuildOptions, build, type Metafile, type Plugin } from 'esbuild'
 
 const importing = (paths: readonly string[]): string => paths.map((path) => `import ${JSON.stringify(path)}\n`).join('')
 
@@ -42,3 +42,29 @@ export async function joinCore(root: string, options: BuildOptions): Promise<Plu
 
 /** Removes the imports of chunks of which a file uses nothing. Bundlers warn about them, and Node.js loads them. */
 export const dropUnusedChunks = (code: string): string => code.replace(/^import "\.\/chunk-\w+\.js";\n/gm, '')
+
+/** Returns the module or deepest directory from which most of a chunk comes, or else its largest top directory. */
+function subjectOf({ inputs }: Metafile['outputs'][string]): string {
+  const sizes = new Map<string, number>()
+  let total = 0
+  for (const [input, { bytesInOutput }] of Object.entries(inputs)) {
+    total += bytesInOutput
+    let path = ''
+    for (const part of input.replace(/^dist\/src\/|(?:\/index)?\.js$/g, '').split('/')) {
+      path = path ? `${path}-${part}` : part
+      sizes.set(path, (sizes.get(path) ?? 0) + bytesInOutput)
+    }
+  }
+  const bySize = [...sizes].toSorted(([, a], [, b]) => b - a)
+  const [subject = 'helpers'] = bySize.findLast(([, size]) => size > total / 2) ?? bySize[0] ?? []
+  return subject
+}
+
+/**
+ * Returns a function that replaces names such as `chunk-5VQFCBHD.js` with `core-5VQFCBHD.js`, in a path or in code, so
+ * that a stack trace shows which part of holdfast it passes through.
+ */
+export function chunkNamer({ outputs }: Metafile): (text: string) => string {
+  const subjects = new Map(Object.entries(outputs).map(([path, output]) => [basename(path), subjectOf(output)]))
+  return (text) => text.replace(/\bchunk(-\w{8}\.js)\b/g, (name, end: string) => `${subjects.get(name)}${end}`)
+}

@@ -6,7 +6,7 @@
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join, resolve } from 'node:path'
 import { build, type Plugin, transform } from 'esbuild'
-import { dropUnusedChunks, joinCore } from './chunks.js'
+import { chunkNamer, dropUnusedChunks, joinCore } from './chunks.js'
 import { publicModules } from './public-modules.js'
 
 const OPTIONS = {
@@ -81,17 +81,21 @@ export async function buildLibrary(root: string, internals: ReadonlySet<string>)
   ): Promise<void> {
     const outdir = join(root, 'dist/bundle', name)
     mkdirSync(outdir, { recursive: true })
-    const { outputFiles } = await build({
+    const { outputFiles, metafile } = await build({
       ...options,
       entryPoints: [...entries, privateEntry],
       outdir,
       splitting: true,
+      metafile: true,
       // Otherwise `"sideEffects": false` removes the imports that `joinCore` adds.
       ignoreAnnotations: true,
       plugins: [keepCommonJs(outdir), chunking],
     })
+    const named = chunkNamer(metafile)
     await Promise.all(
-      outputFiles.map(async ({ path, text }) => writeFileSync(path, await convert(dropUnusedChunks(text)))),
+      outputFiles.map(async ({ path, text }) =>
+        writeFileSync(join(outdir, named(basename(path))), await convert(named(dropUnusedChunks(text)))),
+      ),
     )
   }
 
