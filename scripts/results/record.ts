@@ -12,7 +12,7 @@ export const PUBLISHED = 'results'
 /** The latest run of each command. Git ignores it. */
 export const LATEST = 'results/latest'
 
-/** `command` is the text after `npm run`, such as `soak torture --seed 1`. */
+/** Names a file in `LATEST`. `command` is the text after `npm run`, such as `soak torture --seed 1`. */
 export const fileNameOf = (command: string): string => `${command.replace(/\W+/g, '-').slice(0, 200)}.md`
 
 /** Returns a fact from the list at the top of a result file. */
@@ -25,12 +25,19 @@ function describeVersion(): string {
   return hasChanges ? `${version} with unreleased changes` : version
 }
 
+/** Untracked files count as changes too, because a new benchmark may be among them. */
+function describeCommit(): string {
+  const git = (...args: string[]) => spawnSync('git', args, { cwd: ROOT, encoding: 'utf8' }).stdout?.trim()
+  const commit = git('rev-parse', '--short=8', 'HEAD')
+  if (!commit) return 'unknown'
+  return git('status', '--porcelain') ? `${commit}-dirty` : commit
+}
+
 /** The file is written when the process exits, so that it also covers a run that throws. */
 export async function recordResult(command: string, run: () => Promise<void>): Promise<void> {
-  const git = spawnSync('git', ['describe', '--always', '--dirty'], { cwd: ROOT, encoding: 'utf8' })
   const facts = {
     Version: describeVersion(),
-    Commit: git.stdout?.trim() || 'unknown',
+    Commit: describeCommit(),
     Date: new Date().toISOString().slice(0, 10),
     Hardware: `${availableParallelism()} cores (${cpus()[0]?.model.trim()}), ${Math.round(totalmem() / 2 ** 30)} GiB`,
     Runtime: `Node.js ${process.versions.node} on ${process.platform}`,
