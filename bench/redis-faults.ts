@@ -6,6 +6,7 @@ import { judge, type Result } from '../src/verification/torture/result.js'
 import { type RunOptions, runTorture } from '../src/verification/torture/run.js'
 import { shutDown } from '../src/verification/torture/servers/process.js'
 import { PEERS } from './faults/peers.js'
+import { locksLostInStall, STALL_TTLS, STALLED_LOCKS } from './faults/stall.js'
 import { installPeers } from './support/peers.js'
 import { table } from './support/table.js'
 
@@ -13,6 +14,7 @@ export const summary = '[--cycles 36] [--server-cycles 12] [--seed 1]: Redlock l
 
 const TTL_MS = 3_000
 const LIBRARIES = ['holdfast', ...Object.keys(PEERS)]
+const PEER_TITLES = Object.keys(PEERS).map((name) => name.replace('-tuned', ', tuned'))
 const PEER_WORKER = new URL('./faults/worker.js', import.meta.url)
 const SERVER_FAULTS: readonly FaultName[] = ['restart', 'restart-empty', 'failover', 'clock-step']
 const CLIENT_FAULTS = FAULTS.filter((fault) => !SERVER_FAULTS.includes(fault))
@@ -71,6 +73,7 @@ export async function run(args: readonly string[]): Promise<void> {
   const stop = new AbortController()
   process.on('SIGTERM', () => stop.abort())
   const common = { seed: Number(values.seed), signal: stop.signal }
+  const stalled = await Promise.all(LIBRARIES.map((library) => locksLostInStall(library, TTL_MS)))
   // Server faults get their own run, because a mixed schedule rarely draws them.
   const results = await Promise.all(
     LIBRARIES.map(async (library) => [
@@ -86,10 +89,11 @@ export async function run(args: readonly string[]): Promise<void> {
     console.log(`\n${title}\n\n${table(['Fault', ...LIBRARIES], rows)}`)
   }
   console.log(`\nLost updates\n\n${summarize(results)}`)
+  console.log(`\nRecovery and its price\n\n${compareRecovery(results, stalled)}`)
   if (stop.signal.aborted) process.exitCode = 1
 }
 
-/** Returns the table of the evidence page. `results` is in the order of `LIBRARIES`. */
+/** Returns the first table of the evidence page. `results` is in the order of `LIBRARIES`. */
 function summarize(results: readonly Row[][]): string {
   const rows = [...FAULT_GROUPS, FAULTS].map((faults: readonly FaultName[]) => {
     const sum = (all: readonly Row[] | undefined, of: (row: Row) => number) =>
@@ -101,6 +105,21 @@ function summarize(results: readonly Row[][]): string {
       ...results.map((all) => sum(all, ({ unfenced }) => unfenced.lost)),
     ]
   })
-  const peers = Object.keys(PEERS).map((name) => name.replace('-tuned', ', tuned'))
-  return table(['Fault', 'Cycles', 'holdfast, fenced', 'holdfast, unfenced', ...peers], rows)
+  return table(['Fault', 'Cycles', 'holdfast, fenced', 'holdfast, unfenced', ...PEER_TITLES], rows)
+}
+
+/** Returns the second table, which gives the overlaps beside each time to the next holder. */
+function compareRecovery(results: readonly Row[][], stalled: readonly number[]): string {
+  const faults: readonly FaultName[] = ['kill-holder', 'lose-replies', 'delay', 'restart-empty']
+  const describe = (row: Row | undefined): string => {
+    if (!row) return '-'
+    const time = row.failoverMs ? `${(row.failoverMs.median / 1_000).toFixed(1)} s` : '-'
+    return `${time} (${row.overlaps}/${row.cycles})`
+  }
+  const rows = faults.map((fault) => [fault, ...results.map((all) => describe(all.find((row) => row.fault === fault)))])
+  const lost = [
+    `Locks lost in a stall of ${(STALL_TTLS * TTL_MS) / 1_000} s`,
+    ...stalled.map((n) => `${n}/${STALLED_LOCKS}`),
+  ]
+  return table(['Next holder (overlaps/faults)', 'holdfast', ...PEER_TITLES], [...rows, lost])
 }

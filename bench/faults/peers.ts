@@ -2,7 +2,7 @@
  * Other Redlock libraries as clients of the torture harness. Each runs as its README shows, and also tuned: with the
  * per-server timeout that the Redlock specification asks for, and with holdfast's renewal interval.
  */
-import type { Redis } from 'ioredis'
+import { Redis } from 'ioredis'
 import { delay } from '../../src/verification/torture/time.js'
 import type { Grant, Section } from '../../src/verification/torture/worker/protocol.js'
 import { load } from '../support/peers.js'
@@ -89,7 +89,18 @@ function redlockMutex({ clients, key, ttlMs }: Setup, tuning: object = {}): Atte
   }
 }
 
-export const PEERS: Record<string, { readonly hasTimeout: boolean; open(setup: Setup): Attempt }> = {
+interface Peer {
+  readonly hasTimeout: boolean
+  open(setup: Setup): Attempt
+}
+
+/** The timeout equals the member timeout of holdfast's workers. */
+export function peerClients({ hasTimeout }: Peer, urls: readonly string[], ttlMs: number): Redis[] {
+  const options = hasTimeout ? { commandTimeout: ttlMs / 5, enableOfflineQueue: false } : {}
+  return urls.map((url) => new Redis(Number(new URL(url).port), '127.0.0.1', options).on('error', () => {}))
+}
+
+export const PEERS: Record<string, Peer> = {
   redlock: { hasTimeout: false, open: redlockUsing },
   'redlock-tuned': { hasTimeout: true, open: redlockWithDeadline },
   'redis-semaphore': { hasTimeout: false, open: redlockMutex },

@@ -1,14 +1,11 @@
 /** A torture worker for the peer library that the first argument names. */
-import { Redis } from 'ioredis'
 import { serveWorker } from '../../src/verification/torture/worker/serve.js'
-import { PEERS } from './peers.js'
+import { PEERS, peerClients } from './peers.js'
 
 serveWorker(async ({ urls, namespace: key, ttlMs }) => {
   const peer = PEERS[process.argv[2] ?? '']
   if (!peer) throw new Error(`unknown library. Valid names: ${Object.keys(PEERS).join(', ')}`)
-  // The timeout equals the member timeout of holdfast's workers.
-  const options = peer.hasTimeout ? { commandTimeout: ttlMs / 5, enableOfflineQueue: false } : {}
-  const clients = urls.map((url) => new Redis(Number(new URL(url).port), '127.0.0.1', options).on('error', () => {}))
+  const clients = peerClients(peer, urls, ttlMs)
   const attempt = peer.open({ clients, key, ttlMs })
   return {
     attempt: (_workload, section, signal) => attempt(section, signal),
