@@ -9,16 +9,17 @@ import type { Statement } from './statement.js'
 type Run = (statement: Pick<Statement, 'sql' | 'params'>) => Promise<unknown>
 
 export const API_ROLES = ['anon', 'authenticated']
-const IN_API_ROLES = `IN (${API_ROLES.map((role) => `'${role}'`).join(', ')})`
+const NAMES = API_ROLES.map((role) => `'${role}'`).join(', ')
 
-const ROLES_TO_REVOKE = `SELECT CAST(rolname AS TEXT) AS name FROM pg_roles
-  WHERE rolname ${IN_API_ROLES} AND current_user NOT ${IN_API_ROLES}`
+/** A server that several tenants share may deny access to `pg_roles`. */
+const ROLES_TO_REVOKE = `SELECT name FROM unnest(ARRAY[${NAMES}]) AS roles (name)
+  WHERE to_regrole(name) IS NOT NULL AND current_user NOT IN (${NAMES})`
 
 /** Reads only the catalog, so it waits for no lock on the table. */
 const WRITERS = `SELECT DISTINCT CAST(rolname AS TEXT) AS name
-  FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace, aclexplode(relacl) JOIN pg_roles r ON r.oid = grantee
+  FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace, aclexplode(relacl), pg_get_userbyid(grantee) AS rolname
   WHERE nspname = $1 AND relname = $2 AND NOT relrowsecurity AND privilege_type IN ('INSERT', 'UPDATE', 'DELETE')
-    AND rolname ${IN_API_ROLES} AND rolname <> current_user AND has_schema_privilege(r.oid, n.oid, 'usage')
+    AND rolname IN (${NAMES}) AND rolname <> current_user AND has_schema_privilege(grantee, n.oid, 'usage')
   ORDER BY name`
 
 const selectRoles = async (run: Run, sql: string, params: unknown[] = []): Promise<string> =>
@@ -40,12 +41,17 @@ export async function createClosedTable(run: Run, tableName: FenceTableName): Pr
 /** The tables that have been checked, for each pool. A program may create a guard for each write. */
 const checked = new WeakMap<object, Set<string>>()
 
-/** Emits a process warning if the API's roles may change the table. Checks once for each pool and table. */
-export async function warnIfOpen(run: Run, pool: object, tableName: FenceTableName): Promise<void> {
+/** Starts the check of the table's grants, or returns `undefined` if the pool has had it. */
+export function checkOnce(run: Run, pool: object, tableName: FenceTableName): Promise<void> | undefined {
   const name = qualifiedName('postgres', tableName)
   const tables = checked.get(pool) ?? new Set()
-  if (tables.has(name)) return
+  if (tables.has(name)) return undefined
   checked.set(pool, tables.add(name))
+  return warnIfOpen(run, tableName)
+}
+
+async function warnIfOpen(run: Run, tableName: FenceTableName): Promise<void> {
+  const name = qualifiedName('postgres', tableName)
   const roles = await selectRoles(run, WRITERS, [tableName.schema, tableName.table])
   if (roles === '') return
   process.emitWarning(

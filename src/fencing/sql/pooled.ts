@@ -80,8 +80,8 @@ export interface PoolAdapter<Client> {
   classifyError(error: unknown): 'missing-table' | 'conflict' | null
   /** Returns the SQL that creates the fence table, if that depends on the server. */
   createTable?(session: GuardSession<Client>, tableName: FenceTableName): Promise<string>
-  /** Runs after each commit. If it fails, the write still succeeds. */
-  afterCommit?(session: GuardSession<Client>, tableName: FenceTableName): Promise<void>
+  /** May start further work on the connection. The write does not wait for it, because a pooler can queue it. */
+  afterCommit?(session: GuardSession<Client>, tableName: FenceTableName): Promise<void> | undefined
 }
 
 /** Creates the error for a transaction that ended before the guard could commit it. */
@@ -127,6 +127,15 @@ interface EnclosingWrite {
 const throwConnectionLost = (cause: Error): never => {
   throw connectionLostError(cause)
 }
+
+/** Never rejects, because the write has already resolved. */
+const endAfter = (work: Promise<void>, session: GuardSession<unknown>): Promise<void> =>
+  work
+    .then(
+      () => session.end(false),
+      () => session.end(true),
+    )
+    .catch(() => {})
 
 const ATTEMPTS = 5
 const ROLLBACK = { sql: 'ROLLBACK', params: [] }
@@ -187,14 +196,13 @@ export function pooledGuard<Client>(
       )
     const session = await adapter.connect()
     let isBroken = false
+    let remaining: Promise<void> | undefined
     try {
       await begin(session, presented)
       const working = enclosingWrites.run([...outer, { pool, resourceId }], async () => work(session.client))
       const result = await Promise.race([working, session.broken.catch(throwConnectionLost)])
       await session.commit()
-      await adapter.afterCommit?.(session, tableName).catch(() => {
-        isBroken = true
-      })
+      remaining = adapter.afterCommit?.(session, tableName)
       return result
     } catch (error) {
       isBroken = await session.run(ROLLBACK).then(
@@ -203,7 +211,8 @@ export function pooledGuard<Client>(
       )
       throw error
     } finally {
-      await session.end(isBroken)
+      if (remaining) void endAfter(remaining, session)
+      else await session.end(isBroken)
     }
   }
 

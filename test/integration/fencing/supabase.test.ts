@@ -2,10 +2,12 @@
 import assert from 'node:assert/strict'
 import { after, type TestContext, test } from 'node:test'
 import pg from 'pg'
-import { fenceMigration, postgresGuard } from '../../../src/fencing/index.js'
+import { fenceMigration, type PostgresGuardOptions, postgresGuard } from '../../../src/fencing/index.js'
 import { StaleFenceError } from '../../../src/index.js'
 import { cliFixture } from '../../support/cli/fixture.js'
+import { pgbouncer } from '../../support/servers/pgbouncer.js'
 import { postgresServer } from '../../support/servers/postgres.js'
+import { until } from '../../support/waiting/until.js'
 
 const cli = cliFixture()
 const server = await postgresServer()
@@ -22,6 +24,16 @@ function openPool(t: TestContext, user = 'postgres') {
   const pool = new pg.Pool({ ...server.config, user }).on('error', () => {})
   t.after(() => pool.end())
   return pool
+}
+
+/** Waits for the check of the grants, which keeps its connection after the write has resolved. */
+const checksEnd = (pool: pg.Pool) => until('the pool is idle', async () => pool.idleCount === pool.totalCount)
+
+async function advanceAndEnd(options: PostgresGuardOptions, user = 'postgres'): Promise<void> {
+  const pool = new pg.Pool({ ...server.config, user }).on('error', () => {})
+  await postgresGuard(pool, options)
+    .advance(lease(1n))
+    .finally(() => pool.end())
 }
 
 function watchWarnings(t: TestContext): () => string[] {
@@ -67,10 +79,12 @@ const intercepted = (pool: pg.Pool, before: (sql: string, client: pg.PoolClient)
 test('a table that guards create, even at once, is closed to the API and to no other role', async (t) => {
   const warnings = watchWarnings(t)
   const table = `new "table'; $1`
-  const guards = Array.from({ length: 6 }, () => postgresGuard(openPool(t), { table }))
+  const pools = Array.from({ length: 6 }, () => openPool(t))
+  const guards = pools.map((pool) => postgresGuard(pool, { table }))
   await Promise.all(guards.map((guard) => guard.advance(lease(2n))))
   assert.deepEqual(await writersOf(table), ['service_role'])
   await assert.rejects(guards[0].advance(lease(1n)), StaleFenceError)
+  await Promise.all(pools.map(checksEnd))
   assert.deepEqual(warnings(), [])
 })
 
@@ -84,7 +98,7 @@ test('the table is closed if only one of the roles exists', async (t) => {
 
 test('an API role that creates the table keeps its grants, and is warned about the other role', async (t) => {
   const warnings = watchWarnings(t)
-  await postgresGuard(openPool(t, 'authenticated'), { table: 'by_api' }).advance(lease(1n))
+  await advanceAndEnd({ table: 'by_api' }, 'authenticated')
   assert.deepEqual(await writersOf('by_api'), ['anon', 'authenticated', 'service_role'])
   assert.match(warnings().join('\n'), /^HOLDFAST_TABLE_ACCESS: .*\(anon\) may change .* FROM anon;$/)
 })
@@ -94,23 +108,27 @@ test('an open table keeps its grants, and each pool gets one warning with a stat
   const [pool, table] = [openPool(t), `Old "table'`]
   await createOpen(table)
   await Promise.all([1, 2, 3].map(() => postgresGuard(pool, { table }).advance(lease(1n))))
+  await checksEnd(pool)
   assert.equal(warnings().length, 1)
-  await postgresGuard(openPool(t), { table }).advance(lease(1n))
+  await advanceAndEnd({ table })
   await createOpen('second')
   await postgresGuard(pool, { table: 'second' }).advance(lease(1n))
+  await checksEnd(pool)
   assert.equal(warnings().length, 3)
   assert.deepEqual(await writersOf(table), ['anon', 'authenticated', 'service_role'])
 
   await server.sql(/^HOLDFAST_TABLE_ACCESS: .*Run: (.*)/.exec(warnings()[0])[1])
   assert.deepEqual(await writersOf(table), ['service_role'])
-  await postgresGuard(openPool(t), { table }).advance(lease(1n))
+  await advanceAndEnd({ table })
   assert.equal(warnings().length, 3)
 })
 
 test('a table that a migration creates just before the guard does keeps its grants', async (t) => {
   const warnings = watchWarnings(t)
-  const pool = intercepted(openPool(t), (sql) => sql.startsWith('CREATE TABLE') && createOpen('raced'))
-  await postgresGuard(pool, { table: 'raced' }).advance(lease(1n))
+  const pool = openPool(t)
+  const racing = intercepted(pool, (sql) => sql.startsWith('CREATE TABLE') && createOpen('raced'))
+  await postgresGuard(racing, { table: 'raced' }).advance(lease(1n))
+  await checksEnd(pool)
   assert.deepEqual(await writersOf('raced'), ['anon', 'authenticated', 'service_role'])
   assert.equal(warnings().length, 1)
 })
@@ -121,8 +139,8 @@ test('row-level security, or a schema that the API cannot use, needs no warning'
   await createOpen('hidden')
   await server.sql(`alter table secured enable row level security;
     create schema private; alter table hidden set schema private`)
-  await postgresGuard(openPool(t), { table: 'secured' }).advance(lease(1n))
-  await postgresGuard(openPool(t), { table: 'hidden', schema: 'private' }).advance(lease(1n))
+  await advanceAndEnd({ table: 'secured' })
+  await advanceAndEnd({ table: 'hidden', schema: 'private' })
   assert.deepEqual(warnings(), [])
 })
 
@@ -142,6 +160,45 @@ for (const [fault, statement] of [
     await guard.advance(lease(3n))
     assert.equal(checks, 1)
   })
+
+test('a committed write resolves while a pooler has no connection for the check of the grants', async (t) => {
+  const warnings = watchWarnings(t)
+  const pooler = await pgbouncer(server, 'transaction', 1)
+  t.after(() => pooler.end())
+  await createOpen('pooled')
+  const pool = new pg.Pool({ ...server.config, port: pooler.port }).on('error', () => {})
+  const other = await pool.connect()
+  // Another transaction takes the pooler's only connection between the commit and the check.
+  const delayed = intercepted(pool, (sql) => sql.includes('relacl') && other.query('begin'))
+  let isWritten = false
+  const writing = postgresGuard(delayed, { table: 'pooled' })
+    .advance(lease(1n))
+    .then(() => {
+      isWritten = true
+    })
+  try {
+    await until('the write resolves', async () => isWritten)
+    assert.deepEqual(warnings(), [])
+  } finally {
+    await other.query('commit').finally(() => other.release())
+    await writing
+    await pool.end()
+  }
+  assert.equal(warnings().length, 1)
+})
+
+test('a role that may not list the roles creates a closed table, and is warned about an open one', async (t) => {
+  const warnings = watchWarnings(t)
+  await createOpen('unlisted_open')
+  await server.sql(`create role app login; grant create on schema public to app; grant all on unlisted_open to app;
+    alter default privileges for role app grant all on tables to anon, authenticated, service_role;
+    revoke select on pg_roles from public`)
+  t.after(() => server.sql('grant select on pg_roles to public'))
+  await advanceAndEnd({ table: 'unlisted' }, 'app')
+  assert.deepEqual(await writersOf('unlisted'), ['service_role'])
+  await advanceAndEnd({ table: 'unlisted_open' }, 'app')
+  assert.match(warnings().join('\n'), /^.*\(anon, authenticated\) may change .*"unlisted_open".*$/)
+})
 
 test('holdfast fence sql leaves the table open, and has a comment that closes it', async () => {
   const { stdout } = await cli.run(['fence', 'sql', '--dialect', 'postgres'])
