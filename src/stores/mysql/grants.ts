@@ -35,6 +35,8 @@ export function privilegesOn(grants: QueryResult['rows'], database: string, tabl
   for (const [line = ''] of grants) {
     const [, verb, list = '', scope = '', object = ''] = LINE.exec(line) ?? []
     if (!verb || !(scope === '*' || matches(unquote(scope), database))) continue
+    // A partial revoke has no wildcards.
+    if (verb === 'REVOKE' && unquote(scope) !== database) continue
     const named = list.replace(/ \(.*?\)/g, '').split(/, ?/)
     for (const privilege of PRIVILEGES.filter((each) => named.includes(each) || named.includes('ALL PRIVILEGES'))) {
       isListed = true

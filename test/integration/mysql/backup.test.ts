@@ -107,7 +107,8 @@ for (const flavor of ['mariadb', 'mysql8'] as const)
         [`GRANT ALL ON ${own}.* TO $`, "CREATE USER $@'127.0.0.1'"],
       ]
       if (flavor === 'mysql8')
-        cases.push(['SET GLOBAL partial_revokes = ON', 'GRANT ALL ON *.* TO $', `REVOKE DELETE ON ${own}.* FROM $`])
+        for (const name of [own, '`a_b._`', '`a%`'])
+          cases.push(['SET GLOBAL partial_revokes = ON', 'GRANT ALL ON *.* TO $', `REVOKE DELETE ON ${name}.* FROM $`])
       await server.sql(`CREATE DATABASE ${own}`)
       const verdicts = new Set<boolean>()
       for (const [index, grants] of cases.entries()) {
