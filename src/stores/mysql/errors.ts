@@ -150,7 +150,8 @@ export function describeError(error: unknown): string {
         library:
           "the driver's ssl: { ca } (ssl-ca=FILE in a URL), or with ssl: { rejectUnauthorized: false } (ssl=encrypt) " +
           'if the server need not be verified; ' +
-          'without TLS, set serverPublicKey',
+          'without TLS, set serverPublicKey. ' +
+          "If a bundled application calls connect(), first pass 'mysql2/package.json' to registerDrivers() as well",
         cli: 'ssl-ca=FILE, or with ssl=encrypt if the server need not be verified',
       })}`
     )

@@ -1,10 +1,12 @@
 /** On MySQL 8.4, errors name the real cause and a remedy that works. */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ConnectionOptions } from 'mysql2/promise'
+import { connect, registerDrivers } from '../../../src/connect/index.js'
 import { mysqlStore } from '../../../src/stores/mysql.js'
 import { MysqlFixture } from '../../support/mysql/fixture.js'
 import { relay } from '../../support/network/relay.js'
@@ -30,6 +32,22 @@ test('each remedy for caching_sha2_password and an untrusted certificate logs in
   await run({ ssl: { ca: read('ca.pem') } })
   await run({ ssl: { rejectUnauthorized: false } })
   await run({ serverPublicKey: read('public_key.pem') })
+})
+
+test('a bundled application whose login needs the manifest of mysql2 is told to register it', async () => {
+  await server.sql("CREATE USER bundled IDENTIFIED BY 'secret'", 'GRANT ALL ON test.* TO bundled')
+  const logIn = async (locks: string) => {
+    await server.sql('FLUSH PRIVILEGES')
+    const url = `mysql://bundled:secret@127.0.0.1:${server.port}/test?locks=${locks}`
+    await using leases = await connect(url, { ttlMs: 30_000, onWarning() {} })
+    return await leases.inspect('bundled')
+  }
+  const load = createRequire(import.meta.url)
+  registerDrivers({ mysql2: load('mysql2') })
+  for (const locks of ['session', 'table'])
+    await assert.rejects(logIn(locks), /'mysql2\/package\.json' to registerDrivers\(\)/)
+  registerDrivers({ 'mysql2/package.json': load('mysql2/package.json') })
+  for (const locks of ['session', 'table']) assert.equal(await logIn(locks), null)
 })
 
 test('losing a race to a slow commit is not mistaken for a locked fence table', async (t) => {
