@@ -1,5 +1,6 @@
 /** What the buttons do. */
 import { countWaiting, isScheduled, UNVERIFIED } from '../display/job-reasons.js'
+import { missedTimes } from '../display/missed-times.js'
 import { mayOfferRerun, timeToRerun } from '../display/undone.js'
 import type { Leases } from '../index.js'
 import type { RerunObstacle } from '../jobs/control/rerun.js'
@@ -49,7 +50,7 @@ export const ACTIONS = {
     async perform(leases, key, by, query) {
       const time = plannedAtOf(query)
       if (!time) throw new TypeError('planned-at must be a time such as 2026-03-04T01:30:00.000Z')
-      const obstacle = await operatorApiOf(leases).rerun(key, time, by)
+      const obstacle = await operatorApiOf(leases).rerun(key, time, by, missedTimes)
       return obstacle && NOT_RERUN[obstacle]
     },
   },

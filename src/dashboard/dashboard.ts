@@ -78,7 +78,7 @@ export class Dashboard {
   async #jobList({ query }: PageRequest): Promise<Snapshot<JobList>> {
     const { last, doubt } = await this.snapshots.jobs()
     if (!last) return { doubt }
-    const keys = uncheckedOnPage(last.value, query)
+    const keys = uncheckedOnPage(last.value, query, last.at)
     const rows = keys.length > 0 && !doubt ? await this.snapshots.rows(keys) : {}
     const value = { ...last.value, rows: rows.last?.value ?? [] }
     return { last: { ...last, value }, doubt: doubt ?? rows.doubt }

@@ -1,5 +1,6 @@
 /** Decides how a job is presented. A job about which too little is known is never shown as healthy. */
 import { describeWaitForPlace, explain, explainReplicas, mayBeRunning, UNVERIFIED } from '../display/job-reasons.js'
+import { describeLongRun } from '../display/long-run.js'
 import type { JobStatus } from '../index.js'
 import type { StoreProblem } from '../jobs/store-problems.js'
 
@@ -24,10 +25,11 @@ export interface Health {
   readonly tone: Tone
 }
 
-export function assess(job: Job): Health {
+export function assess(job: Job, wall: number): Health {
   const { isMissing, problem, state, replicas, detailsError, runs } = job
   if (job.isUnverified && problem === 'failed') return { group: 'problems', word: 'unknown', tone: 'warn' }
   if (isMissing || problem) return { group: 'problems', word: problem ?? 'missing', tone: 'bad' }
+  if (describeLongRun(job, wall)) return { group: 'problems', word: 'unusually long', tone: 'warn' }
   if (state === 'paused') return { group: 'paused', word: state, tone: 'warn' }
   if (state === 'running') return { group: 'running', word: state, tone: 'busy' }
   if (replicas?.state === 'absent') return { group: 'problems', word: 'no replica', tone: 'bad' }
@@ -45,5 +47,6 @@ export function reasonsOf(job: Job, wall: number): string[] {
   if (job.isMissing) return ['the job is expected, but has no history']
   if (job.isUnverified) return [(job.problem !== 'failed' && explain(job, wall)) || [], UNVERIFIED].flat()
   const unattended = job.replicas?.state === 'absent' ? explainReplicas(job) : ''
-  return [explain(job, wall), describeWaitForPlace(job), unattended, job.detailsError].flatMap((reason) => reason || [])
+  const reasons = [explain(job, wall), describeLongRun(job, wall), describeWaitForPlace(job), unattended]
+  return [...reasons, job.detailsError].flatMap((reason) => reason || [])
 }

@@ -75,6 +75,10 @@ table { width: 100%; border-collapse: collapse }
 th { position: sticky; top: 0; background: var(--card); color: var(--muted); font-size: 0.78rem; white-space: nowrap }
 th, td { padding: 10px 16px 10px 0; text-align: left; vertical-align: top }
 td { min-width: 6.5em }
+td ul { margin-top: 6px }
+td li.row { flex-wrap: nowrap }
+td li time { min-width: 10.5em }
+td li form { flex: none }
 tbody tr { border-top: 1px solid var(--line) }
 :is(th, td):last-child { padding-right: 0 }
 .jobs td:first-child { width: 42% }

@@ -1,16 +1,20 @@
 import type { JobStatus } from '../jobs/history/status.js'
 import { Calendar } from '../jobs/schedule/calendar.js'
 
-/** Returns up to `count` planned times after `wall`. */
-export function nextTimes({ schedule, nextRunAt }: JobStatus, wall: number, count: number): Date[] {
-  if (!schedule || !('cron' in schedule)) return []
+export function calendarOf({ schedule }: JobStatus, wall: number): Calendar | undefined {
   try {
-    const calendar = Calendar.of(schedule.cron, schedule.timeZone, wall)
-    const times = [wall]
-    while (times.length <= count) times.push(calendar.next(times.at(-1) as number))
-    return times.slice(1).map((time) => new Date(time))
+    return schedule && 'cron' in schedule ? Calendar.of(schedule.cron, schedule.timeZone, wall) : undefined
   } catch {
     // The scheduler may know a time zone or a syntax that this process does not.
-    return nextRunAt ? [nextRunAt] : []
+    return undefined
   }
+}
+
+/** Returns up to `count` planned times after `wall`. */
+export function nextTimes(job: JobStatus, wall: number, count: number): Date[] {
+  const calendar = calendarOf(job, wall)
+  if (!calendar) return job.nextRunAt ? [job.nextRunAt] : []
+  const times = [wall]
+  while (times.length <= count) times.push(calendar.next(times.at(-1) as number))
+  return times.slice(1).map((time) => new Date(time))
 }

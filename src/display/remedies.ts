@@ -2,7 +2,7 @@ import { hasFailed as isFailure } from '../jobs/archive/status.js'
 import type { JobStatus } from '../jobs/history/status.js'
 import { currentOrLastRun } from './job-fields.js'
 import { isAbandoned, isScheduled } from './job-reasons.js'
-import { isUndone, mayOfferRerun, timeToRerun, undoneRuns } from './undone.js'
+import { isUndone, lastEnded, mayOfferRerun, timeToRerun, undoneTimes } from './undone.js'
 import { isoTime } from './wall-time.js'
 
 /** Builds a command line for the job. */
@@ -15,20 +15,27 @@ export function remedies(job: JobStatus, suggest: Suggest, wall: number): Remedy
   const { problem, pause } = job
   const resume: Remedy[] = pause ? [['to resume', suggest('resume')]] : []
   if (currentOrLastRun(job)?.outcome === 'running') return job.stop ? resume : [['to stop', suggest('stop')], ...resume]
-  const first = timeToRerun(job)
-  const reruns = (mayOfferRerun(job) ? undoneRuns(job) : [])
-    .sort((a, b) => Number(b.slot === first) - Number(a.slot === first))
+  const first = Number(timeToRerun(job))
+  const reruns = (mayOfferRerun(job) ? undoneTimes(job) : [])
+    .sort((a, b) => Number(+b.slot === first) - Number(+a.slot === first))
     .map(({ slot }): Remedy => ['to rerun', suggest('trigger', '--planned-at', isoTime(+slot))])
   const hasFailed = problem === 'failed' || problem === 'overdue' || (pause && isScheduled(job) && lastHasFailed(job))
   // A run by hand counts only if it has a slot.
   if (hasFailed && !isScheduled(job))
     reruns.push(['to rerun', suggest('run', '--slot', `rerun-${isoTime(wall)}`, '-c', 'COMMAND')])
   else if (hasFailed && !job.runs.some(isUndone) && !job.triggers) reruns.push(['to rerun', suggest('trigger')])
+  else if (hasFailed && reruns.length === 0 && hasFailedTrigger(job)) reruns.push(['to trigger', suggest('trigger')])
   if (pause || !hasFailed) return [...reruns, ...resume]
   const retire: Remedy = ['if retired', suggest('history', '--clear')]
   if (isAbandoned(job, wall))
     return [['to continue', 'make sure that a scheduler is running and can take the key'], retire]
   return [...reruns, retire]
+}
+
+/** A "Run now" has no planned time to rerun, but the operator may want another, unless it was stopped. */
+function hasFailedTrigger(job: JobStatus): boolean {
+  const last = lastEnded(job)
+  return !!last?.trigger && isUndone(last) && last.stoppedBy === undefined && !job.triggers && !job.retry
 }
 
 const lastHasFailed = ({ runs: [last] }: JobStatus): boolean => last !== undefined && isFailure(last)

@@ -1,80 +1,162 @@
-/** The listed times of a schedule that failed or were missed, and have not succeeded since. */
+/** The times of a schedule that failed or were missed, and have not succeeded since. */
+import type { RunSummary } from '../jobs/archive/status.js'
 import { rerunObstacle } from '../jobs/control/rerun.js'
+import { gapsOf, mayHaveRun, spansOf } from '../jobs/history/gaps.js'
+import { MAX_RUNS } from '../jobs/history/record.js'
 import type { JobRun, JobStatus } from '../jobs/history/status.js'
+import { DAY_MS } from '../jobs/slot-record.js'
 import { zoneOf } from './job-fields.js'
 import { isScheduled } from './job-reasons.js'
+import { missedTimes } from './missed-times.js'
 import { nextTimes } from './next-times.js'
 import { fullTime } from './wall-time.js'
 
-export type UndoneRun = JobRun & { readonly slot: Date }
+export interface UndoneTime {
+  readonly slot: Date
+  /** Its newest entry, which can stand for several missed times. */
+  readonly run: JobRun
+}
 
-export const isUndone = (run: JobRun): run is UndoneRun =>
-  run.slot instanceof Date && ['failed', 'lost', 'unknown', 'missed'].includes(run.outcome)
+const isFailureOrMiss = ({ outcome }: Pick<JobRun, 'outcome'>): boolean =>
+  ['failed', 'lost', 'unknown', 'missed'].includes(outcome)
+
+export const isUndone = (run: JobRun): run is JobRun & { readonly slot: Date } =>
+  run.slot instanceof Date && isFailureOrMiss(run)
+
+const entriesOf = ({ runs }: JobStatus, time: number): JobRun[] =>
+  runs.filter(({ slot }) => slot instanceof Date && +slot === time)
+
+const nextAfter = (job: JobStatus, time: number): number => Number(nextTimes(job, time, 1)[0])
+
+/** Returns whether the time is the schedule's own. */
+const isPlanned = (job: JobStatus, time: number): boolean =>
+  entriesOf(job, time).some(({ trigger }) => !trigger) ||
+  job.runs.some((run) => spansOf(job, run).some(({ slot }) => slot === time)) ||
+  nextAfter(job, time - 1) === time
 
 /**
- * Returns the newest entry of each such time, unless the time is running or queued again. The schedule's own times come
- * before those that only a trigger has named, such as the moment of a "Run now".
+ * A trigger does not store whether the operator named its time. That of a "Run now" is the moment of the request, which
+ * is at most a day before the start. Whoever stops the run of any time that the schedule lacks does not want it.
  */
-export function undoneRuns(job: JobStatus): UndoneRun[] {
-  if (!isScheduled(job)) return []
-  const entriesOf = (time: Date) => job.runs.filter(({ slot }) => slot instanceof Date && +slot === +time)
-  const isPlanned = ({ slot }: UndoneRun) =>
-    entriesOf(slot).some(({ trigger }) => !trigger) || Number(nextTimes(job, +slot - 1, 1)[0]) === +slot
-  const all = job.runs
+const isWanted = (job: JobStatus, { slot, run }: UndoneTime): boolean =>
+  isPlanned(job, +slot) || (run.stoppedBy === undefined && Number(run.startedAt) - +slot > DAY_MS)
+
+/** Returns the times that have an entry of their own, unless they are running or queued again. */
+function listedTimes(job: JobStatus): UndoneTime[] {
+  return (isScheduled(job) ? job.runs : [])
     .filter(isUndone)
-    .filter((run) => entriesOf(run.slot)[0] === run && !rerunObstacle(job, +run.slot))
-  const planned = all.filter(isPlanned)
-  return [...planned, ...all.filter((run) => !planned.includes(run))]
+    .map((run) => ({ slot: run.slot, run }))
+    .filter(({ slot, run }) => entriesOf(job, +slot)[0] === run && !rerunObstacle(job, +slot))
+    .filter((each) => isWanted(job, each))
 }
+
+/** Returns the undone times that share the entry of a later miss. */
+const earlierMisses = (job: JobStatus, run: JobRun): UndoneTime[] =>
+  missedTimes(job, run)
+    .filter((time) => rerunObstacle(job, time) === 'unlisted' && !mayHaveRun(job, time))
+    .map((time) => ({ slot: new Date(time), run }))
+
+/** Returns the times that can be rerun. The oldest comes first, because each rerun displaces the oldest entry. */
+export const undoneTimes = (job: JobStatus): UndoneTime[] =>
+  [...listedTimes(job), ...job.runs.flatMap((run) => earlierMisses(job, run))].sort((a, b) => +a.slot - +b.slot)
 
 /** A withdrawn trigger that runs after all could repeat the work of a rerun. */
 export const mayOfferRerun = ({ triggers = [] }: JobStatus): boolean => !triggers.some((each) => each.mayStillRun)
 
-/** Returns the time to rerun first. A time from before the schedule last succeeded is not part of today's problem. */
+export const lastEnded = ({ runs }: JobStatus): JobRun | undefined => runs.find(({ outcome }) => outcome !== 'running')
+
+function isInTrouble(job: JobStatus): boolean {
+  const ended = lastEnded(job)
+  return job.pause ? !!ended && isUndone(ended) : job.problem === 'failed' || job.problem === 'overdue'
+}
+
+/**
+ * Returns the time to rerun first. One successful rerun ends the job's problem, so the next is offered after it too.
+ * A time from before the schedule last succeeded is not part of today's problem.
+ */
 export function timeToRerun(job: JobStatus): Date | undefined {
-  const { problem, pause, runs } = job
-  const ended = runs.find(({ outcome }) => outcome !== 'running')
-  if (!(pause ? ended && isUndone(ended) : problem === 'failed' || problem === 'overdue')) return undefined
-  const newest = runs.findIndex(isUndone)
-  const success = runs.findIndex(({ outcome, trigger }, index) => index > newest && outcome === 'succeeded' && !trigger)
-  return undoneRuns(job).find((run) => success < 0 || runs.indexOf(run) < success)?.slot
+  const { runs } = job
+  const ended = lastEnded(job)
+  if (!isInTrouble(job) && !(ended?.trigger && isPlanned(job, Number(ended.slot)))) return undefined
+  const success = runs.findIndex(({ outcome, trigger }) => outcome === 'succeeded' && !trigger)
+  const isRecent = ({ run }: UndoneTime) => success < 0 || runs.indexOf(run) < success || run === ended
+  const recent = undoneTimes(job).filter(isRecent)
+  return (recent.find(({ slot }) => isPlanned(job, +slot)) ?? recent[0])?.slot
 }
 
-export const listUndone = (job: JobStatus, runs: readonly UndoneRun[]): string =>
-  runs
-    .map(({ slot, count = 1 }) => fullTime(+slot, zoneOf(job)) + (count > 1 ? ` (the last of ${count} missed)` : ''))
-    .join(', ')
+export const listTimes = (job: JobStatus, times: readonly UndoneTime[]): string =>
+  times.map(({ slot }) => fullTime(+slot, zoneOf(job))).join(', ')
 
-/** An entry for several missed times names only the last. Returns how many before it no trigger has made up for. */
-function countEarlierMisses({ runs }: JobStatus, entry: JobRun): number {
+/** Counts the times before the last of an entry that no trigger has taken over. Unlike naming them, this is cheap. */
+function countEarlierMisses(job: JobStatus, entry: JobRun): number {
+  const { runs, triggers = [] } = job
   if (!entry.count || entry.count === 1) return 0
-  const index = runs.indexOf(entry)
-  const after = Number(runs.slice(index + 1).find(({ trigger }) => !trigger)?.slot ?? Number.NEGATIVE_INFINITY)
+  const before = runs.slice(runs.indexOf(entry) + 1).find(({ trigger }) => !trigger)
+  const first = spansOf(job, entry).at(-1)?.first ?? Number(before?.slot ?? Number.NEGATIVE_INFINITY) + 1
   // A time whose rerun has failed counts through its own entry.
-  const rerun = runs
-    .slice(0, index)
-    .flatMap(({ trigger, slot }) => (trigger ? Number(slot) : []))
-    .filter((time) => after < time && time < Number(entry.slot))
-  return Math.max(entry.count - 1 - new Set(rerun).size, 0)
+  const taken = [...runs.flatMap(({ trigger, slot }) => (trigger ? slot : [])), ...triggers.map((t) => t.plannedAt)]
+    .map(Number)
+    .filter((time) => first <= time && time < Number(entry.slot) && isPlanned(job, time))
+  return Math.max(entry.count - 1 - new Set(taken).size, 0)
 }
 
-/** Counts the undone times, unless the job's problem already explains the only entry that has any. */
-export function countUndone(job: JobStatus): string | undefined {
-  const undone = undoneRuns(job)
-  if (undone.length === 1 && timeToRerun(job) && unlistedMisses(job, undone).length === 0) return undefined
-  const count = job.runs.reduce((sum, run) => sum + countEarlierMisses(job, run), undone.length)
+function countListed(job: JobStatus): string | undefined {
+  const listed = listedTimes(job)
+  const count = job.runs.reduce((sum, run) => sum + countEarlierMisses(job, run), listed.length)
   if (count > 1) return `${count} planned times failed or were missed, and have not succeeded since`
-  return count === 1 ? '1 planned time failed or was missed, and has not succeeded since' : undefined
+  const isExplained = isInTrouble(job) && listed[0]?.run === lastEnded(job)
+  return count === 1 && !isExplained ? '1 planned time failed or was missed, and has not succeeded since' : undefined
 }
 
-/** Describes the missed times that remain of the entries whose last time has been rerun. */
-const unlistedMisses = (job: JobStatus, undone: readonly UndoneRun[]): string[] =>
-  job.runs.filter(isUndone).flatMap((run) => {
-    const count = undone.includes(run) ? 0 : countEarlierMisses(job, run)
-    return count > 0 ? `${count} missed before ${fullTime(+run.slot, zoneOf(job))}` : []
-  })
+/** Returns whether undone times may have left the list. If so, the earlier runs in the job's details decide. */
+export function mayHaveLostTimes(job: JobStatus): boolean {
+  const { runs } = job
+  const isTruncated = gapsOf(job)?.isTruncated ?? runs.length >= MAX_RUNS
+  return isScheduled(job) && isTruncated && runs.some((run) => run.trigger || (run === runs.at(-1) && isUndone(run)))
+}
 
+/** Returns whether failures reach the end of the list, or reruns have displaced one that is not known to be redone. */
+function hasEarlierUndone(job: JobStatus): boolean {
+  if (!mayHaveLostTimes(job)) return false
+  const { runs, recent = [] } = job
+  const last = runs.at(-1)
+  const reachesEnd = !!last && isUndone(last) && isWanted(job, { slot: last.slot, run: last })
+  const success = reachesEnd && entriesOf(job, +last.slot).find(({ outcome }) => outcome === 'succeeded')
+  if (reachesEnd && (!success || countEarlierMisses(job, last) > 0)) return true
+  const earlier = recent.slice(runs.length)
+  if (earlier.length === 0) return !!success && !!success.trigger
+  const displaced = runs.filter(({ trigger }) => trigger).length
+  const end = earlier.findIndex((run, index) => index >= displaced && !isFailureOrMiss(run))
+  return earlier.slice(0, end < 0 ? undefined : end).some((run) => isFailureOrMiss(run) && !isFollowedUp(job, run))
+}
+
+/** The archive has a run's start, but not its planned time. That is taken to be the last one before the start. */
+function isFollowedUp(job: JobStatus, { outcome, at, count = 1 }: RunSummary): boolean {
+  const time = Number(at)
+  const listed = new Set(job.runs.map(({ slot }) => Number(slot)).filter((slot) => slot <= time))
+  if (outcome === 'missed') return listed.has(time) && listed.size >= count
+  if (listed.size > 0 && nextAfter(job, Math.max(...listed)) > time) return true
+  const next = nextAfter(job, time)
+  const isRetry = (run: RunSummary) => run.outcome === 'succeeded' && time < Number(run.at) && Number(run.at) < next
+  return !!job.recent?.slice(job.runs.length).some(isRetry)
+}
+
+const withEarlier = (job: JobStatus, text: string | undefined): string | undefined =>
+  hasEarlierUndone(job)
+    ? `${text ? `${text}; ` : ''}the history lists only the latest runs, and earlier times may be undone too`
+    : text
+
+/** Counts the undone times, unless the job's problem already explains the only one. */
+export const countUndone = (job: JobStatus): string | undefined => withEarlier(job, countListed(job))
+
+/** Like `countUndone`, with the times. */
 export function describeUndone(job: JobStatus): string | undefined {
-  const [count, undone] = [countUndone(job), undoneRuns(job)]
-  return count && `${count}: ${[listUndone(job, undone) || [], unlistedMisses(job, undone)].flat().join(', ')}`
+  const count = countListed(job)
+  if (!count) return withEarlier(job, undefined)
+  const unnamed = job.runs.toReversed().flatMap((run) => {
+    const more = countEarlierMisses(job, run) - earlierMisses(job, run).length
+    const [first = Number(run.slot)] = missedTimes(job, run)
+    return more > 0 ? `${more} missed before ${fullTime(first, zoneOf(job))}` : []
+  })
+  return withEarlier(job, `${count}: ${[unnamed, listTimes(job, undoneTimes(job)) || []].flat().join(', ')}`)
 }

@@ -1,5 +1,5 @@
 /** What the dashboard needs besides the public methods of `Leases`. */
-import { type RerunObstacle, rerunJob } from './control/rerun.js'
+import { type MissedTimes, type RerunObstacle, rerunJob } from './control/rerun.js'
 import type { Jobs } from './jobs.js'
 import { findStoreProblems, type StoreProblem } from './store-problems.js'
 import { type Survey, surveyJobs } from './survey.js'
@@ -12,7 +12,8 @@ export interface OperatorApi {
   /** Version 0.6.0 ignores `singlesLimit` and `keys`. */
   survey(prefix: string, limit: number, singlesLimit?: number): Promise<Survey>
   storeProblems(keys?: readonly string[]): Promise<StoreProblem[]>
-  rerun(key: string, time: Date, by: string): Promise<RerunObstacle | undefined>
+  /** Versions up to 0.7.0 ignore `missedTimes`. */
+  rerun(key: string, time: Date, by: string, missedTimes?: MissedTimes): Promise<RerunObstacle | undefined>
 }
 
 /** A probe can make many requests, so it may take longer than a call for a lease. */
@@ -21,5 +22,5 @@ const PROBE_WAIT_MS = 10_000
 export const operatorApiFor = (jobs: Jobs): OperatorApi => ({
   survey: (prefix, limit, singlesLimit) => surveyJobs(jobs, prefix, limit, singlesLimit),
   storeProblems: (keys) => findStoreProblems(jobs, keys, PROBE_WAIT_MS),
-  rerun: (key, time, by) => rerunJob(jobs, key, time, by),
+  rerun: (key, time, by, missedTimes) => rerunJob(jobs, key, time, by, missedTimes),
 })

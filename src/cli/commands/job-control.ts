@@ -1,5 +1,6 @@
 /** `holdfast pause`, `resume`, `trigger` and `stop`. Each exits with 1 if the key has no job. */
 import { hostname, userInfo } from 'node:os'
+import { describeDropped } from '../../display/dropped-times.js'
 import { describePause, explainReplicas } from '../../display/job-reasons.js'
 import { fullTime } from '../../display/wall-time.js'
 import type { LeaseError } from '../../errors.js'
@@ -35,10 +36,16 @@ export async function resume(parsed: Parsed): Promise<number> {
   const { json } = readFlags(parsed, RESUME_FLAGS)
   const target = resolveTarget(parsed)
   const store = `(store: ${target.location})`
-  const resumed = await withJob(target, key, undefined, (leases) => leases.resumeJob(key))
+  const { resumed, dropped } = await withJob(target, key, undefined, async (leases) => {
+    const resumed = await leases.resumeJob(key)
+    // The job is resumed whether or not its history can be read.
+    const job = resumed && (await leases.history(key).catch(() => null))
+    return { resumed, dropped: job && describeDropped(job, leases[JOBS].clock.wall(), 1) }
+  })
   if (json) await printJson({ key, resumed })
   else if (resumed) say(`resumed ${JSON.stringify(key)} ${store}; it continues at its next planned time`)
   else say(`${JSON.stringify(key)} was not paused ${store}`)
+  if (dropped) say(dropped)
   return EXIT.ok
 }
 

@@ -1,5 +1,7 @@
 import { isatty } from 'node:tty'
 import { explain, keysToCheck, lacksMessage, mayBeRunning, UNVERIFIED } from '../../display/job-reasons.js'
+import { mayRunLong } from '../../display/long-run.js'
+import { mayHaveLostTimes } from '../../display/undone.js'
 import type { LeaseError } from '../../errors.js'
 import { healthOf } from '../../jobs/history/events.js'
 import { type JobStatus, unreadableStatus } from '../../jobs/history/status.js'
@@ -26,7 +28,7 @@ import { withLeases } from './common.js'
 
 /** So many histories suggest a key for each order or message. */
 const MANY_JOBS = 10_000
-/** For this many failed jobs, `--check` finds out whether a message is stored. */
+/** For this many failed jobs, `--check` finds out whether a message is stored. It also limits the reads at once. */
 const MAX_DETAILED = 10
 
 /** `holdfast jobs`: lists the jobs that have a history. With `--check`, exits with 1 unless all are in order. */
@@ -45,6 +47,7 @@ export async function jobs(parsed: Parsed): Promise<number> {
   const all = await withLeases(target, async (leases, store) => {
     const found = await collect(listJobs(leases[JOBS], prefix, metrics ? 'none' : 'replicas'), json ? undefined : store)
     absent = await addExpected(leases, found, expected)
+    if (isTable) await addEarlierRuns(leases, found)
     if (isTable) unverified = await checkStore(leases, found)
     if (isCheck) detailed = await readFailures(leases, found)
     return found
@@ -91,12 +94,29 @@ async function checkStore(leases: Leases, all: readonly JobStatus[]): Promise<Se
   return new Set(all.filter((job) => mayBeRunning(job, problems)))
 }
 
-/** Reads the details of some failed jobs. Those that cannot be read, or show a later run, are left out. */
+/** Adds `recent` to the jobs whose notes depend on it, so that the table agrees with the dashboard. */
+async function addEarlierRuns(leases: Leases, all: JobStatus[]): Promise<void> {
+  const wall = systemEnvironment().clock.wall()
+  const wanted = [...all.entries()].filter(([, job]) => mayRunLong(job, wall) || mayHaveLostTimes(job))
+  const add = async ([index, job]: [number, JobStatus]) => {
+    const recent = (await readDetails(leases, job))?.recent
+    if (recent) all[index] = { ...job, recent }
+  }
+  while (wanted.length > 0) await Promise.all(wanted.splice(0, MAX_DETAILED).map(add))
+}
+
+/** Resolves with `undefined` if the details cannot be read, or show a later run. */
+async function readDetails(leases: Leases, { key, runs }: JobStatus): Promise<JobStatus | undefined> {
+  const details = await leases.history(key, { details: true }).catch(() => null)
+  return details && JSON.stringify(details.runs) === JSON.stringify(runs) ? details : undefined
+}
+
+/** Reads the details of some failed jobs. */
 async function readFailures(leases: Leases, all: readonly JobStatus[]): Promise<Map<JobStatus, JobStatus>> {
   const detailed = new Map<JobStatus, JobStatus>()
   const read = async (job: JobStatus) => {
-    const details = await leases.history(job.key, { details: true }).catch(() => null)
-    if (details && JSON.stringify(details.runs) === JSON.stringify(job.runs)) detailed.set(job, details)
+    const details = await readDetails(leases, job)
+    if (details) detailed.set(job, details)
   }
   const failed = all.filter(({ problem, runs }) => problem && runs.some(lacksMessage))
   await Promise.all(failed.slice(0, MAX_DETAILED).map(read))

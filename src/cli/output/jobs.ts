@@ -1,5 +1,6 @@
 /** Formats the status of jobs as tables. */
 
+import { describeDropped } from '../../display/dropped-times.js'
 import { currentOrLastRun, formatRunDuration, formatSchedule, formatSlot, zoneOf } from '../../display/job-fields.js'
 import {
   describePause,
@@ -11,6 +12,7 @@ import {
   lacksMessage,
   NO_MESSAGES,
 } from '../../display/job-reasons.js'
+import { describeLongRun } from '../../display/long-run.js'
 import { countUndone, describeUndone } from '../../display/undone.js'
 import { fullTime, shortTime } from '../../display/wall-time.js'
 import type { JobRun, JobStatus } from '../../jobs/history/status.js'
@@ -49,8 +51,10 @@ export const formatOutcome = ({ outcome, error, count = 1 }: JobRun): string =>
   `${outcome}${count > 1 ? ` ${count} times` : ''}${error === undefined ? '' : ` (${error})`}`
 
 /** A run in progress must not hide the failure before it. */
-function formatState({ state, problem, isLate, waitsForPlace }: JobStatus): string {
-  const remark = problem ?? (isLate ? 'late' : waitsForPlace && 'waiting')
+function formatState(job: JobStatus, wall: number): string {
+  const { state, problem, isLate, waitsForPlace } = job
+  const delay = isLate ? 'late' : waitsForPlace && 'waiting'
+  const remark = problem ?? (describeLongRun(job, wall) ? 'unusually long' : delay)
   return remark === undefined || remark === state ? state : `${state} (${remark})`
 }
 
@@ -66,16 +70,26 @@ export function formatJobTable(jobs: readonly JobStatus[], wall: number, width: 
         ]
       : ['-', '-', '-', '-']
     const next = isAbandoned(job, wall) ? '-' : timeCell(job, job.nextRunAt, wall)
-    return [job.key, formatState(job), formatSchedule(job) ?? '-', ...last, next, timeCell(job, job.confirmedAt, wall)]
+    return [
+      job.key,
+      formatState(job, wall),
+      formatSchedule(job) ?? '-',
+      ...last,
+      next,
+      timeCell(job, job.confirmedAt, wall),
+    ]
   }
-  const notes = [...jobs.flatMap(notesOn), ...replicaNotes(jobs)].map((note) => `${printable(note)}\n`).join('')
+  const notes = [...jobs.flatMap((job) => notesOn(job, wall)), ...replicaNotes(jobs)]
+    .map((note) => `${printable(note)}\n`)
+    .join('')
   return `${table(JOB_COLUMNS, jobs.map(row), width)}${notes && `\n${notes}`}`
 }
 
 /** These are too long for a column, which a terminal would truncate. */
-const notesOn = (job: JobStatus): string[] =>
+const notesOn = (job: JobStatus, wall: number): string[] =>
   [
     job.pause && describePause(job.pause, zoneOf(job)),
+    describeLongRun(job, wall),
     describeWaitForPlace(job),
     ...describePending(job),
     countUndone(job),
@@ -93,10 +107,12 @@ export function formatHistory(
   const zone = zoneOf(job)
   const fields = formatFields([
     ['key', key],
-    ['state', formatState(job)],
+    ['state', formatState(job, wall)],
     ['why', why],
+    ['running', describeLongRun(job, wall)],
     ['waiting', describeWaitForPlace(job)],
     ['undone', describeUndone(job)],
+    ['dropped', describeDropped(job, wall)],
     ...describePending(job).map((text) => ['pending', text] as const),
     ['schedule', formatSchedule(job)],
     ['last success', lastSuccessAt ? fullTime(+lastSuccessAt, zone) : 'none recorded'],

@@ -1,7 +1,7 @@
 /** The buttons of a job. Each leads to a confirmation, whose POST has all its parameters in the address. */
 import { zoneOf } from '../../display/job-fields.js'
 import { countWaiting } from '../../display/job-reasons.js'
-import { listUndone, timeToRerun, undoneRuns } from '../../display/undone.js'
+import { listTimes, timeToRerun, undoneTimes } from '../../display/undone.js'
 import { fullTime } from '../../display/wall-time.js'
 import { ACTIONS, addressOf, findAction, plannedAtOf } from '../actions.js'
 import { isRunning, type Job } from '../health.js'
@@ -41,11 +41,12 @@ export function confirmation(job: Job, { key, query }: ViewContext): Content {
   const time = name === 'rerun' ? plannedAtOf(query) : undefined
   if (!action || (name === 'rerun' && !time)) return undefined
   const reason = query.get('reason')?.trim()
-  const others = time || name === 'trigger' ? undoneRuns(job).filter(({ slot }) => +slot !== Number(time)) : []
-  const { count = 1 } = (time && job.runs.find(({ slot }) => Number(slot) === +time)) ?? {}
+  const undone = time || name === 'trigger' ? undoneTimes(job) : []
+  const others = undone.filter(({ slot }) => +slot !== Number(time))
+  const count = undone.find((each) => !others.includes(each))?.run.count ?? 1
   const caution = [
     others.length > 0 &&
-      html`<p>This does not redo the ${others.length > 1 ? 'runs' : 'run'} for ${listUndone(job, others)}.
+      html`<p>This does not redo the ${others.length > 1 ? 'runs' : 'run'} for ${listTimes(job, others)}.
         Use Rerun in the list of runs.</p>`,
     count > 1 && html`<p>This redoes only one of the ${count} missed times, but its success ends the problem.</p>`,
     name === 'stop' &&

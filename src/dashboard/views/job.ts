@@ -1,10 +1,11 @@
 /** The page of one job. */
+import { describeDropped } from '../../display/dropped-times.js'
 import { formatRunDuration, formatSchedule, formatSlot, zoneOf } from '../../display/job-fields.js'
 import { describePending, explainReplicas, isScheduled } from '../../display/job-reasons.js'
 import { nextTimes } from '../../display/next-times.js'
 import { remedies } from '../../display/remedies.js'
 import { keyCommand } from '../../display/shell.js'
-import { describeUndone, type UndoneRun, undoneRuns } from '../../display/undone.js'
+import { describeUndone, type UndoneTime, undoneTimes } from '../../display/undone.js'
 import type { JobRun, Replica } from '../../index.js'
 import { formatDuration } from '../../util/format-duration.js'
 import { ACTIONS, offersReruns } from '../actions.js'
@@ -56,14 +57,21 @@ function lastFailure(job: Job, wall: number): Content {
 
 function runTable(job: Job, { wall, settings }: ViewContext): Content {
   if (job.runs.length === 0) return html`<p class="muted">No run is recorded.</p>`
-  const offered = settings.hasButtons && offersReruns(job) ? undoneRuns(job) : []
-  const isOffered = (run: JobRun): run is UndoneRun => offered.some((each) => each === run)
-  const row = (run: JobRun) => [
-    [
+  const offered = settings.hasButtons && offersReruns(job) ? undoneTimes(job) : []
+  const withTime = ({ slot }: UndoneTime) =>
+    html`<li class="row">${rerunButton(job, slot)}${absoluteTime(slot, wall, zoneOf(job))}</li>`
+  const outcome = (run: JobRun) => {
+    const times = offered.filter((each) => each.run === run)
+    const isShared = Number(run.count) > 1
+    return [
       html`<div class="row">${badge(OUTCOME_TONES[run.outcome], run.outcome)}
-        ${isOffered(run) && rerunButton(job, run.slot)}</div>`,
+        ${!isShared && times.map(({ slot }) => rerunButton(job, slot))}</div>`,
       note(describeRun(run)),
-    ],
+      isShared && times.length > 0 && html`<ul>${times.map(withTime)}</ul>`,
+    ]
+  }
+  const row = (run: JobRun) => [
+    outcome(run),
     isScheduled(job) && run.slot instanceof Date ? absoluteTime(run.slot, wall, zoneOf(job)) : formatSlot(job, run),
     absoluteTime(run.startedAt, wall, zoneOf(job)),
     formatRunDuration(run, wall),
@@ -121,10 +129,13 @@ export function jobView(details: JobDetails, context: ViewContext): View {
     const advice = 'It has not run yet, its history has expired or was cleared, or it uses another store or namespace.'
     return { title: key, status: 404, content: [html`<h1>${key}</h1>`, empty('This job has no history', advice)] }
   }
-  const { tone, word, group } = assess(job)
-  const messages = [...reasonsOf(job, wall), ...describePending(job), !job.isUnverified && describeUndone(job)].flatMap(
-    (text) => (text ? html`<p>${sentence(text)}</p>` : []),
-  )
+  const { tone, word, group } = assess(job, wall)
+  const messages = [
+    ...reasonsOf(job, wall),
+    ...describePending(job),
+    !job.isUnverified && describeUndone(job),
+    describeDropped(job, wall),
+  ].flatMap((text) => (text ? html`<p>${sentence(text)}</p>` : []))
   const content = html`<div class="row spread">
       <div class="row heading"><h1>${key}</h1>${badge(tone, word)}</div>${settings.hasButtons && buttons(job)}
     </div>

@@ -34,9 +34,9 @@ export interface JobList extends JobListing {
 
 const HEADS = ['Job', 'State', 'Recent runs', 'Last run', 'Next run']
 
-const hasProblem = (job: Job): boolean => assess(job).group === 'problems'
+const hasProblem = (job: Job, wall: number): boolean => assess(job, wall).group === 'problems'
 
-const FILTERS = new Map<string, (job: Job) => boolean>([
+const FILTERS = new Map<string, (job: Job, wall: number) => boolean>([
   ['all', () => true],
   ['problems', hasProblem],
   ['running', isRunning],
@@ -53,7 +53,7 @@ const keyLink = (key: string): Content => html`<a class="key" href="${link({ job
 function row(job: Job, { wall, now }: ViewContext): Content[] {
   const zone = zoneOf(job)
   const next = Number(job.nextRunAt) < now ? 'due' : relativeTime(job.nextRunAt, now, zone)
-  const { tone, word, group } = assess(job)
+  const { tone, word, group } = assess(job, wall)
   const run = job.runs.find(({ startedAt }) => startedAt)
   const reasons = reasonsOf(job, wall).concat((!job.isUnverified && countUndone(job)) || [])
   return [
@@ -74,32 +74,35 @@ function row(job: Job, { wall, now }: ViewContext): Content[] {
 }
 
 /** Applies the filters. Unchecked jobs come last, and only among all jobs. */
-function select({ items, unchecked }: JobListing, query: URLSearchParams) {
+function select({ items, unchecked }: JobListing, query: URLSearchParams, wall: number) {
   const q = query.get('q')?.trim() ?? ''
   const show = [...FILTERS.keys()].find((name) => name === query.get('show')) ?? 'all'
   const found = items.filter(({ key, runs }) => matches(q, [key, runs.find(({ label }) => label)?.label]))
   const others = q ? unchecked.filter(({ key, label }) => matches(q, [key, label])) : unchecked
-  const chosen = found.filter((job) => FILTERS.get(show)?.(job))
-  const sorted: (Job | UncheckedJob)[] = GROUPS.flatMap((group) => chosen.filter((job) => assess(job).group === group))
+  const chosen = found.filter((job) => FILTERS.get(show)?.(job, wall))
+  const sorted: (Job | UncheckedJob)[] = GROUPS.flatMap((group) =>
+    chosen.filter((job) => assess(job, wall).group === group),
+  )
   return { q, show, found, others, sorted: show === 'all' ? sorted.concat(others) : sorted }
 }
 
 const isChecked = (job: Job | UncheckedJob): job is Job => 'state' in job
 
-export function uncheckedOnPage(listing: JobListing, query: URLSearchParams): string[] {
+export function uncheckedOnPage(listing: JobListing, query: URLSearchParams, wall: number): string[] {
   if (listing.unchecked.length === 0) return []
-  return pageOf(select(listing, query).sorted, query.get('page')).shown.flatMap((job) =>
+  return pageOf(select(listing, query, wall).sorted, query.get('page')).shown.flatMap((job) =>
     isChecked(job) ? [] : job.key,
   )
 }
 
 function list(listing: JobList, context: ViewContext): Content {
-  const { query } = context
-  const { q, show, found, others, sorted } = select(listing, query)
-  const tabs = [...FILTERS].map(
-    ([name, accepts]) =>
+  const { query, wall } = context
+  const { q, show, found, others, sorted } = select(listing, query, wall)
+  const count = (name: string) => found.filter((job) => FILTERS.get(name)?.(job, wall)).length
+  const tabs = [...FILTERS.keys()].map(
+    (name) =>
       html`<a class="button" href="${link({ show: name, q })}" aria-current="${String(name === show)}"
-        >${capitalize(name)} <b>${found.filter(accepts).length + (name === 'all' ? others.length : 0)}</b></a>`,
+        >${capitalize(name)} <b>${count(name) + (name === 'all' ? others.length : 0)}</b></a>`,
   )
   const render = (page: (Job | UncheckedJob)[]) => {
     const rows = page.map((each) => {
@@ -138,7 +141,9 @@ const uncheckedNote = ({ unchecked, gap }: JobList): Content =>
 
 export function jobsView(listing: JobList, context: ViewContext): View {
   const { items, unchecked, rows, gap, problems } = listing
-  const count = items.filter(hasProblem).length + rows.filter((job) => !job.isMissing && hasProblem(job)).length
+  const count = [...items, ...rows.filter((job) => !job.isMissing)].filter((job) =>
+    hasProblem(job, context.wall),
+  ).length
   const advice = html`Jobs of <code>schedule()</code>, <code>once()</code> and <code>holdfast cron</code> appear here.
     If you expected some, check the store, the namespace and the prefix. A replica that cannot write to the store
     does not appear: read its log, or run <code>holdfast doctor</code> with its URL.`
