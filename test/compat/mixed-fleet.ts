@@ -1,7 +1,7 @@
 import { createFleet } from '../support/simulation/fleet.js'
 import type { Version } from './versions.js'
 
-const codeOf = async (version: Version) => ({ ...(await version.load('.')), ...(await version.load('./cron')) })
+export const codeOf = async (version: Version) => ({ ...(await version.load('.')), ...(await version.load('./cron')) })
 
 /** `upgrade` selects the version of later replicas, and of the operator who reads the history. */
 export async function mixedFleet(version: Version) {

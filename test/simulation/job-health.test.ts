@@ -5,6 +5,7 @@ import { symlinkSync } from 'node:fs'
 import { test } from 'node:test'
 import { explain } from '../../src/display/job-reasons.js'
 import { runChild } from '../support/processes/child.js'
+import { checkPresses, newPressTally } from '../support/simulation/job-press-rules.js'
 import { checkJob, newTally } from '../support/simulation/job-rules.js'
 import { mutate } from '../support/simulation/mutants.js'
 
@@ -32,6 +33,16 @@ test('seed 901 has the stated limit of changing an expression, and nothing else'
   assert.deepEqual(await checkJob(901), [])
 })
 
+test('in 24 random histories, no Rerun is offered for a time that has succeeded, or repeats one', async () => {
+  const tally = newPressTally()
+  for (let seed = 101; seed <= 124; seed++) assert.deepEqual(await checkPresses(seed, tally), [])
+  const { redoneElsewhere, ...counts } = tally
+  assert.ok(
+    Object.values(counts).every((count) => count > 10),
+    JSON.stringify(counts),
+  )
+})
+
 /** The unmodified code must pass the history that catches the mutant. `firstSeed` only saves time. */
 async function assertCaught(t, rule: string, only: string[], mutant, firstSeed = 1): Promise<void> {
   for (let seed = firstSeed; seed <= 40; seed++) {
@@ -40,6 +51,14 @@ async function assertCaught(t, rule: string, only: string[], mutant, firstSeed =
     return assert.deepEqual(await checkJob(seed, newTally(), { only }), [])
   }
   assert.fail('the mutant survived')
+}
+
+async function codeWith(t, edit) {
+  const { module, end } = await mutate([edit].flat())
+  t.after(end)
+  symlinkSync(new URL('../../../node_modules', import.meta.url), new URL('../../../node_modules', module))
+  const load = (path: string) => import(new URL(path, module).href)
+  return { ...(await load('../../index.js')), ...(await load('../../jobs/schedule/index.js')) }
 }
 
 const history = (file: string, from: string, to: string) => ({ file: `jobs/history/${file}.js`, from, to })
@@ -286,13 +305,15 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
   ['over the limit', 'a job does not wait for its place', ['limit', 'slow'], cron('job', ' || sleepMs > 0', '')],
 ])
   test(`mutant, ${rule}: ${name}`, async (t) => {
-    const { module, end } = await mutate([edit].flat())
-    t.after(end)
-    symlinkSync(new URL('../../../node_modules', import.meta.url), new URL('../../../node_modules', module))
-    const load = (path: string) => import(new URL(path, module).href)
-    const code = { ...(await load('../../index.js')), ...(await load('../../jobs/schedule/index.js')) }
-    await assertCaught(t, rule, only, { code }, firstSeed)
+    await assertCaught(t, rule, only, { code: await codeWith(t, edit) }, firstSeed)
   })
+
+test('mutant, pressed twice: a Rerun ignores a success', async (t) => {
+  const code = await codeWith(t, { file: 'jobs/control/rerun.js', from: "return 'succeeded'", to: 'return undefined' })
+  for (let seed = 101; seed <= 124; seed++)
+    if ((await checkPresses(seed, newPressTally(), { code })).some((each) => each.startsWith('pressed twice'))) return
+  assert.fail('the mutant survived')
+})
 
 test('mutant, untrue: a run without a record is said not to have started', (t) => {
   const claimMore = (job, wall) =>

@@ -55,7 +55,7 @@ export async function stageRun(leases, key: string, begin = (_lease) => {}) {
     await finished
   })
   await until('it is registered', async () => !!(await leases.history(key)))
-  const { plannedAt } = await leases.triggerJob(key)
+  const { plannedAt } = await leases.triggerJob(key, { plannedAt: new Date('2020-01-05T01:30:00Z') })
   await until('it has begun', async () => hasBegun)
   return {
     plannedAt,

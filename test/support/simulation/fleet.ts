@@ -61,7 +61,7 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
     replica,
   }
 
-  function replica({ skewMs = 0, hasSteadyWall = true, ...options } = {}) {
+  function replica({ skewMs = 0, hasSteadyWall = true, ownCode = code, ...options } = {}) {
     const name = `replica ${++machines}`
     const machine = env.machine(name, { wallMs: env.clock.wall() + skewMs })
     const clock = Object.assign(machine.clock, { hasSteadyWall })
@@ -96,14 +96,14 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
       fleet.warnings.push(code)
       fleet.messages.push(message)
     }
-    const leases = code.createLeases(store, { label: name, onWarning, ...options, environment: machine })
+    const leases = ownCode.createLeases(store, { label: name, onWarning, ...options, environment: machine })
     leases.observeJobs((event) => fleet.events.push(event))
     const self = {
       name,
       clock,
       leases,
       /** Creates another `Leases` in the same process. */
-      connect: (more = {}) => code.createLeases(store, { onWarning, ...more, environment: machine }),
+      connect: (more = {}) => ownCode.createLeases(store, { onWarning, ...more, environment: machine }),
       isAlive: true,
       /** The number of calls that it has made to the store. */
       sent: 0,
@@ -115,7 +115,7 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
         return new Promise(() => {})
       },
       schedule: (scheduleOptions, work = (_lease, _run, _self): unknown => undefined, key = 'job') =>
-        code.schedule(leases, key, scheduleOptions, (lease, run) => {
+        ownCode.schedule(leases, key, scheduleOptions, (lease, run) => {
           fleet.starts.push({
             key,
             plannedAt: run.plannedAt.getTime(),

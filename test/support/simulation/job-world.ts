@@ -1,6 +1,9 @@
 /** Plays a random history of one scheduled job, and writes down what really happened and what a monitor saw. */
 import { explain as currentExplain } from '../../../src/display/job-reasons.js'
+import { missedTimes } from '../../../src/display/missed-times.js'
+import { mayOfferRerun, undoneTimes } from '../../../src/display/undone.js'
 import { StoreError } from '../../../src/index.js'
+import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
 import { plainClaim } from '../core/claims.js'
 import { createFleet, HOUR, MINUTE, SECOND } from './fleet.js'
 
@@ -52,8 +55,14 @@ const OPERATIONS = ['pause', 'pause for a time', 'trigger', 'backfill', 'lose a 
 /** How work that is going to be stopped looks for that. */
 const WATCHES = ['signal', 'held', 'assertHeld', 'nothing']
 
-/** `code` and `explain` replace what is under test. `only` names the endings and faults to use. */
-export async function playJob(seed: number, { code = undefined, explain = currentExplain, only = undefined } = {}) {
+/**
+ * `code` and `explain` replace what is under test, and every other replica has `otherCode`. `only` names the endings
+ * and faults to use. With `presses`, an operator presses the Reruns that are offered.
+ */
+export async function playJob(
+  seed: number,
+  { code = undefined, explain = currentExplain, only = undefined, otherCode = undefined, presses = false } = {},
+) {
   // Stack traces of refused calls would take a fifth of the time.
   Error.stackTraceLimit = 1
   const fleet = createFleet(START, { seed: `job ${seed}`, ...(code && { code }) })
@@ -96,7 +105,13 @@ export async function playJob(seed: number, { code = undefined, explain = curren
   const lacksAlerts = takes('no onAlert', seed % 11 < 3)
   const hasSomeAlerts = takes('some onAlert', seed % 11 === 0)
   if (lacksAlerts && !only) endings.push('crash at once', 'crash later')
-  const failureRate = pick(recovers || options.skipWhileRunning ? [0.5, 1] : [0.2, 0.5, 1])
+  if (presses) {
+    endings.push('throw', pick(['crash at once', 'crash later']))
+    faults.push(pick(['all down', 'hold', 'kill at a request']))
+    operations.push(pick(['pause', 'pause for a time', 'run now']))
+    options.retries = pick([0, 2, 3])
+  }
+  const failureRate = presses ? 0.5 : pick(recovers || options.skipWhileRunning ? [0.5, 1] : [0.2, 0.5, 1])
   const truth = {
     from: now(),
     options,
@@ -111,6 +126,8 @@ export async function playJob(seed: number, { code = undefined, explain = curren
     /** The runs that a trigger started. */
     triggered: [],
     triggers: [],
+    offers: [],
+    presses: [],
     pauses: [],
     stops: [],
     errors: [],
@@ -202,9 +219,11 @@ export async function playJob(seed: number, { code = undefined, explain = curren
       const [, plannedAt] = (code === 'HOLDFAST_JOB_DIED' && /^The job "job".* run for (\S+),/.exec(message)) || []
       if (plannedAt) truth.crashWarnings.push({ life, plannedAt: Date.parse(plannedAt), at: now() })
     }
-    const replica = fleet.replica({ skewMs, hasSteadyWall: false, ttlMs: TTL_MS, onWarning, ...limit })
+    const isOther = !!otherCode && (seed + truth.lives.length) % 2 === 0
+    const ownCode = isOther ? otherCode : undefined
+    const replica = fleet.replica({ skewMs, hasSteadyWall: false, ttlMs: TTL_MS, onWarning, ownCode, ...limit })
     const hasAlerts = !lacksAlerts || (hasSomeAlerts && truth.lives.length % 2 === 1)
-    const life = { replica, name: replica.name, calendar, isCanary, hasAlerts, skewMs, from: now(), to: NEVER }
+    const life = { replica, name: replica.name, calendar, isCanary, isOther, hasAlerts, skewMs, from: now(), to: NEVER }
     truth.lives.push(life)
     const onError = (_error, { plannedAt, attempt }) => truth.errors.push({ plannedAt: +plannedAt, attempt, at: now() })
     const onAlert = (alert) => {
@@ -360,6 +379,21 @@ export async function playJob(seed: number, { code = undefined, explain = curren
       clock.timer(ms, () => life.replica.clock.stepWall(-5 * HOUR))
     },
   }
+  /** Some presses are repeated later, as from a page that has stayed open. */
+  function pressOffered(job) {
+    const offered = mayOfferRerun(job) ? undoneTimes(job) : []
+    for (const { slot, run } of offered)
+      truth.offers.push({ plannedAt: +slot, at: now(), isShared: +slot !== +run.slot })
+    if (offered.length === 0 || random.next() < 0.4) return
+    const { slot } = pick([offered[0], pick(offered)])
+    const press = async () => {
+      const entry = { plannedAt: +slot, at: now(), obstacle: undefined }
+      truth.presses.push(entry)
+      entry.obstacle = await operator[OPERATOR_API].rerun('job', slot, 'operator', missedTimes).catch(nothing)
+    }
+    for (const delayMs of [0, ...some([SECOND, 10 * SECOND, 2 * MINUTE, 40 * MINUTE], 2)])
+      clock.timer(delayMs * random.next(), () => void press())
+  }
   // Most faults begin just before a planned time.
   for (const fault of [...faults, ...some(faults, faults.length), ...operations, ...operations]) {
     const lead = pick([20 * SECOND, 20 * SECOND, 5 * MINUTE]) * random.next()
@@ -367,13 +401,14 @@ export async function playJob(seed: number, { code = undefined, explain = curren
   }
 
   for (let count = 1 + random.below(2); count > 0; count--) boot()
-  while (now() < truth.from + LENGTH_MS) {
+  while (now() < truth.from + (presses ? 2 : 1) * LENGTH_MS) {
     await env.advance(Math.round((0.2 + 2 * random.next()) * MINUTE))
     if (fleet.store !== 'up') continue
     const job = await fleet.history('job', { details: true })
     // This is `jobs --check --expect job`. Releases without `problem` went by the state.
     const fails = !job || !!job.problem || job.state === 'failed' || job.state === 'overdue'
     truth.checks.push({ at: now(), job, fails, reason: job && fails ? explain(job, now()) : undefined })
+    if (presses && job) pressOffered(job)
   }
   return { ...truth, to: now() }
 }

@@ -52,6 +52,8 @@ async function confirm(page, button: string) {
   await settled(page)
 }
 
+const assertFits = async (page) => assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360)
+
 const MOUNTS = {
   async 'Express, behind body parsers and a proxy that changes the path and host'(t) {
     const app = express().use(express.urlencoded(), express.text(), express.json())
@@ -115,11 +117,10 @@ test('a phone without scripts stops a hung run, and controls a job with an awkwa
   const key = `"><img src=x>\n%41+&#${'x'.repeat(200)}`
   await admin.once(key, { slot: 'only' }, () => {})
   const page = await open(t, url, { viewport: { width: 360, height: 700 }, javaScriptEnabled: false })
-  const assertFits = async () => assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360)
-  await assertFits()
+  await assertFits(page)
   await page.click('a:has-text("<img")')
   await confirm(page, 'Pause')
-  await assertFits()
+  await assertFits(page)
   assert.equal((await admin.history(key)).state, 'paused')
   await page.goto(`${url}?job=export`)
   await confirm(page, 'Stop run')
@@ -176,18 +177,23 @@ async function shows(page, pattern: RegExp) {
 }
 
 /** Lets the daily job `invoices` fail on each of the last nights, and returns their times, newest first. */
-async function failNights(namespace: string, count: number) {
+async function failNights(namespace: string, count: number, retries = 0) {
   const { time, options } = dailyAt(-22 * HOUR)
   const nights = Array.from({ length: count }, (_, days) => new Date(+time - days * 24 * HOUR))
   const shift = { ms: +nights.at(-1) - HOUR - Date.now() }
   await using past = await connect(store, { ...QUIET, namespace, environment: shiftedEnvironment(shift) })
   for (const night of [undefined, ...nights.toReversed()]) {
     if (night) shift.ms = +night - Date.now()
-    const job = schedule(past, 'invoices', { ...options, recordErrors: true }, (_, run) => run.customer.id)
-    await until(night ? 'it has failed' : 'it is registered', async () => {
-      const status = await past.history('invoices', { details: true })
-      return night ? !!status.lastFailure?.stack && +status.lastFailure.slot === +night : !!status
-    })
+    const job = schedule(past, 'invoices', { ...options, retries, recordErrors: true }, (_, run) => run.customer.id)
+    await until(
+      night ? 'it has failed' : 'it is registered',
+      async () => {
+        const status = await past.history('invoices', { details: true })
+        const { stack, slot, attempt } = status?.lastFailure ?? {}
+        return night ? !!stack && +slot === +night && attempt > retries : !!status
+      },
+      120_000,
+    )
     await job.stop()
   }
   return { nights, options }
@@ -195,52 +201,172 @@ async function failNights(namespace: string, count: number) {
 
 const shown = (time: Date) => `${time.toJSON().slice(0, 19).replace('T', ' ')} +0000`
 
+const offeredOn = (page) => page.$$eval('td [name=planned-at]', (all) => all.map(({ value }) => new Date(value)))
+const runIn = (namespace: string, ...args: string[]) => cli.run([...args, '--store', store, '--namespace', namespace])
+const PHONE = { viewport: { width: 360, height: 700 } }
+
 test('each of three failed nights has a Rerun until it has succeeded, and "Run now" displaces none', async (t) => {
   const { nights, options } = await failNights('nights', 3)
   await using app = await connect(store, { ...QUIET, namespace: 'nights' })
   const ran: Date[] = []
   schedule(app, 'invoices', options, (_, { plannedAt }) => assert.ok(+plannedAt <= +nights[0] && ran.push(plannedAt)))
   const url = await serve(t, nodeDashboard(app, { authorize: () => 'ada', refreshMs: 100 }))
-  const page = await open(t, `${url}?job=invoices`, { viewport: { width: 360, height: 700 } })
-  const offered = () => page.$$eval('td [name=planned-at]', (all) => all.map(({ value }) => new Date(value)))
-  const history = async () => (await cli.run(['history', 'invoices', '--store', store, '--namespace', 'nights'])).stdout
+  const page = await open(t, `${url}?job=invoices`, PHONE)
+  const history = async () => (await runIn('nights', 'history', 'invoices')).stdout
   const suggested = (text: string) => [...text.matchAll(/--planned-at (\S+)/g)].map(([, time]) => new Date(time))
 
   await confirm(page, 'Run now')
   await shows(page, /Failed on .*triggered by ada/)
-  const click = (await app.history('invoices')).runs[0].slot
-  assert.equal(await page.textContent('button.primary'), `Rerun ${shown(nights[0])}`)
-  assert.deepEqual(await offered(), [click, ...nights])
-  assert.deepEqual(suggested(await history()), [...nights, click])
-  assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360)
+  assert.equal(await page.textContent('button.primary'), `Rerun ${shown(nights[2])}`)
+  assert.deepEqual(await offeredOn(page), nights)
+  assert.deepEqual(suggested(await history()), nights.toReversed())
+  await assertFits(page)
 
   await page.click('button.primary')
   const caution = await page.textContent('.notice:has(form)')
-  for (const night of nights.slice(1)) assert.ok(caution.includes(shown(night)), caution)
+  for (const night of nights.slice(0, 2)) assert.ok(caution.includes(shown(night)), caution)
   await photograph(page, 'three-nights')
   await page.click('button:text-is("Confirm")')
-  await shows(page, /invoices\s+OK.*3 planned times failed or were missed/s)
+  await shows(page, /invoices\s+OK.*2 planned times failed or were missed/s)
   await photograph(page, 'two-nights-left')
-  assert.deepEqual(await offered(), [click, ...nights.slice(1)])
+  assert.deepEqual(await offeredOn(page), nights.slice(0, 2))
   const text = await history()
-  assert.match(text, /^state +ok$.*^undone +3 planned times/ms)
-  assert.deepEqual(suggested(text), [...nights.slice(1), click])
-  const check = await cli.run(['jobs', '--check', '--store', store, '--namespace', 'nights'])
-  assert.match(`${check.code} ${check.stdout}`, /^0 .*invoices: 3 planned times failed or were missed/s)
+  assert.match(text, /^state +ok$.*^undone +2 planned times/ms)
+  assert.deepEqual(suggested(text), [nights[1], nights[0]])
+  const check = await runIn('nights', 'jobs', '--check')
+  assert.match(`${check.code} ${check.stdout}`, /^0 .*invoices: 2 planned times failed or were missed/s)
   const list = await open(t, url)
-  await shows(list, /3 planned times failed or were missed/)
+  await shows(list, /2 planned times failed or were missed/)
   await photograph(list, 'two-nights-list')
 
-  await page.click(`td button[aria-label="Rerun ${shown(nights[2])}"]`)
+  await page.click(`td button[aria-label="Rerun ${shown(nights[0])}"]`)
   await page.click('button:text-is("Confirm")')
-  await shows(page, /invoices\s+OK.*2 planned times failed.*(?:Succeeded.*){2}/s)
+  await shows(page, /invoices\s+OK.*1 planned time failed.*(?:Succeeded.*){2}/s)
+  assert.deepEqual([ran, await offeredOn(page)], [[nights[2], nights[0]], [nights[1]]])
+})
+
+/** Starts the daily job `invoices`, and returns its page. `ran` has the times that have succeeded. */
+async function attend(t, namespace: string, options, work = (_lease): unknown => undefined) {
+  const app = await connect(store, { ...QUIET, namespace })
+  t.after(() => app.close())
+  const ran: Date[] = []
+  schedule(app, 'invoices', options, async (lease, { plannedAt }) => {
+    await work(lease)
+    ran.push(plannedAt)
+  })
+  const url = await serve(t, nodeDashboard(app, { authorize: () => 'ada', refreshMs: 100 }))
+  return { app, ran, url, page: await open(t, `${url}?job=invoices`, PHONE) }
+}
+
+/** Presses the main button once for each time, which it must name. */
+async function rerunInTurn({ app, page }, times: Date[]) {
+  for (const time of times) {
+    await shows(page, new RegExp(`Rerun ${shown(time).replace('+', '\\+')}`))
+    await confirm(page, `Rerun ${shown(time)}`)
+    const isDone = ({ slot, outcome }) => +slot === +time && outcome === 'succeeded'
+    await until('it has succeeded', async () => (await app.history('invoices')).runs.some(isDone))
+  }
+}
+
+/** Registers `invoices` before the first of the last nights, and returns their times, oldest first. */
+async function registerBefore(namespace: string, count: number, afterwards = async (_leases): Promise<unknown> => 0) {
+  const { time, options } = dailyAt(-22 * HOUR)
+  const nights = Array.from({ length: count }, (_, index) => new Date(+time - (count - 1 - index) * 24 * HOUR))
+  const environment = shiftedEnvironment({ ms: +nights[0] - HOUR - Date.now() })
+  await using past = await connect(store, { ...QUIET, namespace, environment })
+  const job = schedule(past, 'invoices', options, () => {})
+  await until('it is registered', async () => !!(await past.history('invoices')))
+  await job.stop()
+  await afterwards(past)
+  return { nights, options }
+}
+
+test('four nights whose retries overflow the list are all redone, and the page warns of its end', async (t) => {
+  const { nights, options } = await failNights('overflow', 4, 2)
+  const job = await attend(t, 'overflow', options)
+  await shows(job.page, /4 planned times failed.*earlier times may be undone too/)
+  await photograph(job.page, 'overflow')
+  assert.match((await runIn('overflow', 'jobs')).stdout, /invoices: 4 planned .*earlier times may be undone too/)
+  await rerunInTurn(job, nights.toReversed())
+  await shows(job.page, /^(?!.*(?:Rerun|may be undone)).*invoices\s+OK/s)
+  assert.deepEqual(job.ran, nights.toReversed())
+})
+
+test('each of four missed nights has a Rerun', async (t) => {
+  const { nights, options } = await registerBefore('outage', 4)
+  const job = await attend(t, 'outage', options)
+  const { page } = job
+  await shows(page, /Missed\s+4 times/)
+  assert.deepEqual(await offeredOn(page), nights)
+  await assertFits(page)
+  await photograph(page, 'four-missed')
+  const { stdout } = await runIn('outage', 'history', 'invoices')
   assert.deepEqual(
-    [ran, await offered()],
-    [
-      [nights[0], nights[2]],
-      [click, nights[1]],
-    ],
+    stdout.match(/(?<=--planned-at )\S+/g),
+    nights.map((night) => night.toJSON()),
   )
+  await page.click(`td button[aria-label="Rerun ${shown(nights[1])}"]`)
+  assert.match(await page.textContent('.notice:has(form)'), /only one of the 4 missed times/)
+  await page.click('button:text-is("Confirm")')
+  await shows(page, /invoices\s+OK.*3 planned times/s)
+  await rerunInTurn(job, nights.toSpliced(1, 1))
+  assert.deepEqual(job.ran, [nights[1], ...nights.toSpliced(1, 1)])
+})
+
+test('resuming names the nights that the pause has dropped, and offers no Rerun', async (t) => {
+  for (const namespace of ['resume-page', 'resume-cli']) {
+    const { nights, options } = await registerBefore(namespace, 3, (past) => past.pauseJob('invoices'))
+    const { app, page } = await attend(t, namespace, options)
+    await app.triggerJob('invoices', { plannedAt: nights[1], waitMs: 30_000 })
+    const dropped = `2 planned times were dropped by a pause, and will not run: ${shown(nights[0])}, ${shown(nights[2])}`
+    if (namespace === 'resume-page') await confirm(page, 'Resume')
+    else assert.ok((await runIn(namespace, 'resume', 'invoices')).stderr.includes(dropped))
+    const text = await shows(page, /invoices\s+OK/)
+    assert.ok(text.includes(dropped) && !text.includes('Rerun'), text)
+    await photograph(page, 'resumed')
+    assert.equal((await runIn(namespace, 'jobs', '--check')).code, 0)
+  }
+})
+
+test('a "Run now" that was stopped is neither offered again nor called a planned time', async (t) => {
+  let isMistake = true
+  const work = ({ signal }) => isMistake && once(signal, 'abort').then(() => signal.throwIfAborted())
+  const { page } = await attend(t, 'mistake', RARELY, work)
+  await shows(page, /Run now/)
+  await confirm(page, 'Run now')
+  await shows(page, /invoices\s+Running/)
+  await confirm(page, 'Stop run')
+  assert.doesNotMatch(await shows(page, /invoices\s+Failed.*stopped by ada/s), /Rerun|planned-at|planned time/)
+  await photograph(page, 'stopped')
+  assert.doesNotMatch((await runIn('mistake', 'history', 'invoices')).stdout, /holdfast trigger/)
+  isMistake = false
+  await confirm(page, 'Run now')
+  assert.doesNotMatch(await shows(page, /invoices\s+OK/), /Rerun|planned-at|planned time/)
+})
+
+test('a run that has lasted 15 hours withholds the all-clear, but passes the check', async (t) => {
+  const environment = shiftedEnvironment({ ms: -15 * HOUR })
+  await using past = await connect(store, { ...QUIET, namespace: 'long', environment })
+  await using viewer = await connect(store, { ...QUIET, namespace: 'long' })
+  const run = (slot: string, work) => past.once('invoices', { slot }, work)
+  for (const slot of ['a', 'b', 'c']) await run(slot, () => {})
+  // These displace the successes, which only the archive then has.
+  for (let count = 0; count < 9; count++) await assert.rejects(run(`failure ${count}`, () => assert.fail()))
+  await run('d', () => {})
+  const hung = run('hung', ({ signal }) => once(signal, 'abort')).catch(() => {})
+  const page = await open(t, await serve(t, nodeDashboard(viewer, { refreshMs: 100 })), PHONE)
+  const reason = 'unusually long: it has lasted 15h.*4 recorded successes'
+  await shows(page, new RegExp(`1 job needs attention.*${reason}.*Unusually long`, 's'))
+  await assertFits(page)
+  await photograph(page, 'long-list')
+  await page.click('a.key')
+  await shows(page, new RegExp(reason))
+  await photograph(page, 'long-run')
+  const { code, stdout } = await runIn('long', 'jobs', '--check')
+  assert.match(`${code} ${stdout}`, new RegExp(`^0 .*running \\(unusually long\\).*invoices: .*${reason}`, 's'))
+  assert.match((await runIn('long', 'jobs', '--metrics')).stdout, /_failed\{key="invoices"\} 0/)
+  await viewer.stopJob('invoices')
+  await hung
 })
 
 test("the main button reruns yesterday's failed time, and a stale page cannot repeat it", async (t) => {
