@@ -26,7 +26,7 @@ const NOT_STOPPED: Partial<Record<string, string>> = {
 const NOT_RERUN: Record<RerunObstacle, string> = {
   succeeded: 'the run for that time has succeeded meanwhile',
   running: 'a run for that time is in progress, or may be starting',
-  queued: 'a run for that time is queued already, or was withdrawn but may still start',
+  queued: 'a run for that time is queued already, or may still start although it was withdrawn or seems missed',
   unlisted: 'the history no longer shows how that time ended; to run it anyway, use holdfast trigger --planned-at',
   unverified: UNVERIFIED,
 }

@@ -1,7 +1,7 @@
 /** The times of a schedule that failed or were missed, and have not succeeded since. */
 import type { RunSummary } from '../jobs/archive/status.js'
 import { rerunObstacle } from '../jobs/control/rerun.js'
-import { gapsOf, mayHaveRun, spansOf } from '../jobs/history/gaps.js'
+import { gapsOf, isSurelyMissed, spansOf } from '../jobs/history/gaps.js'
 import { MAX_RUNS } from '../jobs/history/record.js'
 import type { JobRun, JobStatus } from '../jobs/history/status.js'
 import { DAY_MS } from '../jobs/slot-record.js'
@@ -53,7 +53,7 @@ function listedTimes(job: JobStatus): UndoneTime[] {
 /** Returns the undone times that share the entry of a later miss. */
 const earlierMisses = (job: JobStatus, run: JobRun): UndoneTime[] =>
   missedTimes(job, run)
-    .filter((time) => rerunObstacle(job, time) === 'unlisted' && !mayHaveRun(job, time))
+    .filter((time) => rerunObstacle(job, time) === 'unlisted' && isSurelyMissed(job, time))
     .map((time) => ({ slot: new Date(time), run }))
 
 /** Returns the times that can be rerun. The oldest comes first, because each rerun displaces the oldest entry. */

@@ -21,8 +21,10 @@ export interface Gaps {
   readonly misses: readonly MissedSpan[]
   /** Newest first. `to` is infinite if a pause has no end yet. */
   readonly pauses: readonly { readonly from: number; readonly to: number }[]
-  /** The times for which some record shows a start. It is empty if there is no miss and no pause. */
+  /** The times for which some record shows a start. It is empty if there is no miss, pause or trigger. */
   readonly started: readonly number[]
+  /** The times whose stored entry is a success. Entries that a reader adds can push it out of the status. */
+  readonly succeeded: readonly number[]
   /** A run for a time up to this one may have left the records. */
   readonly completeSince: number
   /** Whether earlier entries have had to make room for the listed ones. */
@@ -30,6 +32,7 @@ export interface Gaps {
   /** The current schedule plans only later times. */
   readonly plannedSince: number
   readonly windowMs: number
+  readonly readAt: number
 }
 
 const GAPS: unique symbol = Symbol.for('holdfast.gaps')
@@ -57,14 +60,24 @@ export function withGaps(
   const value: Gaps = {
     misses,
     pauses: control.pauses.map((pause) => ({ from: pause.from, to: endOf(pause) })),
-    started: misses.length + control.pauses.length > 0 ? startedTimes(record, slots, control) : [],
-    // A wrong clock can leave the floor in the future.
-    completeSince: record.completeSince > wallMs + MAX_SKEW_MS ? 0 : record.completeSince,
+    started:
+      misses.length + control.pauses.length + control.triggers.length > 0 ? startedTimes(record, slots, control) : [],
+    succeeded: record.runs.flatMap(({ outcome, slot, trigger }) =>
+      outcome === 'succeeded' ? Number(trigger?.plannedAt ?? slot) : [],
+    ),
+    completeSince: completeSince(record, wallMs),
     isTruncated: isCut || record.floor > record.cleared,
     plannedSince: schedule.since,
     windowMs: schedule.due - schedule.next,
+    readAt: wallMs,
   }
   return Object.defineProperty(runs, GAPS, { value })
+}
+
+/** A wrong clock can leave the floor in the future. The runs that have left began before the oldest that remains. */
+function completeSince({ completeSince, floor, cleared, runs }: HistoryRecord, wallMs: number): number {
+  if (completeSince <= wallMs + MAX_SKEW_MS) return completeSince
+  return floor > cleared ? Math.min(runs.findLast(({ startedAt }) => startedAt)?.startedAt ?? wallMs, wallMs) : 0
 }
 
 const startedTimes = ({ runs }: HistoryRecord, slots: SlotRecord, { triggers }: Control): number[] =>
@@ -79,6 +92,10 @@ export function mayHaveRun(job: Listed, time: number): boolean {
   const gaps = gapsOf(job)
   return gaps !== undefined && (time <= gaps.completeSince || gaps.started.includes(time))
 }
+
+/** A host whose clock is ahead records times as missed that the schedule has yet to run. */
+export const isSurelyMissed = (job: Listed, time: number): boolean =>
+  !mayHaveRun(job, time) && time <= (gapsOf(job)?.readAt ?? time)
 
 /** Returns the spans that an entry stands for, newest first. The newest entry can join two. */
 export function spansOf(job: Listed, { outcome, trigger, slot, count = 1 }: JobRun): MissedSpan[] {

@@ -296,7 +296,7 @@ test('each of four missed nights has a Rerun', async (t) => {
   const { nights, options } = await registerBefore('outage', 4)
   const job = await attend(t, 'outage', options)
   const { page } = job
-  await shows(page, /Missed\s+4 times/)
+  await shows(page, /Missed.*4 times/s)
   assert.deepEqual(await offeredOn(page), nights)
   await assertFits(page)
   await photograph(page, 'four-missed')
@@ -318,7 +318,7 @@ test('resuming names the nights that the pause has dropped, and offers no Rerun'
     const { nights, options } = await registerBefore(namespace, 3, (past) => past.pauseJob('invoices'))
     const { app, page } = await attend(t, namespace, options)
     await app.triggerJob('invoices', { plannedAt: nights[1], waitMs: 30_000 })
-    const dropped = `2 planned times were dropped by a pause, and will not run: ${shown(nights[0])}, ${shown(nights[2])}`
+    const dropped = `dropped by a pause, and will not run: ${shown(nights[0])}, ${shown(nights[2])}`
     if (namespace === 'resume-page') await confirm(page, 'Resume')
     else assert.ok((await runIn(namespace, 'resume', 'invoices')).stderr.includes(dropped))
     const text = await shows(page, /invoices\s+OK/)

@@ -179,6 +179,39 @@ for (const last of [0, 2])
       assert.deepEqual([(await it.fleet.outcomes()).at(-1), await it.press(0)], ['missed', 'unlisted'])
     })
 
+test('the times that a clock ahead has recorded as missed are not offered before they come', async () => {
+  const it = await setUp()
+  it.kill()
+  await it.after(1)
+  const ahead = it.fleet.replica({ skewMs: 3 * HOUR })
+  ahead.schedule({ cron: '30 * * * *', catchUpMs: 10 * MINUTE })
+  await it.fleet.env.advance(MINUTE)
+  assert.equal((await it.job()).runs[0].count, 5)
+  assert.deepEqual([await it.offered(), await it.press(3), await it.press(4)], [[0, 1], 'unlisted', 'unlisted'])
+})
+
+test('triggers that have expired do not bring back a time whose success they push out of the list', async () => {
+  const it = await setUp()
+  await it.after(8)
+  it.kill()
+  for (let count = 0; count < 2; count++) await it.trigger(FIRST)
+  await it.after(9)
+  assert.ok((await it.job()).runs.every(({ slot, outcome }) => +slot !== FIRST || outcome === 'missed'))
+  assert.deepEqual([await it.offered(), await it.press(0)], [[9], 'succeeded'])
+})
+
+for (const retries of [0, 1])
+  test(`a time is not rerun while a slow clock lets a replica ${retries ? 'retry' : 'start'} it`, async () => {
+    const it = await setUp({ retries })
+    it.work = (_lease, _run, replica) => replica.kill()
+    if (retries === 0) it.kill()
+    await it.fleet.until(FIRST + 10 * MINUTE + 10 * SECOND)
+    const obstacle = await it.press(0)
+    it.fleet.replica({ skewMs: -50 * SECOND }).schedule({ cron: '30 * * * *', catchUpMs: 10 * MINUTE, retries })
+    await it.after(0)
+    assert.deepEqual([obstacle, it.fleet.starts.length, (await it.job()).state], ['queued', retries + 1, 'ok'])
+  })
+
 test('a time that has succeeded is not offered after a further trigger for it has failed', async () => {
   const it = await setUp()
   await it.after(0)
