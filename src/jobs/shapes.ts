@@ -5,8 +5,10 @@ export type Check = (value: unknown) => boolean
 export const isText: Check = (value) => typeof value === 'string'
 export const isNumber: Check = Number.isFinite
 export const isInteger: Check = Number.isSafeInteger
-/** Accepts what a `Date` can hold. */
-export const isTime: Check = (value) => isNumber(value) && Math.abs(value as number) <= 8.64e15
+/** The last time that a `Date` can hold. */
+export const MAX_TIME = 8.64e15
+export const isTime: Check = (value) => isNumber(value) && Math.abs(value as number) <= MAX_TIME
+export const isWholeTime: Check = (value) => isInteger(value) && isTime(value)
 
 export const optional =
   (check: Check): Check =>

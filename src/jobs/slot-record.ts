@@ -5,9 +5,9 @@ import { LeaseError } from '../errors.js'
 import {
   type Check,
   hasLaterVersion,
-  isInteger,
   isNumber,
   isText,
+  isWholeTime,
   listOf,
   nullable,
   objectOf,
@@ -194,13 +194,13 @@ const isDigest: Check = (value) => isText(value) && /^[\w-]{22}$/.test(value as 
 const isValid = objectOf(
   {
     v: (version) => version === VERSION,
-    floor: nullable(isInteger),
-    times: listOf(isInteger),
-    names: listOf(tupleOf(isDigest, isInteger)),
+    floor: nullable(isWholeTime),
+    times: listOf(isWholeTime),
+    names: listOf(tupleOf(isDigest, isWholeTime)),
   },
   {
     retainMs: isNumber,
-    promised: listOf(tupleOf((id) => isDigest(id) || isInteger(id), isText, optional(isInteger))),
+    promised: listOf(tupleOf((id) => isDigest(id) || isWholeTime(id), isText, optional(isWholeTime))),
     intent: tupleOf(isText, isText),
   },
 )

@@ -37,7 +37,7 @@ export const archiveRecord = (key: string): SideRecord => sideRecord(key, ARCHIV
 const isOutcome: Check = (index) => isInteger(index) && (index as number) in OUTCOMES
 
 const isValid = objectOf(
-  { runs: listOf(tupleOf(isNumber, isOutcome, nullable(isNumber), nullable(isNumber))) },
+  { runs: listOf(tupleOf(isNumber, isOutcome, nullable(isTime), nullable(isNumber))) },
   { failure: isRun, message: objectOf({ text: isText }, { stack: isText, fence: isText, startedAt: isTime }) },
 )
 

@@ -19,7 +19,7 @@ import {
   tupleOf,
 } from '../shapes.js'
 import { type SideRecord, sideRecord } from '../side-record.js'
-import { digest, type Slot } from '../slot-record.js'
+import { digest, MAX_RETAIN_MS, type Slot } from '../slot-record.js'
 
 export { HISTORY_SUFFIX }
 
@@ -202,47 +202,51 @@ export function parse(key: string, value: string): StoredHistory {
   throw new LeaseError('ERR_LEASE_BAD_RECORD', `cannot read the history of ${JSON.stringify(key)}: ${cause}`)
 }
 
-const isPair = tupleOf(isNumber, isNumber)
+const isPair = tupleOf(isTime, isNumber)
+/** A schedule that has no further time stores `Number.MAX_SAFE_INTEGER`, and deadlines that it computes from that. */
+const isTimeOrNever: Check = (value) =>
+  isTime(value) || (isNumber(value) && Math.abs((value as number) - Number.MAX_SAFE_INTEGER) <= MAX_RETAIN_MS)
+/** For one that has no earlier time, a calendar gives `Number.MIN_SAFE_INTEGER`. */
+const isPosition: Check = (value) => isNumber(value) && isTimeOrNever(Math.abs(value as number))
 const isOrder: Check = (order) => isTime(order) && (order as number) > 0
 
 export const isRun = objectOf(
   {
     order: isOrder,
     attempt: isNumber,
-    slot: (slot) => isText(slot) || isNumber(slot),
+    slot: (slot) => isText(slot) || isTime(slot),
     outcome: (outcome) => OUTCOMES.includes(outcome as StoredRun['outcome']),
   },
   {
     ...{ digest: isText, label: isText, fence: isText, stoppedBy: isText, error: isText, holder: isText },
     ...{ revised: isTime, startedAt: isTime, endedAt: isTime, aliveAt: isTime },
-    ...{ count: isNumber, first: isNumber, previous: isNumber },
-    retry: tupleOf(isNumber, nullable(isNumber)),
+    ...{ count: isNumber, first: isTime, previous: isTime },
+    retry: tupleOf(isNumber, nullable(isTimeOrNever)),
     trigger: objectOf({ id: isText, by: isText, plannedAt: isTime }),
   },
 )
 
 const isConfirmation = objectOf(
-  { at: isTime, since: isTime, by: isNumber },
-  { idlePollMs: isNumber, jitterMs: isNumber, queued: isPair, givenUp: isNumber },
+  { at: isTime, since: isTime, by: isTimeOrNever },
+  { idlePollMs: isNumber, jitterMs: isNumber, queued: isPair, givenUp: isTime },
 )
 
-/** A schedule that has no further time stores a `next` that is beyond any date. */
 const isRegistration = objectOf(
   {
     order: isOrder,
     cron: isText,
     timeZone: isText,
-    since: isNumber,
-    next: isNumber,
-    due: isNumber,
-    laterDue: isNumber,
+    since: isPosition,
+    next: isTimeOrNever,
+    due: isTimeOrNever,
+    laterDue: isTimeOrNever,
   },
-  { through: isNumber, confirmed: isConfirmation },
+  { through: isPosition, confirmed: isConfirmation },
 )
 
 const hasShape = objectOf(
   {
-    ...{ namespace: isText, key: isText, retainMs: isNumber, cleared: isTime, floor: isNumber },
+    ...{ namespace: isText, key: isText, retainMs: isNumber, cleared: isTime, floor: isTime },
     ...{ schedules: listOf(isRegistration), attempts: listOf(isPair), runs: listOf(isRun) },
   },
   {

@@ -1,6 +1,7 @@
 /** Damages each kind of job record, whole and field by field, and checks what readers and schedulers make of it. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { formatHistory } from '../../../src/cli/output/jobs.js'
 import { coreOf } from '../../../src/core/lease.js'
 import { createLeases } from '../../../src/index.js'
 import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
@@ -98,6 +99,52 @@ for (const [kind, pattern] of Object.entries(KINDS))
       })
     }
   })
+
+/** Yields each kind of number in the value that is a time. */
+function* timesOf(value: string) {
+  const shapes = new Set()
+  for (const path of pathsOf(JSON.parse(value))) {
+    const copy = JSON.parse(value)
+    const [parent, name] = [path.slice(0, -1).reduce((each, step) => each[step], copy), path.at(-1)]
+    if (typeof parent[name] !== 'number' || Math.abs(parent[name] - now) > 30 * DAY || shapes.has(shapeOf(path)))
+      continue
+    shapes.add(shapeOf(path))
+    yield {
+      shape: shapeOf(path),
+      withTime: (time: number) => JSON.stringify(Object.assign(parent, { [name]: time }) && copy),
+    }
+  }
+}
+
+for (const kind of ['slots', 'history', 'control', 'archive'])
+  test(`a time beyond any date is called damaged: ${kind}`, async () => {
+    const name = [...stored.keys()].find((each) => KINDS[kind].test(each))
+    const times = [...timesOf(stored.get(name))].filter(
+      ({ shape }) => kind !== 'archive' || !/^(order|runs.\*.0)$/.test(shape),
+    )
+    assert.ok(times.length > 1)
+    for (const { shape, withTime } of times)
+      for (const time of [1e17, -8.7e15])
+        await check(kind, new Map(stored).set(name, withTime(time))).catch((cause) => {
+          throw new Error(`with ${shape} = ${time}: ${cause.message}`, { cause })
+        })
+  })
+
+test('the registration of a schedule that has no further time is intact, and shows no date', async () => {
+  const name = 'job#holdfast-history'
+  const history = JSON.parse(stored.get(name))
+  const never = Number.MAX_SAFE_INTEGER
+  for (const due of [never - 1, never, never + 30_000]) {
+    Object.assign(history.schedules[0], { next: never, due, laterDue: due })
+    history.schedules[0].confirmed.idlePollMs = never
+    const fleet = createFleet(new Date(now).toISOString(), { roundTripMs: 0 })
+    await using reader = createLeases(fleet.server.connect(), { environment: fleet.env })
+    await reader.run(name, (lease) => coreOf(lease).writeRecord({ value: JSON.stringify(history), retainMs: DAY }))
+    const job = await reader.history('job')
+    assert.deepEqual([job.state, job.runs.length, job.schedule.cron], ['ok', history.runs.length, OPTIONS.cron])
+    assert.doesNotMatch(formatHistory(job, [], now, null), /NaN|Invalid/)
+  }
+})
 
 test('the intact records are in order', () => check('intact', stored))
 
