@@ -14,7 +14,11 @@ const SETTINGS = /^#[ \t]*holdfast:(.*)$/is
 const MISSPELT_SETTINGS = /^#\s*holdfast(?:\s*:\s*|\s+)([\w-]+=.*)$/is
 const NICKNAME = '@(?:reboot|yearly|annually|monthly|weekly|daily|midnight|hourly)'
 const DISABLED_JOB = new RegExp(String.raw`^#+[ \t]*(?:${NICKNAME}|(?:[\d*][\d*,/-]*[ \t]+){3}\S+[ \t]+\S+)[ \t]+\S`)
-const DISABLED_INTERVAL = /^#+[ \t]*@every[ \t]+(?:pt?)?\d[\w.]*[ \t]+\S/i
+/** Any of the first three fields, which cannot have names. */
+const FIELD = String.raw`(?=\S*[\d*?L])[\d*?,/#+LW~-]+[ \t]+`
+const ANY_TIMES = String.raw`${NICKNAME}|@every[ \t]+(?:pt?)?\d[\w.]*|(?=[\d*?/+])(?:${FIELD}){3}\S+[ \t]+\S+`
+/** Every other job that a crontab can have. `DISABLED_JOB` must not grow, because it decides keys. */
+const OTHER_DISABLED_JOB = new RegExp(String.raw`^#[# \t]*(?:${ANY_TIMES})[ \t]+\S`, 'i')
 
 export type InvalidSettingAt = InvalidSetting & { readonly line: number }
 
@@ -38,10 +42,10 @@ export class PendingComments {
   /** The comments that a commented-out job has taken since the last real one. */
   #disabled: (JobComments & { readonly line: number }) | undefined
   /**
-   * A commented-out `@every` job after the pending comments. To earlier releases it is plain text, so taking the
-   * comments from the next job would change that job's key.
+   * A commented-out job after the pending comments, in a form such as `@every` or with `L` for the day. To earlier
+   * releases it is plain text, so taking the comments from the next job would change that job's key.
    */
-  #intervalLine: number | undefined
+  #otherJobLine: number | undefined
   /** The line of the last commented-out job that has taken a `chdir` since the last real job. */
   #chdirTakenAt: number | undefined
 
@@ -60,7 +64,7 @@ export class PendingComments {
       this.#disabled = { ...this.#clear(), line }
       if (hasChdir(this.#disabled.settings, this.#disabled.invalid)) this.#chdirTakenAt = line
     }
-    if (DISABLED_INTERVAL.test(text) && this.#hasComments) this.#intervalLine = line
+    if (OTHER_DISABLED_JOB.test(text) && this.#hasComments) this.#otherJobLine = line
     const settings = this.#parse(text, line)
     if (!settings) return
     this.#settings.push({ ...settings, line })
@@ -69,13 +73,13 @@ export class PendingComments {
   }
 
   setName(key: string, line: number): void {
-    const intervalLine = this.#intervalLine ?? 0
+    const otherJobLine = this.#otherJobLine ?? 0
     // A second name shows that the earlier comments belong to the commented-out job.
-    if (this.#name && this.#name.line < intervalLine && this.#name.key !== key) {
-      if (this.#settings.some(({ values, invalid, line }) => line < intervalLine && hasChdir(values, invalid)))
-        this.#chdirTakenAt = intervalLine
-      this.#settings = this.#settings.filter((settings) => settings.line > intervalLine)
-      this.#intervalLine = undefined
+    if (this.#name && this.#name.line < otherJobLine && this.#name.key !== key) {
+      if (this.#settings.some(({ values, invalid, line }) => line < otherJobLine && hasChdir(values, invalid)))
+        this.#chdirTakenAt = otherJobLine
+      this.#settings = this.#settings.filter((settings) => settings.line > otherJobLine)
+      this.#otherJobLine = undefined
     } else this.#dropName()
     this.#name = { key, line }
   }
@@ -83,10 +87,10 @@ export class PendingComments {
   /** Returns the comments of the job in this line. `hasMaxHold` tells whether a flag limits every job. */
   take(line: number, hasMaxHold: boolean): JobComments & { readonly chdirTakenAt: number | undefined } {
     if (!hasMaxHold) this.#rejectUnlimitedSkip()
-    if (this.#intervalLine !== undefined)
+    if (this.#otherJobLine !== undefined)
       this.#warn(
         line,
-        `this job gets the name or settings above the commented-out job in line ${this.#intervalLine}. ` +
+        `this job gets the name or settings above the commented-out job in line ${this.#otherJobLine}. ` +
           'Remove them, or move them below that line',
       )
     const own = { ...this.#clear(), chdirTakenAt: this.#chdirTakenAt }
@@ -147,7 +151,7 @@ export class PendingComments {
     const name = this.#name?.key
     this.#name = undefined
     this.#settings = []
-    this.#intervalLine = undefined
+    this.#otherJobLine = undefined
     const { values, invalid } = mergeSettings(
       all.map(({ values, invalid, line }) => ({ values, invalid: invalid.map((setting) => ({ ...setting, line })) })),
     )

@@ -402,6 +402,44 @@ test('a commented-out interval changes no key, and keeps its settings from a job
   assert.deepEqual([entries[0].key, entries[0].settings, warnings], ['b', { jitterMs: 1_000 }, []])
 })
 
+test('no job that the parser accepts passes its name or settings on silently when it is commented out', () => {
+  const numbers = ['5', '*', '?', '*/5', '?/5', '/5', '1-5,7', '0/15', '~', '+5']
+  const days = [...numbers, 'L', 'l', 'LW', 'L-2', '15W', '15w', '1,L', 'L,1', 'W']
+  const ends = ['* *', 'january-march friday', '* FRI#2', '* 5L', '* +MON']
+  const fives = [
+    ...numbers.flatMap((each) => [`${each} 3 *`, `0 ${each} *`]),
+    ...days.map((day) => `0 23 ${day}`),
+  ].flatMap((start) => ends.map((end) => `${start} ${end}`))
+  const others = ['@daily', '@DAILY', '@Hourly', '@midnight', '@reboot', '@every 5m', '@EVERY PT5M']
+  const accepted = [...fives, ...fives.flatMap((times) => [`0 ${times}`, `? ${times}`]), ...others].filter((times) => {
+    try {
+      return parse(`${times} ./close`).entries.length === 1
+    } catch {
+      return false
+    }
+  })
+  for (const times of ['0 23 L * *', '0 23 15W * *', '0 23 ? * FRI#2', '@DAILY'])
+    assert.ok(accepted.includes(times), times)
+  for (const times of accepted)
+    for (const mark of ['#', '## ', '# # ']) {
+      const head = `# name: close\n# holdfast: chdir=/srv/app\n${mark}${times} ./close\n`
+      assert.match(
+        parse(`${head}@every 1h next`).warnings.join(),
+        /line 4: .*commented-out job in line 3/,
+        mark + times,
+      )
+      const [{ key, settings }] = parse(`${head}# name: next\n@every 1h next`).entries
+      assert.deepEqual([key, settings], ['next', undefined], mark + times)
+    }
+})
+
+test('a commented-out line with L, W or ? changes no key, and prose is not taken for a job', () => {
+  for (const times of ['0 23 L * *', '0 23 15W * *', '0 23 ? * MON', '@DAILY'])
+    assert.equal(parse(`# name: a\n# ${times} ./close\n@daily b`).entries[0].key, 'a')
+  for (const prose of ['- - - - - - -', '# # # # # #', '2 or 3 times a day is enough', '@ops 1 2', 'L W L W L W'])
+    assert.deepEqual(parse(`# name: a\n# ${prose}\n@daily b`).warnings, [], prose)
+})
+
 test('what holdfast does differently gets one warning', () => {
   const text = 'MAILTO=""\nMAILTO=a\nMAILTO=b\nTZ=Asia/Tokyo\n@daily a\n* * * * * * b\nHOLDFAST_STORE=x\n# name: z'
   const { warnings } = parse(text)
