@@ -1,6 +1,7 @@
 /** Explains the problem of a job. A reason states what the store shows, and names a cause only if one was observed. */
 import type { JobFailure } from '../jobs/archive/status.js'
 import type { JobPause } from '../jobs/control/status.js'
+import { wasShutDown } from '../jobs/history/job-run.js'
 import type { JobRun, JobStatus } from '../jobs/history/status.js'
 import { hidesLease, type StoreProblem } from '../jobs/store-problems.js'
 import { zoneOf } from './job-fields.js'
@@ -139,6 +140,14 @@ export const lacksMessage = ({ outcome, error, message }: JobFailure): boolean =
 export const hasNoMessage = ({ lastFailure, detailsError }: JobStatus): boolean =>
   lastFailure !== undefined && !lastFailure.message && detailsError === undefined
 
+/** The stored summary of a run's error, in words where it is hard to read. */
+export const describeError = ({ outcome, error }: JobRun): string | undefined =>
+  wasShutDown(outcome, error) ? 'the process shut down' : error
+
+const SHUTDOWN_TIME = 'and the time that your platform allows for a shutdown'
+/** How a command usually ends when its scheduler forwards TERM. Another process may have sent the signal too. */
+const TERMINATED = /^(?:killed by SIGTERM|exit status 143)$/
+
 function explainFailure(job: JobStatus, run: JobRun, isPrevious = false): string | undefined {
   const { outcome, label = 'an unknown host', attempt, error } = run
   const subject = `the ${isPrevious ? 'previous' : 'last'} run, on ${label},`
@@ -150,8 +159,15 @@ function explainFailure(job: JobStatus, run: JobRun, isPrevious = false): string
     )
   if (outcome === 'lost' && error?.endsWith(' max-hold'))
     return `${subject} lost its lease because it ran for longer than --max-hold or maxHoldMs allows`
+  if (wasShutDown(outcome, error))
+    return (
+      `${subject} was interrupted because its process shut down; ` +
+      `to let a run finish, set or raise drainMs in close(), ${SHUTDOWN_TIME}`
+    )
   if (outcome === 'lost') return `${subject} lost its lease before it had finished${detail}`
   if (outcome !== 'failed') return undefined
+  if (isScheduled(job) && TERMINATED.test(error ?? ''))
+    return `${subject} failed${detail}; if its scheduler shut down, set or raise --drain, ${SHUTDOWN_TIME}`
   const what = attempt ? 'failed' : 'did not start, because the store did not confirm it'
   return `${subject} ${what}${detail}${lacksMessage(run) && hasNoMessage(job) ? `; ${NO_MESSAGES}` : ''}`
 }

@@ -59,7 +59,9 @@ export async function clearHistory(
     return { value: encodeControl(control), retainMs }
   })
   if (!isRead) retainMs = MAX_RETAIN_MS
-  const writer = new HistoryWriter(jobs.sideRecords, key, jobs.host.options.resolve('try').options, isIntact)
+  const writer = new HistoryWriter(jobs.sideRecords, key, jobs.host.options.resolve('try').options, {
+    accepts: isIntact,
+  })
   const change: Change = (record) => {
     record.retainFor(retainMs)
     record.clear(slots, wallMs)

@@ -269,6 +269,12 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     ['pause in a run'],
     cron('starter', 'Math.min(time.aliveAt, wallMs)', 'time.at'),
   ],
+  [
+    'retry not kept',
+    'a run does not report that it has outlived a pause',
+    ['pause in a run'],
+    { file: 'jobs/run/life-reports.js', from: 'at > this.#aliveAt', to: 'false' },
+  ],
   ['caught up', 'a time during a run is not skipped', ['skip'], cron('decisions', 'facts.isSkipped &&', 'false &&')],
   [
     'missed in a run',

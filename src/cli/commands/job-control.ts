@@ -1,7 +1,7 @@
 /** `holdfast pause`, `resume`, `trigger` and `stop`. Each exits with 1 if the key has no job. */
 import { hostname, userInfo } from 'node:os'
 import { describeDropped } from '../../display/dropped-times.js'
-import { describePause, explainReplicas } from '../../display/job-reasons.js'
+import { describeError, describePause, explainReplicas } from '../../display/job-reasons.js'
 import { fullTime } from '../../display/wall-time.js'
 import type { LeaseError } from '../../errors.js'
 import { awaitRun, MAX_REASON_BYTES, type TriggerResult } from '../../jobs/control/operations.js'
@@ -130,7 +130,7 @@ function describeResult(result: TriggerResult): [exitCode: number, ending: strin
   const { outcome, run, expiresAt } = result
   if (result.withdrawn) return [result.mayStillRun ? EXIT.held : EXIT.no, describeTrigger(result)]
   const host = run?.label === undefined ? '' : ` on ${run.label}`
-  const where = `${run?.error === undefined ? '' : ` (${run.error})`}${host}`
+  const where = `${run?.error === undefined ? '' : ` (${describeError(run)})`}${host}`
   const cause = 'no scheduler is running, or the key is held'
   switch (outcome) {
     case 'succeeded':

@@ -29,6 +29,9 @@ import { OutputCapture } from './output-capture.js'
 import { runJob } from './run-job.js'
 import { waitToSpawn } from './spawn-queue.js'
 
+const describeShutdown = (stopping: AbortSignal): string =>
+  stopping.aborted ? ', as this process shut down (to let a run finish, set or raise --drain)' : ''
+
 type Options = Required<Pick<ScheduleOptions, 'retries'>> &
   Pick<ScheduleOptions, 'catchUpMs' | 'recordErrors' | 'skipWhileRunning' | 'maxHoldMs'>
 
@@ -232,8 +235,9 @@ export class ScheduledCommand {
         ? this.#announceNext(triggered ? startedAtWall : +plannedAt, isSkipped)
         : '; it is retried if the catch-up window allows'
     const duration = formatDuration(this.#clock.now() - startedAt)
+    const cause = hasSucceeded ? '' : describeShutdown(signals.stopping)
     if (!request.quiet || !hasSucceeded)
-      say(`${subject} ${hasSucceeded ? 'succeeded' : failure} after ${duration}${next}`)
+      say(`${subject} ${hasSucceeded ? 'succeeded' : failure} after ${duration}${cause}${next}`)
     if (!hasSucceeded) return new RunFailedError(exitCode, output)
     hooks.succeeded(job, started, output)
     return undefined

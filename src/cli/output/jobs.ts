@@ -3,6 +3,7 @@
 import { describeDropped } from '../../display/dropped-times.js'
 import { currentOrLastRun, formatRunDuration, formatSchedule, formatSlot, zoneOf } from '../../display/job-fields.js'
 import {
+  describeError,
   describePause,
   describePending,
   describeWaitForPlace,
@@ -47,8 +48,11 @@ const timeCell = (job: JobStatus, time: Date | undefined, wall: number): string 
   time ? shortTime(+time, wall, zoneOf(job)) : '-'
 const plannedTime = ({ slot }: JobRun): Date | undefined => (slot instanceof Date ? slot : undefined)
 
-export const formatOutcome = ({ outcome, error, count = 1 }: JobRun): string =>
-  `${outcome}${count > 1 ? ` ${count} times` : ''}${error === undefined ? '' : ` (${error})`}`
+export function formatOutcome(run: JobRun): string {
+  const { outcome, count = 1 } = run
+  const error = describeError(run)
+  return `${outcome}${count > 1 ? ` ${count} times` : ''}${error === undefined ? '' : ` (${error})`}`
+}
 
 /** A run in progress must not hide the failure before it. */
 function formatState(job: JobStatus, wall: number): string {

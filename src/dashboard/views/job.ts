@@ -1,7 +1,7 @@
 /** The page of one job. */
 import { describeDropped } from '../../display/dropped-times.js'
 import { formatRunDuration, formatSchedule, formatSlot, zoneOf } from '../../display/job-fields.js'
-import { describePending, explainReplicas, isScheduled } from '../../display/job-reasons.js'
+import { describeError, describePending, explainReplicas, isScheduled } from '../../display/job-reasons.js'
 import { nextTimes } from '../../display/next-times.js'
 import { remedies } from '../../display/remedies.js'
 import { keyCommand } from '../../display/shell.js'
@@ -26,16 +26,18 @@ const bothTimes = (job: Job, date: Date | undefined, wall: number): Content =>
   html`<div>${absoluteTime(date, wall, zoneOf(job))}
     <span class="muted">· ${relativeTime(date, wall, zoneOf(job))}</span></div>`
 
-const describeRun = ({ error, count = 1, attempt = 1, trigger, stoppedBy, holder }: JobRun): string =>
-  [
+function describeRun(run: JobRun): string {
+  const { count = 1, attempt = 1, trigger, stoppedBy, holder } = run
+  return [
     count > 1 && `${count} times`,
-    stoppedBy === undefined ? error : `stopped by ${stoppedBy}`,
+    stoppedBy === undefined ? describeError(run) : `stopped by ${stoppedBy}`,
     attempt > 1 && `attempt ${attempt}`,
     trigger && `triggered by ${trigger.by}`,
     holder && `key held by ${holder}`,
   ]
     .filter(Boolean)
     .join(', ')
+}
 
 function lastFailure(job: Job, wall: number): Content {
   const run = job.lastFailure

@@ -32,3 +32,7 @@ export interface JobRun {
   /** With `missed`: who held the key when a scheduler last tried to start the run. */
   readonly holder?: string
 }
+
+/** Returns whether `close()` ended the run before its work had finished. */
+export const wasShutDown = (outcome: RunOutcome, error: string | undefined): boolean =>
+  outcome === 'lost' && !!error?.endsWith('ERR_LEASE_LOST closed')

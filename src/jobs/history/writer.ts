@@ -10,6 +10,13 @@ const LINGER_MS = 2_000
 /** Modifies a history. It is called again if the write has to be repeated, and its effect may then already be there. */
 export type Change = (record: HistoryRecord) => void
 
+export interface WriterOptions {
+  /** Stored values for which this returns false are discarded. */
+  readonly accepts?: (value: string) => boolean
+  /** Set if the job is known to have no `skipWhileRunning`. */
+  readonly neverSkips?: boolean | undefined
+}
+
 interface OpenRecord {
   readonly locked: LockedRecord
   values: readonly string[]
@@ -23,6 +30,7 @@ export class HistoryWriter {
   readonly #key: string
   readonly #options: ResolvedAcquireOptions
   readonly #accepts: (value: string) => boolean
+  readonly #neverSkips: boolean
   #changes: Change[] = []
   #open: OpenRecord | undefined
   #opening: Promise<OpenRecord> | undefined
@@ -32,12 +40,12 @@ export class HistoryWriter {
   #next: Promise<HistoryRecord> | undefined
   #last: Promise<unknown> = Promise.resolve()
 
-  /** Stored values for which `accepts` returns false are discarded. */
-  constructor(sideRecords: SideRecords, key: string, options: ResolvedAcquireOptions, accepts = (_: string) => true) {
+  constructor(sideRecords: SideRecords, key: string, options: ResolvedAcquireOptions, more: WriterOptions = {}) {
     this.#sideRecords = sideRecords
     this.#key = key
     this.#options = options
-    this.#accepts = accepts
+    this.#accepts = more.accepts ?? (() => true)
+    this.#neverSkips = more.neverSkips ?? false
   }
 
   /** Starts to take the lease and read the record, for a change that will follow. That change reports a failure. */
@@ -114,8 +122,12 @@ export class HistoryWriter {
   #lingerOrRelease(): void {
     if (!this.#open || this.#next) return
     if (!this.#expectsMore) return this.#release()
-    const ms = Math.min(LINGER_MS, this.#open.locked.lease.remainingMs() / 2)
-    this.#lingering = this.#options.environment.clock.timer(ms, () => this.#release())
+    const { clock } = this.#options.environment
+    // If the next planned time is skipped, another writer must record that within its window, which can be a second.
+    const next = this.#neverSkips ? undefined : this.#open.written?.schedules[0]?.next
+    const untilNextMs = (next ?? Number.POSITIVE_INFINITY) - clock.wall()
+    const ms = Math.min(LINGER_MS, this.#open.locked.lease.remainingMs() / 2, Math.max(untilNextMs, 0))
+    this.#lingering = clock.timer(ms, () => this.#release())
   }
 
   #release(): void {

@@ -1,7 +1,6 @@
 import type { ActiveLease } from '../../core/active-lease.js'
 import type { AcquireRequest } from '../../core/options.js'
 import { LeaseError } from '../../errors.js'
-import type { Timer } from '../../runtime/environment.js'
 import { within } from '../../util/within.js'
 import { shortenMessage, shortenStack } from '../archive/format.js'
 import { stopOf } from '../control/format.js'
@@ -11,6 +10,7 @@ import type { Change, HistoryWriter } from '../history/writer.js'
 import type { SharedJobs } from '../shared.js'
 import { patienceOf } from '../side-records.js'
 import type { Slot } from '../slot-record.js'
+import { LifeReports } from './life-reports.js'
 import { framesOf, messageOf } from './thrown.js'
 import type { UnsavedEnds } from './unsaved-ends.js'
 
@@ -35,6 +35,8 @@ export interface RunDetails {
   readonly retryTerms?: ((aliveAt: number) => NonNullable<StoredRun['retry']>) | undefined
   /** Whether the message of an error is stored. */
   readonly recordErrors?: boolean | undefined
+  /** Set by a schedule that has no `skipWhileRunning`. */
+  readonly neverSkips?: boolean
   /** Stores the rest of what the caller knows about the job. Absent if the run has no history. */
   readonly describe: Change | undefined
   /** Takes the end of the run if it could not be stored. */
@@ -59,7 +61,7 @@ export class RunRecorder {
   #isCounted = false
   #workStartedAt: number
   #ended: Promise<void> | undefined
-  #lifeTimer: Timer | undefined
+  #lifeReports: LifeReports | undefined
   /** The history into which the run was last put. */
   #record: HistoryRecord | undefined
 
@@ -67,7 +69,7 @@ export class RunRecorder {
     this.#jobs = jobs
     this.#lease = lease
     this.#details = details
-    this.#writer = jobs.writer(lease.key, details.request.options)
+    this.#writer = jobs.writer(lease.key, details.request.options, details.neverSkips)
     this.#attempt = details.attempt
     this.startedAt = Math.floor(jobs.clock.wall())
     this.#workStartedAt = jobs.clock.now()
@@ -87,13 +89,14 @@ export class RunRecorder {
     return isSaved === true
   }
 
-  /** Calls `onStop` once if `stopJob()` asks for it before the run ends. */
+  /** Calls `onStop` once if `stopJob()` asks for it before the run ends. Also follows the job's pauses. */
   watchForStop(onStop: (by: string) => void): void {
     const { controls } = this.#jobs
     const { slot, describe } = this.#details
     const { key, fence } = this.#lease
     if (!describe) return
     const look = () => {
+      this.#lifeReports?.plan()
       const stop = stopOf(controls.known(key), { slot, fence: String(fence), startedAt: this.startedAt })
       if (!stop || this.#ended || this.stoppedBy !== undefined) return
       this.stoppedBy = stop.by
@@ -114,12 +117,11 @@ export class RunRecorder {
 
   /** Records at intervals that the run is still alive, so that the time of its death is roughly known. */
   reportLife(everyMs: number): void {
-    const jobs = this.#jobs
+    const { key } = this.#lease
     if (this.#ended) return
-    this.#lifeTimer = jobs.clock.timer(everyMs, () => {
-      const aliveAt = Math.floor(jobs.clock.wall())
+    this.#lifeReports = new LifeReports(this.#jobs, { key, startedAt: this.startedAt }, everyMs, (aliveAt) => {
       const change: Change = (record) => this.#put(record, { outcome: 'running', aliveAt })
-      void jobs.save(this.#lease.key, this.#writer, change, false).then(() => this.reportLife(everyMs))
+      return this.#jobs.save(key, this.#writer, change, false)
     })
   }
 
@@ -149,7 +151,7 @@ export class RunRecorder {
 
   /** Call this before releasing the lease. It waits briefly for the store, never rejects, and acts only once. */
   end(failure?: RunFailure): Promise<void> {
-    this.#lifeTimer?.cancel()
+    this.#lifeReports?.stop()
     // This can report a loss, whose listener calls this method again.
     this.#lease.checkExpiry()
     this.#ended ??= this.#end(failure)

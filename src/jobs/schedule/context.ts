@@ -13,5 +13,5 @@ export interface ScheduleContext extends Schedule {
   /** Aborts after the schedule's last run, which can outlast `stopped`, or when the `Leases` closes. */
   readonly ended: LazyAbortController
   /** What the records of all its runs have in common. */
-  readonly recording: Pick<RunDetails, 'request' | 'recordErrors' | 'unsavedEnds' | 'onSaved'>
+  readonly recording: Pick<RunDetails, 'request' | 'recordErrors' | 'neverSkips' | 'unsavedEnds' | 'onSaved'>
 }

@@ -1,7 +1,11 @@
 /** Turns the errors that no listener receives into warnings. */
 
+import { DRAIN_ADVICE } from '../../core/messages.js'
+import { LeaseLostError } from '../../errors.js'
 import { BoundedMap } from '../../util/bounded-map.js'
 import { errorMessage } from '../../util/error-message.js'
+import { wasShutDown } from '../history/job-run.js'
+import type { SlotRun } from '../run/finish.js'
 import { findMessage } from '../run/thrown.js'
 import type { SharedJobs } from '../shared.js'
 
@@ -28,6 +32,12 @@ export class ErrorLog {
     const repeats = known?.repeats ? `\nRepeats that were not logged: ${known.repeats}` : ''
     host.settings.warn(code, text + repeats, text, true)
   }
+}
+
+/** Work that a shutdown aborts often throws an error of its own, which does not mention the cause. */
+export function describeFailure({ result }: SlotRun, error: unknown): string {
+  const hidesShutdown = result && wasShutDown(result.outcome, result.summary) && !(error instanceof LeaseLostError)
+  return hidesShutdown ? `failed because the process shut down. ${DRAIN_ADVICE}. The error` : 'failed'
 }
 
 /** Gives the stacks of an error and its causes. Other properties are left out, because they may hold credentials. */

@@ -120,7 +120,10 @@ describe('cron --file', { concurrency: 2 }, () => {
     const replica = cli.start(['cron', '--file=tab', '--drain=100ms', '--grace=100ms'])
     await pidOf(replica, 'deaf')
     replica.process.kill('SIGTERM')
-    assert.match((await replica.ended).stderr, /"deaf": sent SIGKILL.*\n.*failed with exit code 137/)
+    assert.match(
+      (await replica.ended).stderr,
+      /"deaf": sent SIGKILL.*\n.*failed with exit code 137.*process shut down.*raise --drain/,
+    )
   })
 
   isolatedTest('--dry-run and wrong input need no store', async (cli) => {

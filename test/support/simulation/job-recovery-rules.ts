@@ -4,6 +4,8 @@ import { overlaps, SKEW_MS, TTL_MS, time } from './job-world.js'
 
 /** A dead holder's lease, the wait for a late end, the pause before a retry, and a few polls. */
 const RETRY_MS = TTL_MS + 35 * SECOND
+/** A poll for the resume, and the write. */
+const RESUME_REPORT_MS = 20 * SECOND
 
 /** A success is neither repeated nor reported as a failure, if its replica regains the store with the others. */
 export function* successRules({ runs, calls, outages, losses, wrongClocks }, tally) {
@@ -37,6 +39,9 @@ export function* retryRules(world) {
     const knownAt = overlaps(outages, run.from - SECOND, run.to + 5 * SECOND)
       ? run.from
       : Math.max(run.from, run.to - (isRecorded ? 0 : options.catchUpMs / 4))
+    // A run also reports that it is alive soon after a pause has ended.
+    const isUndisturbed = !overlaps(outages, run.from - SECOND, run.to + 5 * SECOND)
+    const unpausedAt = isUndisturbed ? Math.max(knownAt, run.to - RESUME_REPORT_MS) : knownAt
     const hasChance = (life, from: number) => {
       const looksAt = options.jitterMs && life !== run.life ? at + SKEW_MS + world.jitterOf(calendar) : 0
       const to = Math.max(from, looksAt) + RETRY_MS
@@ -45,7 +50,7 @@ export function* retryRules(world) {
         from > Math.max(run.to, life.from) &&
         to < Math.min(closes, at + calendar.periodMs - SKEW_MS, life.to, world.to) &&
         !overlaps(obstacles, from, to) &&
-        !overlaps(pauses, knownAt - 2 * SKEW_MS, to) &&
+        !overlaps(pauses, unpausedAt - 2 * SKEW_MS, to) &&
         !losses.some((loss) => loss > at - MINUTE && loss < to) &&
         // A replica that dies while it starts an attempt uses the attempt up.
         !(world.faults.includes('kill at a request') && lives.some((each) => each.to > run.to && each.to < to))

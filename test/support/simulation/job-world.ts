@@ -94,7 +94,7 @@ export async function playJob(
   const takes = (name: string, isTurn: boolean) => (only ? only.includes(name) : isTurn)
   const calendars = takes('interval', seed % 7 === 3) ? INTERVALS : CALENDARS
   const pausesInRuns = takes('pause in a run', seed % 12 === 0)
-  if (pausesInRuns) endings.push('fail slowly')
+  if (pausesInRuns) endings.push('fail slowly', 'crash slowly')
   if (takes('skip', seed % 5 === 4)) {
     Object.assign(options, { skipWhileRunning: true, maxHoldMs: pick([12, 25, 25]) * MINUTE })
     endings.push('slow', 'slow', 'slow')
@@ -189,7 +189,7 @@ export async function playJob(
       const longestMinutes = options.skipWhileRunning ? 24 : 9
       if (isSlow || random.next() < 0.7)
         await self.sleep(isSlow ? (2.5 + longestMinutes * random.next()) * MINUTE : random.next() * 5 * SECOND)
-      if (ending === 'crash later' && life.to === NEVER) return restart(life, duration())
+      if (/^crash (later|slowly)/.test(ending) && life.to === NEVER) return restart(life, duration())
       const fails = ending === 'throw' || ending.startsWith('fail')
       end(fails ? 'failed' : 'succeeded')
       if (fails) throw new Error('the job failed')

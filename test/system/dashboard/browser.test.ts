@@ -101,6 +101,27 @@ for (const [name, mount] of Object.entries(MOUNTS))
     assert.equal((await admin.history('index')).state, 'ok')
   })
 
+test('a run that a deploy interrupts is explained by the shutdown', async (t) => {
+  const options = { namespace: 'deploy', onWarning() {} }
+  await using viewer = await connect(store, options)
+  await using replica = await connect(store, options)
+  let isRunning = false
+  schedule(replica, 'backup', RARELY, ({ signal }) => {
+    isRunning = true
+    return once(signal, 'abort')
+  })
+  await until('it is registered', async () => !!(await viewer.history('backup')))
+  await viewer.triggerJob('backup', { plannedAt: new Date('2026-01-05T01:30Z') })
+  await until('it runs', async () => isRunning, 60_000)
+  await replica.close({ drainMs: 10 })
+  const url = await serve(t, nodeDashboard(viewer))
+  for (const query of ['', '?job=backup']) {
+    const text = await (await open(t, `${url}/${query}`)).textContent('main')
+    assert.match(text, /interrupted because its process shut down.*raise drainMs/)
+    assert.doesNotMatch(text, /ERR_LEASE_LOST/)
+  }
+})
+
 test('another origin can neither post to the page nor frame it', async (t) => {
   const url = await serve(t, nodeDashboard(admin, { authorize: () => 'ada' }))
   const form = `<form method=post action="${url}/?job=index&action=pause"><button>Go</button></form>`

@@ -88,6 +88,60 @@ test('a pause lets a run go on, ends its retries, and hides its failure only whi
   assert.deepEqual([hours(), (await fleet.history()).problem], [['01:00'], 'failed'])
 })
 
+/** The only replica is killed `diesAtMs` into a run, and another starts 30 s later. Resolves with the attempts. */
+async function attemptsAfterCrash(diesAtMs: number, operate: (fleet, leases) => Promise<unknown>, skewMs = 0) {
+  const fleet = createFleet('2030-01-01T00:59Z')
+  const boot = () =>
+    fleet
+      .replica({ hasSteadyWall: false })
+      .schedule(
+        { ...HOURLY, retries: 2 },
+        (_lease, { attempt }, self) => attempt === 1 && self.sleep(diesAtMs).then(self.kill),
+      )
+  boot()
+  await fleet.until('2030-01-01T01:05Z')
+  await operate(fleet, fleet.replica({ skewMs }).leases)
+  await fleet.until(Math.max(Date.parse('2030-01-01T01:00:30Z') + diesAtMs, fleet.now()))
+  const isPromised = (await fleet.history()).retry !== undefined
+  boot()
+  await fleet.env.advance(5 * MINUTE)
+  assert.equal(isPromised, fleet.starts.length > 1, 'the status tells whether a retry follows')
+  return fleet.starts.map(({ attempt }) => attempt)
+}
+const pauseForAMinute = (fleet, leases) => fleet.env.runUntil(leases.pauseJob('job', { forMs: MINUTE }))
+async function pauseAndResume(fleet, leases) {
+  await fleet.env.runUntil(leases.pauseJob('job'))
+  await fleet.env.advance(MINUTE)
+  await fleet.env.runUntil(leases.resumeJob('job'))
+}
+
+test('a pause that begins and ends during a run does not cancel the retry after a crash', async () => {
+  for (const operate of [pauseForAMinute, pauseAndResume]) {
+    assert.deepEqual(await attemptsAfterCrash(6 * MINUTE + 8 * SECOND, operate), [1, 2])
+    for (const skewMs of [-10 * SECOND, 10 * SECOND])
+      assert.deepEqual(await attemptsAfterCrash(11 * MINUTE, operate, skewMs), [1, 2], `${skewMs}`)
+  }
+})
+
+test('a second pause during a run, and an outage as it ends, do not cancel the retry either', async () => {
+  const operate = async (fleet, leases) => {
+    await pauseAndResume(fleet, leases)
+    await fleet.env.advance(MINUTE)
+    await pauseForAMinute(fleet, leases)
+    await fleet.env.advance(50 * SECOND)
+    fleet.intercept = ({ name }) => name.endsWith('-history') && Promise.reject(new StoreError('denied', 'none'))
+    await fleet.env.advance(MINUTE)
+    fleet.intercept = () => {}
+  }
+  assert.deepEqual(await attemptsAfterCrash(11 * MINUTE, operate), [1, 2])
+})
+
+test('a pause cancels the retry of a run that dies before or during it', async () => {
+  for (const operate of [pauseForAMinute, pauseAndResume])
+    for (const diesAtMs of [4 * MINUTE, 5.9 * MINUTE])
+      assert.deepEqual(await attemptsAfterCrash(diesAtMs, operate), [1])
+})
+
 test('a pause that cannot be read, or that the store has lost, stays in force', async () => {
   const { fleet, leases, hours, wait } = await setUp()
   await wait(leases.pauseJob('job'))

@@ -6,6 +6,7 @@ import { HistoryRecord } from '../../../src/jobs/history/record.js'
 import { statusOf } from '../../../src/jobs/history/status.js'
 import { SlotRecord } from '../../../src/jobs/slot-record.js'
 import { testLeases } from '../../../src/verification/testing/index.js'
+import { createFleet, MINUTE } from '../../support/simulation/fleet.js'
 
 const NOW = 200_000
 
@@ -47,6 +48,37 @@ test('a miss does not hide the crash before it', () => {
 test('a run that reached its maximum hold time names the option', () => {
   const runs = [{ outcome: 'lost', label: 'vm', error: 'LeaseLostError ERR_LEASE_LOST max-hold' }]
   assert.match(explain({ problem: 'failed', runs }, NOW), /longer than --max-hold or maxHoldMs/)
+})
+
+test('a run that a shutdown interrupts says so, and names what to raise', async () => {
+  const aborts = ({ signal }) =>
+    new Promise((_, reject) => signal.addEventListener('abort', () => reject(new Error('aborted'))))
+  const returns = ({ signal }) => new Promise((resolve) => signal.addEventListener('abort', resolve))
+  for (const work of [aborts, returns, () => new Promise(() => {})]) {
+    const fleet = createFleet('2030-01-01T00:59Z')
+    const { leases, schedule } = fleet.replica()
+    schedule({ cron: '@hourly' }, work)
+    await fleet.env.advance(2 * MINUTE)
+    await fleet.env.runUntil(leases.close({ drainMs: 15_000 }))
+    const job = await fleet.history('job', { details: true })
+    const history = formatHistory(job, [], fleet.now(), null)
+    for (const text of [fleet.messages.join(), explain(job, fleet.now()), history])
+      assert.match(text, /process shut down.*raise drainMs/)
+    assert.match(history, /lost \(the process shut down\)/)
+    assert.doesNotMatch(history, /ERR_LEASE_LOST/)
+    assert.equal(job.runs[0].error, 'LeaseLostError ERR_LEASE_LOST closed')
+  }
+})
+
+test('a scheduled command that TERM has ended names --drain, unless an operator stopped it', () => {
+  const advises = (run, schedule = { cron: '@daily', timeZone: 'UTC' }) =>
+    /--drain/.test(explain({ problem: 'failed', schedule, runs: [{ outcome: 'failed', attempt: 1, ...run }] }, NOW))
+  const errors = ['killed by SIGTERM', 'exit status 143', 'exit status 1', 'stopped by ada']
+  assert.deepEqual(
+    errors.map((error) => advises({ error })),
+    [true, true, false, false],
+  )
+  assert.equal(advises({ error: errors[0] }, { everyMs: MINUTE }), false)
 })
 
 test('a failure says where its message is, also after a later success', async () => {

@@ -242,3 +242,32 @@ test('an interval stays even across replicas, zones and restarts', async () => {
   )
   assert.deepEqual([(await fleet.history()).schedule, fleet.warnings], [{ cron: '@every 45m', timeZone: 'UTC' }, []])
 })
+
+for (const roundTripMs of [2, 60])
+  test(`a time that is skipped within one second is never shown as missed, ${roundTripMs} ms away`, async () => {
+    for (const [replicas, workMs, more, byHand] of [
+      [1, 4_000, {}],
+      [3, 4_000, {}],
+      [2, 1_700, { retries: 1 }],
+      [2, 2_450, { jitterMs: SECOND }],
+      [2, 4_000, { cron: '@every 10s', catchUpMs: SECOND }, (leases) => leases.triggerJob('job')],
+      [2, 4_000, { cron: '@every 10s', catchUpMs: SECOND }, (leases, work) => leases.once('job', { slot: 'a' }, work)],
+    ]) {
+      const fleet = createFleet('2030-01-01T00:00:00.100Z', { roundTripMs })
+      const options = { cron: '@every 1s', skipWhileRunning: true, maxHoldMs: MINUTE, ...more }
+      const all = Array.from({ length: replicas }, () => fleet.replica({ hasSteadyWall: false }))
+      for (const { schedule, sleep } of all) schedule(options, () => sleep(workMs))
+      // This run begins just before a planned time.
+      const [{ leases, sleep }] = all
+      const manual = byHand && sleep(9_000).then(() => byHand(leases, () => sleep(workMs)))
+      for (let reads = 0; reads < 300; reads++) {
+        await fleet.env.advance(53)
+        const { problem, runs = [] } = (await fleet.history()) ?? {}
+        const where = `${JSON.stringify(options)} on ${replicas} replicas at ${new Date(fleet.now()).toJSON()}`
+        assert.deepEqual([problem, runs.filter(({ outcome }) => outcome === 'missed')], [undefined, []], where)
+      }
+      await manual
+      assert.ok((await fleet.outcomes()).includes('succeeded'))
+      assert.deepEqual(fleet.warnings, [])
+    }
+  })
