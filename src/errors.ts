@@ -243,6 +243,9 @@ export class FenceScopeError extends LeaseError {
  * - `none`: it was definitely not executed.
  * - `unknown`: it may have been executed, or may be executed later.
  * - `released`: the store has sent a release for the owner token, which must never be used again.
+ *
+ * The methods of `Leases` do not pass such an error on directly. You see it as the `cause` of another error, or in an
+ * event.
  */
 export class StoreError extends Error {
   static {
