@@ -28,7 +28,7 @@ export function setVersion(path: string, text: string, { version, date }: Releas
   }
 }
 
-/** Whether `setVersion` applies to a file. The pages in `docs/upgrading/` describe past releases. */
+/** Whether `setVersion` applies to a file. */
 export const mayNameVersion = (path: string): boolean =>
   /^(?:package(?:-lock)?\.json|src\/util\/package-version\.ts|README\.md|CHANGELOG\.md)$/.test(path) ||
-  /^(?:docs\/(?!upgrading\/).*\.md|examples\/.*)$/.test(path)
+  /^(?:docs\/.*\.md|examples\/.*)$/.test(path)

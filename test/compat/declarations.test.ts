@@ -89,7 +89,7 @@ test('the declarations compile, so no type is compared as an unresolved any', ()
   assert.equal(ts.formatDiagnostics(errors, host), '')
 })
 
-/** Only calls that no release has can cause these values. `docs/upgrading/0.4.md` lists them. */
+/** Only calls that no release has can cause these values. The changelog lists them under 0.4.0. */
 const NEW_VALUES = [
   'holdfast.createLeases().once().reason: may now be "paused"',
   'holdfast.createLeases().history().state: may now be "paused"',

@@ -26,7 +26,6 @@ const filesOf = (version, heading, next) => ({
   'README.md': `npm install holdfast-${version}.tgz\n${PAST}`,
   'docs/guides/a.md': `npm install /path/to/holdfast-${version}.tgz\n${PAST}`,
   'docs/upgrading.md': `From 0.9.0 to ${next}.\n\n## To ${next}\n`,
-  'docs/upgrading/0.9.md': 'npm install holdfast-0.9.0.tgz\n',
   'examples/Dockerfile': `COPY holdfast-${version}.tgz .\n`,
 })
 

@@ -21,7 +21,7 @@ export const search = {
         // The list of errors comes first for a code. Signatures and past releases come after the manual's own pages.
         boostDocument: (id, term) => {
           if (id.includes('/docs/reference/errors.') && term.startsWith('_')) return 10
-          return /\/docs\/(?:api|upgrading)\/|\/CHANGELOG\./.test(id) ? 0.3 : 1
+          return /\/docs\/api\/|\/CHANGELOG\./.test(id) ? 0.3 : 1
         },
       },
     },
