@@ -131,6 +131,8 @@ describe('the site', { skip: IS_SAMPLE && 'the slow tier builds the whole site' 
     const listed = await page.$$eval('.VPSidebar a', (links) => links.map(({ href }) => href))
     const expected = manual.filter((path) => path !== 'README.md')
     assert.deepEqual(listed.sort(), expected.map((path) => `${site}docs/${path.replace(/md$/, 'html')}`).sort())
+    const shown = await page.locator('.VPSidebar .item:visible').count()
+    assert.ok(shown > 20 && shown <= 35, `${shown} entries of the sidebar are open`)
     assert.deepEqual(problems, [])
   })
 
@@ -150,8 +152,11 @@ describe('the site', { skip: IS_SAMPLE && 'the slow tier builds the whole site' 
 
   for (const [query, expected] of [
     ['grace period', 'docs/stores/README.html#restart-grace-period'],
-    ['ERR_LEASE_NOT_READY', 'docs/reference/errors.html'],
-    ['HOLDFAST_LONG_TTL', 'docs/reference/errors.html'],
+    ['ERR_LEASE_NOT_READY', 'docs/reference/errors.html#err_lease_not_ready'],
+    ['HOLDFAST_LONG_TTL', 'docs/reference/errors.html#holdfast_long_ttl'],
+    ['graceful shutdown', 'docs/guides/ttl-and-shutdown.html#graceful-shutdown'],
+    ['mutex', 'docs/guides/locks.html'],
+    ['timeout', 'docs/guides/locks.html'],
     ['NestJS', 'docs/guides/nestjs.html'],
   ]) {
     test(`finds ${expected} among the first three results for "${query}"`, async (t) => {

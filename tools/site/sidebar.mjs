@@ -3,6 +3,8 @@ import { posix } from 'node:path'
 import { pageOf } from './vitepress/links.mjs'
 
 const CONTENTS = 'docs/README.md'
+/** The later groups start closed, unless they contain the page that is shown. */
+const OPEN_GROUPS = 4
 
 const isManual = (path) => path.startsWith('docs/') && path.endsWith('.md')
 
@@ -37,9 +39,9 @@ export function sidebarOf(files) {
       ? item
       : { ...item, collapsed: true, items: children.map(({ path }) => itemOf({ path })) }
   }
-  const sidebar = [...sections].map(([text, pages]) => ({
+  const sidebar = [...sections].map(([text, pages], index) => ({
     text: escapeHtml(text),
-    collapsed: false,
+    collapsed: index >= OPEN_GROUPS,
     items: pages.map(itemOf),
   }))
   return { sidebar, unlisted: [...files.keys()].filter((path) => isManual(path) && !placed.has(path)) }
