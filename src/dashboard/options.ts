@@ -7,17 +7,27 @@ export interface DashboardOptions<R = unknown> {
   /**
    * Enables the buttons. It runs on every POST, which is denied unless it returns the operator's name. It does not
    * protect reading: mount the handler behind a login.
+   *
+   * A button's query has the job's key as `job`, and an `action` of `trigger`, `pause`, `resume` or `stop`. To let a
+   * user stop runs but not withdraw triggers, deny a request whose query has `cancel-triggers`. In TypeScript, annotate
+   * the parameter with your framework's request type, so that you can use properties such as `user`.
    */
   readonly authorize?: (request: R) => string | false | null | undefined | Promise<string | false | null | undefined>
   /** Names the deployment at the top of each page. */
   readonly title?: string
-  /** Restricts the pages and buttons to keys that begin with this. */
+  /** Restricts the pages and buttons to keys that begin with this, and those in `expect`. */
   readonly prefix?: string
   /** Jobs that must exist. They appear even if they have no history, or the store cannot list jobs. */
   readonly expect?: readonly string[]
-  /** The shortest time between two reads of the same data. Default 5,000. */
+  /**
+   * The shortest time between two reads of the same data. Default 5,000. At least 100. If a read takes long, the
+   * handler reads less often, so the page can be up to a minute old.
+   */
   readonly refreshMs?: number
-  /** Added to the commands that the page suggests, such as `['--store', url]`. Default: a placeholder URL. */
+  /**
+   * Added to the commands that the page suggests, such as `['--store', url]`. Default: a placeholder URL. Credentials
+   * are never shown.
+   */
   readonly commandArgs?: readonly string[]
 }
 

@@ -19,9 +19,18 @@ import { DEFAULT_RETAIN_MS, MAX_RETAIN_MS, SlotRecord } from './slot-record.js'
 /** Replicas that cannot start a job hold its key only briefly. */
 const FREE_WAIT_MS = 30_000
 
-/** The options of `clearHistory()`. */
+/**
+ * The options of `clearHistory()`.
+ *
+ * After you clear a job, the store deletes its records once its slots expire. That does not happen if, at that moment,
+ * the job was paused without an end, or one of its alerts was being delivered. Clear the job again when the pause or
+ * delivery is over.
+ */
 export interface ClearHistoryOptions {
-  /** Also frees the time slots more than a minute ahead of this host's clock, which a wrong clock has used. */
+  /**
+   * Also frees the time slots more than a minute ahead of this host's clock, which a wrong clock has used. The call
+   * then waits up to 30 s for the key.
+   */
   readonly futureSlots?: boolean
 }
 

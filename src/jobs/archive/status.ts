@@ -17,9 +17,15 @@ export interface RunSummary {
 
 /** A run that failed, lost its lease or died. */
 export interface JobFailure extends JobRun {
-  /** With `recordErrors` or `--record-output`: the error's message or the end of the output. */
+  /**
+   * With `recordErrors` or `--record-output`: the error's message or the end of the output.
+   *
+   * An error's message is cut to 2,000 characters, and passwords in URLs are masked. If the work throws an object
+   * without a message, holdfast stores its fields, except those with names such as `token`. The message stays in the
+   * store until another replaces it or you clear the history.
+   */
   readonly message?: string
-  /** With `recordErrors`: the first frames of the error's stack, one on each line. */
+  /** With `recordErrors`: the first five frames of the error's stack, one on each line. */
   readonly stack?: string
 }
 

@@ -44,9 +44,9 @@ export interface OperatorOptions {
   readonly by?: string | undefined
 }
 
-/** The options of `pauseJob()`. */
+/** The options of `pauseJob()`. Pausing again replaces both `forMs` and `reason`. */
 export interface PauseOptions extends OperatorOptions {
-  /** Ends the pause after this long. By default it lasts until `resumeJob()`. */
+  /** Ends the pause after this long, by the caller's clock. By default it lasts until `resumeJob()`. */
   readonly forMs?: number
   /** Shown with the job's state. At most 256 bytes. */
   readonly reason?: string
@@ -54,9 +54,15 @@ export interface PauseOptions extends OperatorOptions {
 
 /** The options of `triggerJob()`. */
 export interface TriggerOptions extends OperatorOptions {
-  /** What the work receives as `run.plannedAt`. Default: the time of the request. */
+  /**
+   * What the work receives as `run.plannedAt`. Default: the time of the request. The job runs even if that time has run
+   * before. If it is the time of a failed run, a success also cancels that run's pending retries.
+   */
   readonly plannedAt?: Date
-  /** How long to wait for the run to end. Default 0. */
+  /**
+   * How long to wait for the run to end. Default 0. May be `Infinity`. If the trigger is withdrawn meanwhile but may
+   * still run, the call goes on waiting.
+   */
   readonly waitMs?: number
 }
 

@@ -14,7 +14,12 @@ import { START_WAIT_MS, withdrawTriggers } from './withdraw.js'
 export interface StopOptions extends OperatorOptions {
   /** How long to wait for the run to end. Default 0. */
   readonly waitMs?: number | undefined
-  /** Also withdraws the triggers that are waiting. Default `false`, so they run once the key is free. */
+  /**
+   * Also withdraws the triggers that are waiting. Default `false`, so they run once the key is free.
+   *
+   * A withdrawn trigger never runs and causes no alert, unless it has `mayStillRun`. If that is `starting`, call
+   * `stopJob()` again to stop the run. If it is `old-replica`, check the job's history to see whether the run started.
+   */
   readonly cancelTriggers?: boolean | undefined
 }
 

@@ -12,7 +12,7 @@ export type RunOutcome = 'running' | 'succeeded' | 'failed' | 'lost' | 'missed' 
 
 /** An entry in the history of a job. */
 export interface JobRun {
-  /** A long name is shortened. `null` for a named slot that has no entry, because only its digest is stored. */
+  /** A name is cut to 64 characters. `null` for a named slot that has no entry, because only its digest is stored. */
   readonly slot: Date | string | null
   readonly outcome: RunOutcome
   /** Set if `triggerJob()` asked for the run. `slot` is then its `plannedAt`. */
@@ -21,6 +21,7 @@ export interface JobRun {
   readonly label?: string
   /** Counts from 1. Absent if the work did not start. */
   readonly attempt?: number
+  /** By the holder's clock, as is `endedAt`. */
   readonly startedAt?: Date
   readonly endedAt?: Date
   /** The error's name and code, or a command's exit status. Never the message. */

@@ -17,41 +17,70 @@ import { Calendar } from './calendar.js'
 
 /** The options of `schedule()`. Those of an acquisition apply to each run. */
 export interface ScheduleOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
-  /** Five fields, six with seconds first, a nickname such as `@daily`, or an interval such as `@every 45m`. */
+  /**
+   * Five fields, six with seconds first, a nickname such as `@daily`, or an interval such as `@every 45m`. An interval
+   * must come to a whole number of seconds, and at most 1,830 days. holdfast shows it in the units `s`, `m`, `h` and
+   * `d`, so `@every 2w` appears as `@every 14d`.
+   */
   readonly cron: string
   /** An IANA name. Default: the zone after `CRON_TZ=` in `cron`, or `'UTC'`, whatever the zone of the host. */
   readonly timeZone?: string
   /**
    * How long after its planned time a run may start, and how long after a failure a retry. Neither starts at or after
-   * the next planned time. Default 1 hour.
+   * the next planned time. Default 1 hour. At least 1,000, or `Infinity`.
+   *
+   * If the process crashed, the time for a retry counts from the run's last sign of life, which can be up to 15 minutes
+   * before the crash.
    */
   readonly catchUpMs?: number
-  /** How often a run that failed, lost its lease or died is started again, by any replica. Default 0. */
+  /**
+   * How often a run that failed, lost its lease or died is started again, by any replica. Default 0. At most 1,000.
+   *
+   * If a deploy removes the failed time from `cron`, or lowers `retries` or `catchUpMs` so far that a pending retry is
+   * no longer allowed, holdfast gives up the retry and calls `onAlert`.
+   */
   readonly retries?: number
   /**
    * Each replica waits a random time of up to this long after a planned time, so that jobs that are due together spread
-   * over the replicas. Uses at most half of the catch-up window. Default 0.
+   * over the replicas. Uses at most half of the catch-up window. Default 0. Triggered runs do not wait.
    */
   readonly jitterMs?: number
   /**
    * How often an idle schedule looks for triggers. With `Infinity`, it sends nothing while no planned time, run or
-   * retry is open. Default 4,800.
+   * retry is open. Default 4,800. At least 1,000. Give all replicas the same value.
+   *
+   * With a finite value above 5,000, the replica sleeps as with `Infinity`, but also wakes at that interval. Until it
+   * wakes, a trigger does not start, and its gauges do not show that you have paused or resumed the job.
    */
   readonly idlePollMs?: number
   /**
    * Skips the planned times that come during a run of the job, so that they are neither missed nor caught up. Requires
-   * `maxHoldMs`, which then reports a run that hangs. Default `false`.
+   * `maxHoldMs`, which then reports a run that hangs. Default `false`. Give all replicas the same value.
+   *
+   * A time that arrives during a rerun is delayed instead of skipped. A rerun is a run that you trigger with a
+   * `plannedAt` that is an earlier planned time, or is more than a day old. If several times arrive during a rerun,
+   * only the latest starts. That time is skipped too if its catch-up window closes before the rerun ends. To prevent
+   * that, choose a `catchUpMs` that is longer than a run takes.
    */
   readonly skipWhileRunning?: boolean
   /** Stores the message of the last error, which can contain secrets, for `lastFailure`. Default `false`. */
   readonly recordErrors?: boolean
   /** Stops the schedule, like `stop()`. */
   readonly signal?: AbortSignal
-  /** Receives the error of each run that fails or loses its lease. By default each becomes a warning. */
+  /**
+   * Receives the error of each run that fails or loses its lease. By default each becomes a warning.
+   *
+   * If the work is still running a second after it has lost its lease, this receives a `LeaseLostError`, and the
+   * schedule continues without waiting for the work.
+   */
   readonly onError?: (error: unknown, run: ScheduledRun) => void
   /**
    * Called in one replica when a last attempt has failed, lost its lease or died, or a planned time was missed. It may
    * take a minute. If it throws, it is called again. If the replicas cannot agree, several call it.
+   *
+   * An error is reported at once, a miss within seconds, and a crash about 20 s after the lease ends. When a replica
+   * starts, it sends alerts for recent failures that nobody has reported. A call can begin while an earlier one is
+   * still running.
    */
   readonly onAlert?: (alert: JobAlert) => unknown
 }
