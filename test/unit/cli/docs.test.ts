@@ -31,7 +31,7 @@ describe('docs/reference/cli.md', () => {
   test('lists the same exit codes as the help', () => {
     const expected = EXIT_CODES.map(
       ({ code, commands, meaning }) =>
-        `| ${code} | ${commands ? commands.map((each) => `\`${each}\``).join(', ') : 'all'} | ${meaning} |`,
+        `| ${code} | ${meaning} | ${commands ? commands.map((each) => `\`${each}\``).join(', ') : 'all'} |`,
     )
     assert.deepEqual(rows('Exit codes'), expected)
   })
@@ -68,7 +68,7 @@ test('every command has an exit code for success', () => {
 test('every recipe that treats a held key as success sets --not-ready-exit-code', () => {
   const read = (path: string) => readFileSync(file(path), 'utf8')
   const lines = ['README.md', 'docs/reference/cli.md', 'docs/guides/running-commands.md', 'examples/crontab'].flatMap(
-    (path) => read(path).split('\n'),
+    (path) => read(path).replaceAll('\\\n', '').split('\n'),
   )
   const recipes = lines.filter((line) => /holdfast run .*(-E|--conflict-exit-code) 0 .*-- /.test(line))
   assert.ok(recipes.length > 0)
