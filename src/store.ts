@@ -198,7 +198,10 @@ export interface RevokeOutcome {
   readonly alsoFreed?: readonly string[]
 }
 
-/** Information about a lease, for display only: it may be out of date on arrival. Never includes the owner token. */
+/**
+ * Information about a lease, for display only: it may be out of date on arrival. Never includes the owner token.
+ * `JSON.stringify()` writes `fence` as a string.
+ */
 export interface Holding {
   readonly namespace: string
   readonly key: string

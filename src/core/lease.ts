@@ -8,6 +8,7 @@ import { releasedError } from './messages.js'
 export interface LeaseCore {
   readonly key: string
   readonly owner: string
+  /** Tokens are not consecutive. A read lease has `0n`. */
   readonly fence: bigint
   readonly readFence?: bigint
   readonly scope: string

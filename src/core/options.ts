@@ -29,7 +29,11 @@ export interface LeasesOptions {
    * lost after at most 30 s without renewal unless the store's `maxTtlMs` is set. Default 10,000.
    */
   readonly ttlMs?: number
-  /** The heartbeat interval. Default: a third of the TTL, so that two renewals fit before the deadline. */
+  /**
+   * The heartbeat interval. Default: a third of the TTL, so that two renewals fit before the deadline. A renewal must
+   * be able to finish before the lease ends, so `renewEveryMs + callTimeoutMs` must be less than `ttlMs × (1 −
+   * driftRatio) − marginMs`.
+   */
   readonly renewEveryMs?: number
   /** The timeout of each store call. Default: a sixth of the TTL, at most 5,000. */
   readonly callTimeoutMs?: number
@@ -115,11 +119,15 @@ export interface TryAcquireOptions {
   readonly heartbeat?: boolean
   /** Keeps the key locked for at least this long, even if the holder releases it or dies earlier. Default 0. */
   readonly minHoldMs?: number
-  /** Ends the lease with reason `max-hold` after this long. Default: no limit. */
+  /**
+   * Ends the lease with reason `max-hold` after this long. Default: no limit. It counts from the grant, as `minHoldMs`
+   * does. In `once()`, it counts from the start of the work.
+   */
   readonly maxHoldMs?: number
   /**
    * The processes whose exit frees the lease early, on stores that can detect it. Default: this process. If child
-   * processes can continue the work after this one dies, list them too or use `outlives-process`.
+   * processes can continue the work after this one dies, list them too or use `outlives-process`. SQLite frees the key
+   * once all the listed `pids` have exited. With `outlives-process`, it waits until the lease expires.
    */
   readonly life?: Life
 }
@@ -143,7 +151,10 @@ function checkHeartbeat(name: string, value: unknown): void {
 }
 
 export interface AcquireOptions extends TryAcquireOptions {
-  /** How long to wait for the lease. `0` does not wait for a holder. Default `Infinity`. */
+  /**
+   * How long to wait for the lease. `0` does not wait for a holder. Default `Infinity`. With `0`, holdfast makes one
+   * attempt, or up to three on a quorum whose vote is split.
+   */
   readonly waitMs?: number
 }
 

@@ -20,7 +20,7 @@ import { describeDelay, finalError, reportFindings } from './report.js'
 export interface CheckOptions {
   /** How long the check may take. Default 30,000, or 10,000 more than the store's connection timeout if that is set. */
   readonly timeoutMs?: number
-  /** Cancels the check, which then rejects with `signal.reason`. */
+  /** Cancels the check, which then rejects with `signal.reason`. `close()` cancels it too. */
   readonly signal?: AbortSignal
 }
 
