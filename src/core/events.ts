@@ -10,7 +10,13 @@ interface EventBase {
   readonly store: string
 }
 
-/** A lease event for logs and metrics. Avoid `key` as a metric label: the number of keys is unbounded. */
+/**
+ * A lease event for logs and metrics. Avoid `key` as a metric label: the number of keys is unbounded.
+ *
+ * `readWrite()`, `runMany()` and `acquireMany()` can take several leases in the store for one call. Their events
+ * describe a single lease under the key that you passed. `renewed` means that all the leases were renewed, and
+ * `attempt` is emitted only for requests that the call waits for. `fence` is `0n`, except for a writer.
+ */
 export type LeaseEvent = EventBase &
   (
     | {

@@ -9,7 +9,7 @@ export interface PrometheusOptions {
   /**
    * Adds a `key` label to every metric, with the value that this function returns. Map keys to a few groups, as in
    * `(key) => key.split(':')[0]`: each distinct value creates about 70 time series that last until the process exits.
-   * By default there is no `key` label.
+   * By default there is no `key` label. If several `Leases` report to one registry, set it for all of them or for none.
    */
   readonly keyLabel?: (key: string) => string
 }

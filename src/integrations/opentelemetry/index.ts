@@ -24,6 +24,22 @@ const stops = new WeakMap<Leases, () => void>()
  * Reports lease metrics, and spans for waiting and holding, to OpenTelemetry. Spans that the work of `run()` starts are
  * children of the hold span, and the stores' own requests are no longer traced. A second call for the same instance
  * replaces the first.
+ *
+ * Both spans have `holdfast.key`, `holdfast.namespace`, `holdfast.store` and `holdfast.outcome`. The outcome of
+ * `holdfast.wait` is `acquired`, `held`, `cancelled`, or `failed` with an error status, and that span also has
+ * `holdfast.attempts`. The outcome of `holdfast.hold` is `released`, `lost` or `unknown`, and that span also has
+ * `holdfast.fence` and `holdfast.ttl_ms`. The hold span is active in the callback of `run`, `tryRun`, `once`, `elect`
+ * and `runAll` (for its last key), but not after `acquire`.
+ *
+ * A failed renewal adds the event `holdfast.at_risk`. A loss sets an error status and adds `holdfast.lost`, with
+ * `holdfast.reason` and, after a long pause, `holdfast.blocked_ms`.
+ *
+ * A job's spans also have `holdfast.slot`. Its hold span has `holdfast.job.outcome`: `succeeded`, `failed`, `lost`, or
+ * `skipped` if the slot was done or the job is paused. A failure sets an error status, with the error's name and code
+ * in `error.type`.
+ *
+ * If you give the store a `{ query }` wrapper around your pool, your own queries on that pool can go untraced when they
+ * have no parent span. To avoid that, pass the pool itself to the store.
  * @returns A function that stops reporting. Spans that have started still end.
  * @throws {LeaseError} `ERR_LEASE_UNSUPPORTED` if `@opentelemetry/api` is not installed, or is older than 1.3.
  * @example
