@@ -64,7 +64,8 @@ export interface CasFilter {
 
 /**
  * A server that can read an entry and replace it conditionally. A method may throw any error. A `StoreError` with
- * effect `none` from `write` states that the server has not executed the request and never will.
+ * effect `none` from `write` states that the server has not executed the request and never will. It does no harm if the
+ * driver repeats or delays a write, because a version matches only once.
  */
 export interface CasBackend<V> {
   /** A short name, such as `"mongodb"`. */
