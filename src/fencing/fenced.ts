@@ -7,7 +7,14 @@ import { rememberKey, staleError } from './token-keys.js'
 export interface Fenced {
   readonly key: string
   readonly fence: bigint
-  /** The token of a read lease with `fencedReads`, whose `fence` is `0n`. Only `advance` accepts it. */
+  /**
+   * The token of a read lease with `fencedReads`, whose `fence` is `0n`. Only `advance` accepts it.
+   *
+   * A reader's `advance()` succeeds even if the guard has seen a higher token, which may be another reader's. If the
+   * writers use `checkFence`, the reader advances a SQL guard with the same `resource`. With triggers, it runs `UPDATE
+   * invoices SET lock_version = $1 WHERE id = 7 AND lock_version < $1` with this token. `objectGuard` needs the default
+   * `by: 'fence'`.
+   */
   readonly readFence?: bigint
   /** The `fenceScope` of the issuing store. Tokens from different scopes cannot be compared. Default: `''`. */
   readonly scope?: string
@@ -15,11 +22,15 @@ export interface Fenced {
 
 /** The options common to the guards. */
 export interface GuardOptions {
-  /** The name of the protected resource, whose writers must all hold the same key. Default: the lease's key. */
+  /**
+   * The name of the protected resource, whose writers must all hold the same key. Default: the lease's key. At most
+   * 1,024 bytes, without NUL.
+   */
   readonly resource?: string
   /**
    * The highest accepted fencing token. Higher ones throw a RangeError, because one bogus token would lock out all
-   * later holders. Default: 2^53 - 1.
+   * later holders. Default: 2^53 - 1. At most 2^63 - 1. Triggers, `fencedFetch`, `fencingToken` and `idempotencyKey`
+   * always use the default.
    */
   readonly ceiling?: bigint
 }
@@ -106,8 +117,8 @@ export function assertAccepted(presented: PresentedFence, stored: StoredFence): 
 }
 
 /**
- * Parses the output of `JSON.stringify(lease)`, for use with a guard in another process.
- *
+ * Parses the output of `JSON.stringify(lease)`, for use with a guard in another process. Under `holdfast run --read
+ * --fenced`, also pass `HOLDFAST_READ_FENCE`, as the string `readFence`.
  * @param json The JSON text or the parsed object.
  * @throws {TypeError} If the input has another shape. `fence` must be a string, since a number may have been rounded.
  * @example

@@ -73,6 +73,8 @@ interface ErrorResponse {
  * An accepted request that runs slowly can still write after a newer one. To prevent that, pass `fencedOf(request)` to
  * a guard around its writes.
  *
+ * A wrong scope also gets 409, and a wrong key 400. The current token is in the response's `Fencing-Token` header. If
+ * the guard knows that it belongs to another key, the header names that key with `; key=`.
  * @param keeper A guard such as `postgresGuard(pool)`. Its data must survive restarts and be shared by all servers.
  * @example
  * ```ts

@@ -20,8 +20,8 @@ export interface AzureContainerLike {
 }
 
 /**
- * Adapts an Azure Blob Storage container for {@link objectGuard}. Writes are conditional on `ifMatch`.
- *
+ * Adapts an Azure Blob Storage container for {@link objectGuard}. Writes are conditional on `ifMatch`. A blob lease or
+ * legal hold fails the call immediately.
  * @example
  * ```ts
  * import { type AzureContainerLike, azureObjects, objectGuard } from 'holdfast/fencing'

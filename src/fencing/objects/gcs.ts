@@ -18,8 +18,8 @@ export interface GcsBucketLike {
 }
 
 /**
- * Adapts a Google Cloud Storage bucket for {@link objectGuard}. Writes are conditional on `ifGenerationMatch`.
- *
+ * Adapts a Google Cloud Storage bucket for {@link objectGuard}. Writes are conditional on `ifGenerationMatch`. Google
+ * allows about one write per second per name, and status 429 is retried.
  * @example
  * ```ts
  * import { type GcsBucketLike, gcsObjects, objectGuard } from 'holdfast/fencing'

@@ -21,6 +21,7 @@ export interface S3Like {
  * Adapts an S3 bucket for {@link objectGuard}. The service must honour `If-Match` and `If-None-Match` on writes. Some
  * S3-compatible services ignore them and therefore give no protection.
  *
+ * Grant `s3:GetObject`, `s3:PutObject` and `s3:DeleteObject` on the guard's `NAME` and `NAME.*`, plus `s3:ListBucket`.
  * @param client An `S3` instance, not an `S3Client`. The caller closes it.
  * @example
  * ```ts

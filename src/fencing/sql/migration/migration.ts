@@ -33,6 +33,13 @@ const FENCES = {
  * Without `table`, they create the fence table with the server's default grants. On Supabase, add
  * `REVOKE ALL ON public.holdfast_fences FROM anon, authenticated`, so that the Data API cannot change it.
  *
+ * The migration accepts partitioned tables, but rejects PostgreSQL inheritance parents and MyISAM tables. On PostgreSQL
+ * it is atomic. On SQLite, run the statements in a transaction yourself. On MySQL it is not atomic: if undoing it fails
+ * partway, apply it again to restore the triggers.
+ *
+ * MySQL's triggers run as the user who created them, and stay with a table that you rename. To change that user, or to
+ * protect a new table that has the old name, drop both `holdfast_fence_*` triggers and apply the migration again.
+ *
  * @example
  * ```ts
  * import { fenceMigration } from 'holdfast/fencing'
