@@ -12,7 +12,10 @@ export interface DistributedCronOptions extends Omit<AllowUndefined<ScheduleOpti
   readonly name: string
   /** An IANA name. Default: the zone of the host, as with `@Cron`. */
   readonly timeZone?: string | undefined
-  /** Keeps this process from scheduling the job. */
+  /**
+   * Keeps this process from scheduling the job. holdfast cannot start such a job later. For that, remove the decorator,
+   * and call `schedule()` when you need the job.
+   */
   readonly disabled?: boolean | undefined
   /** Has no effect, because runs never overlap. */
   readonly waitForCompletion?: true | undefined
@@ -43,6 +46,9 @@ const ADVICE = new Map([
 
 /**
  * Replaces `@Cron` of `@nestjs/schedule`: the method runs at each planned time in one replica, through `schedule()`.
+ *
+ * The `CronExpression` constants, inherited methods and the logging of errors work as they do with `@Cron`. The method
+ * must be in a provider with the default scope. In place of `@weekdays`, which is refused, write `0 0 * * 1-5`.
  * @throws {TypeError} if the name is missing, or an option of `@Cron` has no equivalent.
  * @example
  * ```ts

@@ -31,6 +31,11 @@ interface ConfiguredModule {
  * ```
  */
 // biome-ignore lint/complexity/noStaticOnlyClass: NestJS requires a class
+/**
+ * To test jobs on a clock that you control, get `leases` from `testLeases()`, and call
+ * `.overrideProvider(Leases).useValue(leases)` on the result of `Test.createTestingModule()`. `app.close()` does not
+ * close an object that you supply in this way, so also call the `close()` that `testLeases()` returns.
+ */
 export class HoldfastModule {
   static forRoot(options: HoldfastModuleOptions): ConfiguredModule {
     return configure([{ provide: OPTIONS, useValue: options }])

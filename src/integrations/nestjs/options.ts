@@ -11,7 +11,13 @@ export interface HoldfastModuleOptions extends NonNullable<Parameters<typeof con
   readonly url?: Parameters<typeof connect>[0]
   /** A store on the application's own client, which must stay open until `onApplicationShutdown()`. */
   readonly store?: Store | undefined
-  /** How long the shutdown waits for running jobs and held leases, before it aborts them. Default 25,000. */
+  /**
+   * How long the shutdown waits for running jobs and held leases, before it aborts them. Default 25,000.
+   *
+   * If a job ignores its signal, holdfast stops delaying the exit two seconds later. No other replica can run the job
+   * until this run ends or its lease expires. A hook that awaits `pool.end()` still waits for a job that is stuck in a
+   * query, so limit that wait, for example with `Promise.race()`.
+   */
   readonly drainMs?: number | undefined
   /** With `false`, this process schedules no method. Default `true`. */
   readonly cronJobs?: boolean | undefined
