@@ -112,7 +112,7 @@ for (const { dialect, port, admin, role, records, sql } of SERVERS) {
       ...(await json('fence', 'sql', '--dialect', dialect, '--table', 'invoices')),
     ]
     await sql(statements, 'drizzle')
-    const declared = await push(guide.match(/^\w+Filter: .*/gm).join(''), guide.match(/^lockVersion: .*/m)[0])
+    const declared = await push(guide.match(/^\w+Filter: .*/gm).join(''), guide.match(/^lockVersion: .*?,$/ms)[0])
     assert.match(declared, /No changes detected|Changes applied/)
     assert.doesNotMatch(declared, /DROP|truncate/i)
     assert.match(await push(), /DROP TABLE .holdfast_fences.*DROP COLUMN .lock_version/s)
