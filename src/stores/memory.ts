@@ -60,6 +60,9 @@ export interface MemoryServer {
  * every replica would get every lock and run every job. In an application, use `connect()` from `holdfast/connect`.
  *
  * It is also the reference implementation of `Store`.
+ *
+ * It supports listing, revocation, jobs, `lockDelayMs`, `minHoldMs` and `fenceFloor`. Its fencing tokens start at the
+ * current time in microseconds, so a test should compare them, and not expect particular values.
  * @example
  * ```ts
  * import { createLeases } from 'holdfast'

@@ -31,7 +31,11 @@ export interface TestLeases extends AsyncDisposable {
   runUntil<T>(promise: PromiseLike<T>, limitMs?: number): Promise<T>
   /** Holds the key in `other` until the lease is released. Rejects if the key is held. */
   hold(key: string, options?: AllowUndefined<TryAcquireOptions>): Promise<Lease>
-  /** Deletes the lease that `leases` holds. Advances the clock, if necessary, until its signal has aborted. */
+  /**
+   * Deletes the lease that `leases` holds. Advances the clock, if necessary, until its signal has aborted. The loss
+   * normally has the reason `missing`. It is `expired` if no renewal can reach the store, as after `disconnect()` or
+   * with `heartbeat: false`.
+   */
   lose(key: string): Promise<void>
   /** Makes every store call of `leases` fail until `reconnect()`. */
   disconnect(): void
@@ -43,6 +47,9 @@ export interface TestLeases extends AsyncDisposable {
 /**
  * Creates leases for a unit test. They use no real timers, so they work with or without fake timers and never keep the
  * process running.
+ *
+ * Fake timers cannot speed up a `Leases` from `createLeases()` or `connect()`, because holdfast saves the timer
+ * functions when it is imported. The label of `leases` is `test` by default, and that of `other` is `other`.
  * @example
  * ```ts
  * import { testLeases } from 'holdfast/testing'
