@@ -8,7 +8,12 @@ interface ExportJob {
   readonly token: string
 }
 
-/** Returns false if an export of the account is already queued or running. */
+/**
+ * Returns false if an export of the account is already queued or running.
+ *
+ * A lease can be passed only once, so BullMQ's own retries of the job cannot get it. To retry a failed job, call this
+ * function again.
+ */
 export async function enqueueExport(leases: Leases, queue: Queue<ExportJob>, account: string): Promise<boolean> {
   // The TTL must cover the time in the queue. On Redis, more than 30 s needs the store's maxTtlMs.
   await using lease = await leases.tryAcquire(`export:${account}`, { ttlMs: 30_000 })

@@ -2,7 +2,13 @@
 import type { Leases } from 'holdfast'
 import type { Knex } from 'knex'
 
-/** Returns the names of the migrations that this call applied. */
+/**
+ * Returns the names of the migrations that this call applied.
+ *
+ * Knex records each migration as a separate batch, so run `knex migrate:rollback` once for each migration that you want
+ * to undo. Knex also keeps taking its own migration lock. If a crash leaves that lock set, clear it with `knex
+ * migrate:unlock`.
+ */
 export async function migrate(leases: Leases, db: Knex): Promise<string[]> {
   await leases.check()
   return leases.run('migrations', { waitMs: 600_000 }, async (lease) => {
