@@ -8,7 +8,6 @@ import { releasedError } from './messages.js'
 export interface LeaseCore {
   readonly key: string
   readonly owner: string
-  /** Tokens are not consecutive. A read lease has `0n`. */
   readonly fence: bigint
   readonly readFence?: bigint
   readonly scope: string
@@ -61,7 +60,10 @@ export function releaseUnused(lease: LeaseCore): Promise<ReleaseResult> {
 export class Lease implements AsyncDisposable {
   /** The key, without its namespace. */
   readonly key: string
-  /** The fencing token. It is greater than every earlier token for this key in this store. */
+  /**
+   * The fencing token. It is greater than every earlier token for this key in this store. Tokens are not consecutive. A
+   * read lease has `0n`.
+   */
   readonly fence: bigint
   /** The `fenceScope` option, which names the store. Fencing tokens from different stores are not comparable. */
   readonly scope: string

@@ -22,6 +22,10 @@ interface ConfiguredModule {
 /**
  * Makes `Leases` injectable in every module, and schedules the methods with `@DistributedCron`. At shutdown, running
  * jobs finish before any provider is destroyed. Import it once.
+ *
+ * To test jobs on a clock that you control, get `leases` from `testLeases()`, and call
+ * `.overrideProvider(Leases).useValue(leases)` on the result of `Test.createTestingModule()`. `app.close()` does not
+ * close an object that you supply in this way, so also call the `close()` that `testLeases()` returns.
  * @example
  * ```ts
  * import { HoldfastModule } from 'holdfast/nestjs'
@@ -31,11 +35,6 @@ interface ConfiguredModule {
  * ```
  */
 // biome-ignore lint/complexity/noStaticOnlyClass: NestJS requires a class
-/**
- * To test jobs on a clock that you control, get `leases` from `testLeases()`, and call
- * `.overrideProvider(Leases).useValue(leases)` on the result of `Test.createTestingModule()`. `app.close()` does not
- * close an object that you supply in this way, so also call the `close()` that `testLeases()` returns.
- */
 export class HoldfastModule {
   static forRoot(options: HoldfastModuleOptions): ConfiguredModule {
     return configure([{ provide: OPTIONS, useValue: options }])
