@@ -11,6 +11,9 @@ export interface CasOptions {
   /**
    * The largest difference between the clocks of the servers that may answer, plus any forward jump of those clocks.
    * Exclusion depends on it, and an abandoned lease ends this much later. Default 1,000.
+   *
+   * The whole margin is this value, plus up to 250 ms, plus the resolution of the server's clock (1 s on Kubernetes and
+   * DynamoDB, 1 ms on MongoDB). The store adds it to a lock delay and a minimum hold too.
    */
   readonly maxClockSkewMs?: number | undefined
   /** Provides timers, write IDs and the clocks that reveal skew. Default: the system environment. */

@@ -15,7 +15,12 @@ export interface DynamodbOptions extends CasOptions {
   readonly table: string
   /** The name of the table's partition key, which must be a string. Default `id`. */
   readonly partitionKey?: string | undefined
-  /** The name of the table's sort key, if it has one. It must be a string. */
+  /**
+   * The name of the table's sort key, if it has one. It must be a string.
+   *
+   * With a sort key, the store spreads a namespace over four partition keys, so it can count on at most 4,000 writes a
+   * second. If you need more, give holdfast its own table without a sort key.
+   */
   readonly sortKey?: string | undefined
   /** The attribute that the table's Time to Live uses. Default `deleteAfter`. */
   readonly ttlAttribute?: string | undefined

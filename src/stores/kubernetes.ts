@@ -13,6 +13,8 @@ export interface KubernetesOptions extends ClusterOptions, CasOptions {
   /**
    * Also deletes unused Leases that have their key's own name, such as `order-1`, unless another program has written
    * them. Default `false`.
+   *
+   * It is safe to add this option in a rolling deployment. It has no effect before Kubernetes 1.18.
    */
   readonly prunePlainNames?: boolean | undefined
 }

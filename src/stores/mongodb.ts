@@ -15,12 +15,22 @@ export interface MongooseConnectionLike {
 }
 
 export interface MongodbOptions extends CasOptions {
-  /** The collection that holds the leases. It is created on first use. Default `holdfast_leases`. */
+  /**
+   * The collection that holds the leases. It is created on first use. Default `holdfast_leases`.
+   *
+   * If you create it yourself, make it an ordinary collection. It may have a collation, a clustered index, or TTL
+   * indexes of your own. A role without the privilege `createIndex` needs `listIndexes`, and an index that you create
+   * with `createIndex({ deleteAfter: 1 }, { expireAfterSeconds: 0 })`.
+   */
   readonly collection?: string | undefined
 }
 
 /**
  * Creates a store in a MongoDB database. Closing the store leaves the client open.
+ *
+ * A burst of calls can open as many connections as the client's pool allows. Set the client's `maxIdleTimeMS`, for
+ * example to 30,000, so that it closes them afterwards.
+ *
  * @param database A `Db` from the `mongodb` package, or an open Mongoose connection.
  * @example
  * ```ts

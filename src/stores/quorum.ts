@@ -33,6 +33,9 @@ export type { QuorumOptions } from './quorum/options.js'
  * Mutual exclusion holds while a majority still has the lease. A member can drop it early if its clock jumps, or if
  * it loses its data and skips the restart grace period. See `docs/stores/quorum.md`.
  *
+ * A member skips the grace period if it has `trustRestart`, or is a replica that was just promoted. In either case,
+ * keep the members' clocks within milliseconds of each other, or a new holder can get a lower token than the last.
+ *
  * @throws TypeError if the members cannot form a quorum or an option is unknown.
  * @example
  * ```ts

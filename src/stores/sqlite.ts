@@ -13,6 +13,9 @@ export { type SqliteOptions, sqliteTraits } from './sqlite/options.js'
  * Creates a store that keeps the leases of one host in a SQLite file. The first call loads the driver and opens the
  * file. Given a `better-sqlite3` or `node:sqlite` database, the store opens its own connection to the same file.
  *
+ * The store leaves the file's other tables and its journal mode unchanged. A user with read-only access can look at the
+ * leases, but only while some process with write access has the file open.
+ *
  * @throws {TypeError} If the argument is invalid or refers to an in-memory database.
  * @example
  * ```ts

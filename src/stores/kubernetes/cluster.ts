@@ -23,7 +23,11 @@ export interface ClusterOptions {
   readonly server?: string | undefined
   /** The path of the certificate authority to trust. Default: the pod's, or with `server`, those of Node.js. */
   readonly caFile?: string | undefined
-  /** The path of a bearer token, which is read for every request. Default: the pod's, or that of `kubeConfig`. */
+  /**
+   * The path of a bearer token, which is read for every request. Default: the pod's, or that of `kubeConfig`.
+   *
+   * A `KubeConfig` object ignores the field `tokenFile` of its `user` entry, so pass that path here as well.
+   */
   readonly tokenFile?: string | undefined
 }
 

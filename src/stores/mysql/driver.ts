@@ -19,6 +19,8 @@ export interface MysqlConnectionLike {
 /**
  * Creates a new connection on every call: `() => mysql.createConnection(url)`. May be async, for example to fetch a
  * password.
+ *
+ * Open the connection with `multipleStatements: true` to save a round trip on busy keys.
  */
 export type MysqlConnect = () => MysqlConnectionLike | Promise<MysqlConnectionLike>
 

@@ -20,7 +20,12 @@ export interface PgClientLike {
   // biome-ignore-end lint/suspicious/noExplicitAny: as above
 }
 
-/** Creates a new client on every call: `() => new pg.Client(url)`. May be async, for example to fetch a password. */
+/**
+ * Creates a new client on every call: `() => new pg.Client(url)`. May be async, for example to fetch a password.
+ *
+ * With `pg` 8.23 or later, pass the client `pipeline: true` to save round trips under load. Leave that off behind a
+ * pooler, which may not support it.
+ */
 export type Connect = () => PgClientLike | Promise<PgClientLike>
 
 interface Stream extends SocketLike {

@@ -20,6 +20,9 @@ export interface QuorumOptions {
   /**
    * How long to wait for a member whose vote is needed, in ms. The wait is doubled if no majority has responded.
    * Default: TTL / 20, limited to between 5 and 1,500, and raised for distant members.
+   *
+   * For distant members, the default is four round trips, but at most a sixth of the TTL or 5 s. You can set up to
+   * 60,000. If calls fail because the members are slow, raise `ttlMs` instead, which also extends the call's timeout.
    */
   readonly memberTimeoutMs?: number
   /** The source of time and randomness. Default: the system environment. */

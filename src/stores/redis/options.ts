@@ -53,6 +53,8 @@ export interface RedisOptions {
   /**
    * The number of replicas that must acknowledge each acquisition and renewal (WAIT). This reduces, but does not
    * remove, the risk that a failover loses a lease. Default 0; at most 10.
+   *
+   * A request fails if the replicas do not acknowledge it within a sixteenth of the TTL, or 1 s if that is shorter.
    */
   readonly waitReplicas?: number
   /**
@@ -69,6 +71,17 @@ export interface RedisOptions {
    * Returns the key that redlock, redis-semaphore or redis-py sets for the same lock, or `undefined` if there is none.
    * A lease then also holds that key, and so excludes those libraries. Return the full name, including any `keyPrefix`,
    * and **use the same mapping in every process**. `semaphore()` and `readWrite()` refuse a mapped key.
+   *
+   * Always return the same result for the same arguments. In a URL, write `plain-key=locks:{key}` or
+   * `plain-key={namespace}:{key}`. If either of the two Redis keys is lost, the lease is lost. These limits also apply:
+   *
+   * - The other library does not join holdfast's queue of waiters. If a key is always busy, the callers of one library
+   *   may never get it.
+   * - If the other library uses several servers, build a quorum of exactly those servers. Limit redlock's `retryCount`,
+   *   because the votes that it keeps while it retries can prevent anyone from getting a majority.
+   * - If a process without this option detaches a lease, `adopt()` in a process that has it fails, and ends the lease.
+   * - `inspect()` shows a key that the other library holds, but `list()` does so only while a holdfast caller waits.
+   * - `revoke()` needs `force` for such a key, and cannot notify its holder, which may go on working.
    */
   readonly plainKey?: ((key: string, namespace: string) => string | undefined) | undefined
   /** Clock and randomness. Default: the system's. */

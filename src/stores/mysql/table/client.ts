@@ -20,6 +20,13 @@ import { MARIADB_PREFIX } from './lock-waits.js'
 /**
  * A `mysql2` pool or connection in either style, a Prisma client, or an object whose `query(text, values)` resolves to
  * `rows`, `[rows, fields]` or `{ rows }`.
+ *
+ * The function must not cache results, and must pass on the driver's errors unchanged. Unless the client is an
+ * unmodified `mysql2` pool, create a separate instance for the store, or a renewal can wait behind your own queries.
+ * Also give such a client a query timeout and a maximum connection lifetime, because the store cannot replace its dead
+ * connections.
+ *
+ * On PlanetScale and Vitess, the store cannot detect that a client other than `mysql2` is inside a transaction.
  */
 export type MysqlQueryable =
   | { query(text: string, values: string[]): unknown }
