@@ -27,6 +27,10 @@ export interface LeasesOptions {
   /**
    * How long a lease lasts without renewal. It need not cover the job. On Redis and with SQL session locks, a lease is
    * lost after at most 30 s without renewal unless the store's `maxTtlMs` is set. Default 10,000.
+   *
+   * The shortest TTL is 50 ms on Redis and SQLite, 1 s on etcd, and 100 ms on the other stores. The longest, including
+   * `lockDelayMs`, is the session timeout on ZooKeeper, 24 days on SQLite, Kubernetes, MongoDB and DynamoDB, and 24
+   * hours on the other stores. A TTL outside the range causes a `RangeError`.
    */
   readonly ttlMs?: number
   /**
@@ -35,7 +39,14 @@ export interface LeasesOptions {
    * driftRatio) − marginMs`.
    */
   readonly renewEveryMs?: number
-  /** The timeout of each store call. Default: a sixth of the TTL, at most 5,000. */
+  /**
+   * The timeout of each store call. Default: a sixth of the TTL, at most 5,000.
+   *
+   * If your TTL is short and the server is far away, the default may be too short. Allow 12 round trips on PostgreSQL
+   * and MySQL, and 8 on other stores. With `locks=table`, allow 20 on MySQL, and 24 on either server if the pool has
+   * only one or two connections. The first call after a freeze, as on AWS Lambda, may also have to reconnect. At a
+   * round trip of 200 ms, set about 3,000 for that, and give a quorum the same `memberTimeoutMs`.
+   */
   readonly callTimeoutMs?: number
   /** The largest relative difference between the store's clock rate and the local one. Default 0.01. */
   readonly driftRatio?: number
@@ -44,6 +55,9 @@ export interface LeasesOptions {
   /**
    * How long the key stays locked after a lease is lost, so that in-flight writes can finish at resources that cannot
    * check a fencing token. Releasing a valid lease still frees the key immediately. Default 0.
+   *
+   * If a store limits a lease to 30 s without renewal, the delay counts against that limit. With a longer TTL and a
+   * delay of 5 s, the lease is lost after 25 s, and a delay above 20 s causes a `RangeError`.
    */
   readonly lockDelayMs?: number
   /** The lowest fencing token to grant. Set it when migrating from another store. Default `0n`. */
@@ -52,9 +66,23 @@ export interface LeasesOptions {
   readonly fenceScope?: string
   /** A human-readable name for the holder. Default `hostname:pid`. */
   readonly label?: string
-  /** Makes `waitMs` also cover a store that has never been reachable, as during startup. Default `false`. */
+  /**
+   * Makes `waitMs` also cover a store that has never been reachable, as during startup. Default `false`.
+   *
+   * A wrong address or password then no longer makes a call fail quickly. A server whose settings are unsafe still
+   * does.
+   */
   readonly waitForStore?: boolean
-  /** Lets `run`, `tryRun` and `runAll` join a lease that the calling work already holds. Default `false`. */
+  /**
+   * Lets `run`, `tryRun` and `runAll` join a lease that the calling work already holds. Default `false`.
+   *
+   * The outer call can be one of those three, a job of `schedule()` or `once()`, or the leader of an election. Both
+   * calls must use the same `Leases` object, and neither may be on a semaphore or a read-write lock. Any other inner
+   * call, such as `acquire()`, treats the key as held by someone else. The shared lease keeps the options of the outer
+   * call, and is released when all the calls have ended.
+   *
+   * The option uses `AsyncLocalStorage`. On Node.js 20 and 22, that slows every promise in the process.
+   */
   readonly reentrant?: boolean
   /** How many jobs of `schedule()` this instance runs at once. The others wait, and hold no key. Default `Infinity`. */
   readonly maxRunningJobs?: number
@@ -154,6 +182,14 @@ export interface AcquireOptions extends TryAcquireOptions {
   /**
    * How long to wait for the lease. `0` does not wait for a holder. Default `Infinity`. With `0`, holdfast makes one
    * attempt, or up to three on a quorum whose vote is split.
+   *
+   * You can start thousands of calls at once, because holdfast queues their requests inside the process. Time in that
+   * queue counts towards `waitMs`, but not towards `callTimeoutMs`. `tryAcquire()` and calls with `waitMs: 0` also wait
+   * for their turn in the queue, so pass a `signal` to limit that wait. On a quorum, a call can exceed `waitMs` by 0.1
+   * seconds plus twelve round trips.
+   *
+   * On a store that serves waiters in order, only the first 64 calls of one `Leases` object for a key join the line.
+   * The rest wait inside the process, where later callers from other processes can overtake them.
    */
   readonly waitMs?: number
 }
