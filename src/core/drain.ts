@@ -8,11 +8,19 @@ import type { ListedLease } from './host.js'
 import { MAX_MS, type Settings } from './options.js'
 
 export interface CloseOptions {
-  /** How long to keep renewing leases so that running work can finish. Default 0. */
+  /**
+   * How long to keep renewing leases so that running work can finish. Default 0.
+   *
+   * Calling `close()` a second time does not shorten or extend this period.
+   */
   readonly drainMs?: number
   /**
    * Keeps granting leases until the work that is running now has ended, in case it needs other keys. No new slot of
    * `once()` or term of `elect()` starts. Requires `drainMs`. Default `false`.
+   *
+   * Any caller can then acquire a key, for up to `drainMs`, because holdfast cannot tell old work from new. Stop taking
+   * new work yourself, for example by stopping your queue consumer first. Even without this option, a reentrant `run()`
+   * on a key that its caller holds still succeeds, as does an `adopt()` that was called before `close()`.
    */
   readonly acceptCalls?: boolean
 }

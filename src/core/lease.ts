@@ -124,8 +124,22 @@ export class Lease implements AsyncDisposable {
 
   /**
    * Renews the lease for a full TTL from now. Needed only with `heartbeat: false`.
+   *
+   * Renew by hand if you cannot predict how long the whole work takes, but stuck work must not keep the key. Choose a
+   * TTL that is longer than your slowest normal step, and await `renew()` after each step. After a
+   * `StoreUnavailableError`, you can go on and renew again later. If you call `renew()` from a timer, add a `catch()`,
+   * because one failed renewal would otherwise be an unhandled rejection.
    * @throws {LeaseLostError} if the lease was lost or released.
    * @throws {StoreUnavailableError} if the renewal failed. The previous deadline still applies.
+   * @example
+   * ```ts
+   * await leases.run('import', { heartbeat: false }, async (lease) => {
+   *   for (const batch of [1, 2]) {
+   *     console.log(`importing batch ${batch}`)
+   *     await lease.renew() // If a step gets stuck, the lease expires.
+   *   }
+   * })
+   * ```
    */
   renew(): Promise<void>
   renew(ignored?: unknown): Promise<void> {
@@ -151,6 +165,10 @@ export class Lease implements AsyncDisposable {
   /**
    * Renews the lease once more and returns a secret token, with which another process can `adopt` it within one TTL.
    * This handle then behaves as if it had been released, but the key stays locked.
+   *
+   * You cannot detach a read or write lease, a lease with `minHoldMs`, or on Redis a lease whose TTL is above the
+   * store's `maxTtlMs`. Session locks and ZooKeeper cannot detach any lease, nor can a quorum that includes them. The
+   * memory store needs `detachable: true`.
    * @throws The same errors as {@link renew}, and `ERR_LEASE_UNSUPPORTED` if the store's leases end with their session.
    */
   detach(): Promise<string> {

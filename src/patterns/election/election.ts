@@ -19,7 +19,11 @@ import { Term } from './term.js'
 export interface ElectOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
   /** Stops the election, like `stop()`. */
   readonly signal?: AbortSignal
-  /** How long the callback may take to return after its signal aborts. Default 10,000, or the limit of `close()`. */
+  /**
+   * How long the callback may take to return after its signal aborts. Default 10,000, or the limit of `close()`.
+   *
+   * During `close()`, this option can shorten the wait, but not extend it.
+   */
   readonly drainMs?: number
   /** Receives the errors of the callback, except those that its signal caused. By default they become a warning. */
   readonly onError?: (error: unknown) => void
@@ -102,7 +106,14 @@ export class Election implements AsyncDisposable {
     await this.#term?.resign()
   }
 
-  /** Resigns and stops campaigning. Idempotent, and never rejects. Before a shutdown, await {@link stopped}. */
+  /**
+   * Resigns and stops campaigning. Idempotent, and never rejects. Before a shutdown, await {@link stopped}.
+   *
+   * The leader's function may await `stop()` or `resign()` in its own body, where they do not wait for it. In a
+   * callback of a timer or a stream, or in an async helper that other code awaits too, holdfast cannot see that the
+   * call belongs to the function. Each then waits for the other until `drainMs` has passed, so leave out the `await`
+   * there.
+   */
   async stop(): Promise<void> {
     this.#stopped.abort()
     await (this.#term?.resign() ?? this.#finished)

@@ -9,7 +9,13 @@ import { LazyAbortController, unlessAborted } from '../../util/cancellation.js'
 import { shortMessage } from '../../util/short-form.js'
 import * as check from '../../util/validate.js'
 
-/** The holder of a key, for display and routing. It may already be out of date. */
+/**
+ * The holder of a key, for display and routing. It may already be out of date.
+ *
+ * On a quorum, `leaders()` can briefly report a candidate that lost. Session locks hide the label on MySQL, and on
+ * PostgreSQL while the leader's process does not respond. The label then describes the leader's database connection,
+ * and `fence` is `0n`.
+ */
 export interface Leader {
   /** The holder's label, or `''` if the store does not know it. */
   readonly label: string
