@@ -1,7 +1,7 @@
-/** Follows the README and Getting started without a server. `quick-starts.test.ts` follows the pages that need one. */
+/** Follows the README and the quick start on SQLite. `quick-starts.test.ts` follows the latter on servers. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { commandsOf, follow, NPX, section } from '../../support/repository/walkthrough.js'
+import { commandsOf, follow, NPX, quickStartFor, quickStartSteps, section } from '../../support/repository/walkthrough.js'
 
 const SQLITE = 'sqlite:leases.db'
 
@@ -13,21 +13,15 @@ test('the README works from top to bottom, with the URL that it offers to a read
     { command: 'node scheduler.mjs', schedules: 'invoices' },
     { command: `export HOLDFAST_STORE='${SQLITE}'` },
     { command: `${NPX} trigger --wait 1m invoices` },
-    { command: `${NPX} jobs`, prints: /^invoices +ok .* succeeded, triggered /m },
-    { command: `${NPX} run migrate --wait 5m -- echo "one at a time"`, prints: /^one at a time$/m },
-    { command: `${NPX} cron backup '30 2 * * *' -- echo "backing up"`, schedules: 'backup' },
-    { command: `${NPX} dashboard`, serves: /^(?=.*>invoices<)(?=.*>backup<)/s },
+    { command: `${NPX} dashboard`, serves: /^(?=.*>invoices<)(?=.*succeeded)/s },
   ])
 })
 
-test('Getting started works from top to bottom', (t) =>
-  follow(t, section('docs/getting-started.md', '# Getting started', '## Use several hosts'), SQLITE, [
-    { command: 'node lock.mjs', prints: /^started with fencing token \d+$/m },
-    { command: 'node job.mjs', schedules: 'report', prints: /^report for \d{4}-/m },
-    { command: `export HOLDFAST_STORE=${SQLITE}` },
-    { command: `${NPX} run migrate --wait 1m -- echo "one at a time"`, prints: /^one at a time$/m },
-    { command: `${NPX} history report`, prints: /succeeded/ },
-    { command: `${NPX} dashboard`, serves: />report</ },
+test('the quick start works from top to bottom on SQLite', (t) =>
+  follow(t, quickStartFor('SQLite'), SQLITE, [
+    { command: `export HOLDFAST_STORE='${SQLITE}'` },
+    { command: 'node check.mjs', prints: /^ready$/m },
+    ...quickStartSteps(),
   ]))
 
 test('control: a command in the text is found, even without npx', () => {

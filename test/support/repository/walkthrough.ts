@@ -137,3 +137,21 @@ export function section(page: string, from: string, to: string): string {
   assert.ok(text.includes(from) && text.includes(to))
   return text.slice(text.indexOf(from), text.indexOf(to))
 }
+
+/** Returns the quick start as the user of one server reads it, without the subsections for the others. */
+export function quickStartFor(server: 'PostgreSQL' | 'Redis' | 'SQLite'): string {
+  const isForOthers = (part: string) => part.startsWith('### ') && !part.split('\n')[0]?.includes(server)
+  return section('docs/quick-start.md', '# Quick start', '## Next steps')
+    .split(/^(?=##)/m)
+    .filter((part) => !isForOthers(part))
+    .join('')
+}
+
+/** The steps of the quick start that follow the check. The job calls `check()` too, which gives `warns`. */
+export const quickStartSteps = (warns?: RegExp): Step[] => [
+  { command: 'node lock.mjs', prints: /^started with fencing token \d+\nfinished$/m },
+  { command: 'node job.mjs', schedules: 'report', prints: /^report for \d{4}-/m, ...(warns && { warns }) },
+  { command: `${NPX} run invoices --wait 1m -- echo "one at a time"`, prints: /^one at a time$/m },
+  { command: `${NPX} history report`, prints: /succeeded/ },
+  { command: `${NPX} dashboard`, serves: />report</ },
+]
