@@ -1,4 +1,4 @@
-/** Starts the service, and stops it within 30 seconds. See `docs/guides/production.md`. */
+/** Starts the service, and stops it within 30 seconds. See `README.md`. */
 import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
@@ -38,12 +38,16 @@ const report = scheduleReport()
 logger.info(server.address(), 'listening')
 
 async function shutDown() {
-  // 1. Take no new work, and give requests and the job 15 s to finish. They can still acquire leases.
+  // 1. Take no new work, and give requests and the job 15 s to finish.
+  //    They can still acquire leases.
   const finished = Promise.all([once(server.close(), 'close'), report.stop()])
   await Promise.race([finished, sleep(15_000)])
-  // 2. Abort what is left. Work that ignores its signal keeps its key for up to one TTL, 10 s.
-  await Promise.race([leases.close().catch((error) => logger.error(error)), sleep(11_000)])
-  // 3. End the pool last, because releasing a key needs it. A query that hangs must not delay the exit.
+  // 2. Abort what is left. Work that ignores its signal keeps its key for up
+  //    to one TTL, 10 s.
+  const closed = leases.close().catch((error) => logger.error(error))
+  await Promise.race([closed, sleep(11_000)])
+  // 3. End the pool last, because releasing a key needs it. A query that hangs
+  //    must not delay the exit.
   await Promise.race([Promise.all([finished, pool.end()]), sleep(1_000)])
   logger.info('stopped')
   process.exit()

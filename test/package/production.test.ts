@@ -246,8 +246,9 @@ test('a replica exits within 30 s although its job hangs and PostgreSQL falls si
   assert.ok(performance.now() - startedAt < 30_000)
 })
 
-test('the guide quotes the shutdown that the example has', () => {
-  const blocks = codeBlocks('', readFileSync(join(ROOT, 'docs/guides/production.md'), 'utf8'))
-  const { code } = blocks.find((block) => block.code.includes('shutDown'))
-  assert.ok(readFileSync(join(cwd, 'server.js'), 'utf8').includes(code))
+test('the README quotes the startup and the shutdown that the example has', () => {
+  const read = (name) => readFileSync(join(cwd, name), 'utf8')
+  const quotes = codeBlocks('', read('README.md')).filter(({ language }) => language === 'js')
+  assert.match(quotes.map(({ code }) => code).join(''), /leases\.check\(\).*function shutDown/s)
+  for (const { code } of quotes) assert.ok(read('server.js').includes(code), code)
 })
