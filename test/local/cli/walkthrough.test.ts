@@ -1,7 +1,14 @@
 /** Follows the README and the quick start on SQLite. `quick-starts.test.ts` follows the latter on servers. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { commandsOf, follow, NPX, quickStartFor, quickStartSteps, section } from '../../support/repository/walkthrough.js'
+import {
+  commandsOf,
+  follow,
+  NPX,
+  quickStartFor,
+  quickStartSteps,
+  section,
+} from '../../support/repository/walkthrough.js'
 
 const SQLITE = 'sqlite:leases.db'
 
