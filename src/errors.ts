@@ -46,6 +46,7 @@ export class LeaseError extends Error {
   static {
     brand(LeaseError, 'LeaseError')
   }
+  /** One of the values of `LeaseErrorCode`. Unlike the message, it stays the same between releases. */
   readonly code: string
   constructor(code: string, message: string, options?: ErrorOptions) {
     super(forLog(message), options)
@@ -59,10 +60,13 @@ export class AcquireTimeoutError extends LeaseError {
   static {
     brand(AcquireTimeoutError, 'AcquireTimeoutError')
   }
+  /** The key that the call waited for. */
   readonly key: string
   /** The holder's label, if the store reported it. */
   readonly holder: string | undefined
+  /** How long the call waited. */
   readonly waitedMs: number
+  /** How many times the call asked the store. */
   readonly attempts: number
   constructor(
     message: string,
@@ -81,8 +85,11 @@ export class LeaseLostError extends LeaseError {
   static {
     brand(LeaseLostError, 'LeaseLostError')
   }
+  /** The key of the lost lease. */
   readonly key: string
+  /** The fencing token of the lost lease. */
   readonly fence: bigint
+  /** Why the lease ended. */
   readonly reason: LossReason
   /** How long the lease was held. */
   readonly heldForMs: number
@@ -194,8 +201,11 @@ export class StaleFenceError extends LeaseError {
   static {
     brand(StaleFenceError, 'StaleFenceError')
   }
+  /** The resource that refused the write. */
   readonly resource: string
+  /** The fencing token of the refused write. */
   readonly presented: bigint
+  /** The highest fencing token that the resource has seen. */
   readonly current: bigint
   /** The key of the `current` token, if it is known to differ from that of the rejected lease. */
   declare readonly otherKey?: string
@@ -207,6 +217,7 @@ export class StaleFenceError extends LeaseError {
     this.current = details.current
   }
 
+  /** Serializes the fencing tokens as strings. */
   toJSON(): Record<string, unknown> {
     const { name, code, message, resource, presented, current } = this
     return { name, code, message, resource, presented: String(presented), current: String(current) }
@@ -221,8 +232,11 @@ export class FenceScopeError extends LeaseError {
   static {
     brand(FenceScopeError, 'FenceScopeError')
   }
+  /** The resource that refused the write. */
   readonly resource: string
+  /** The scope of the refused token. */
   readonly presented: string
+  /** The scope of the resource's earlier tokens. */
   readonly current: string
   constructor(details: { resource: string; presented: string; current: string }) {
     const [presented, current] = [details.presented, details.current].map((scope) => JSON.stringify(scope))
@@ -251,6 +265,7 @@ export class StoreError extends Error {
   static {
     brand(StoreError, 'StoreError')
   }
+  /** Whether the failed request may have changed anything on the server. */
   readonly effect: 'none' | 'unknown' | 'released'
   /** `ERR_LEASE_UNSUPPORTED` if the store's driver is missing or too old. */
   declare readonly code?: string

@@ -99,6 +99,7 @@ export interface CallOptions {
   reportProgress?(): void
 }
 
+/** The options of a call that reads a key's record. */
 export interface ReadOptions extends CallOptions {
   /**
    * An owner token. The store may answer with what was true at any moment since it granted that owner's lease, but
@@ -107,6 +108,7 @@ export interface ReadOptions extends CallOptions {
   readonly sinceGrantTo?: string | undefined
 }
 
+/** The options of `Store.probe()`. */
 export interface ProbeOptions extends CallOptions {
   /** The caller's namespace. A store can then leave out findings that concern only other namespaces. */
   readonly namespace?: string | undefined
@@ -120,6 +122,7 @@ export interface ProbeOptions extends CallOptions {
   readonly asMember?: boolean
 }
 
+/** The options of `Store.release()`. */
 export interface ReleaseOptions extends CallOptions {
   /** Keeps the key locked for this long, by replacing the owner with a tombstone that matches no token. Default 0. */
   readonly keepMs?: number
@@ -130,6 +133,7 @@ export interface ReleaseOptions extends CallOptions {
   readonly hasSuccessor?: boolean
 }
 
+/** A store's answer to a request for a lease. */
 export type AcquireOutcome =
   | {
       readonly kind: 'granted'
@@ -178,10 +182,12 @@ export type AcquireOutcome =
  */
 export type LossReason = 'expired' | 'taken' | 'missing' | 'session' | 'revoked' | 'max-hold' | 'closed'
 
+/** A store's answer to a renewal. */
 export type RenewOutcome =
   | { readonly kind: 'renewed'; readonly fence: bigint; readonly ttlMs: number }
   | { readonly kind: 'lost'; readonly reason: LossReason }
 
+/** A store's answer to a release. */
 export type ReleaseOutcome = { readonly kind: 'released' } | { readonly kind: 'absent' }
 
 /**
@@ -203,8 +209,11 @@ export interface RevokeOutcome {
  * `JSON.stringify()` writes `fence` as a string.
  */
 export interface Holding {
+  /** The key's namespace. */
   readonly namespace: string
+  /** The key, without its namespace. */
   readonly key: string
+  /** The holder's fencing token. */
   readonly fence: bigint
   /** Set if `fence` may differ from the holder's, because a quorum knows only its members' tokens. */
   readonly fenceIsEstimate?: true
@@ -212,6 +221,7 @@ export interface Holding {
   readonly isForeign?: true
   /** `revoked` means that renewals are rejected. `kept` means released, but locked for a minimum hold or lock delay. */
   readonly state: 'held' | 'revoked' | 'kept'
+  /** The holder's label, if the store knows it. */
   readonly label?: string
   /** The time since the grant, as measured by the store. */
   readonly heldForMs?: number
@@ -253,13 +263,16 @@ export interface StoreTraits {
   readonly detachable: boolean
   /** Whether `list` returns key names. False if the store keeps only their hashes. */
   readonly listsNames: boolean
+  /** The shortest TTL that the store grants. */
   readonly ttlMinMs: number
+  /** The longest TTL that the store grants. */
   readonly ttlMaxMs: number
   /**
    * If present, a lease with a heartbeat may have a TTL up to this value. `Claim.ttlMs` still never exceeds `ttlMaxMs`:
    * the core adds the rest to `lockDelayMs`, or drops it if the store has no `lockDelay`.
    */
   readonly longTtlMaxMs?: number
+  /** The step to which the store rounds a TTL. */
   readonly ttlGranularityMs: number
 }
 
@@ -309,6 +322,7 @@ export interface LeaseWarning {
   readonly message: string
 }
 
+/** A function that receives warnings, such as the option `onWarning`. */
 export type WarningListener = (warning: LeaseWarning) => void
 
 /** A value that the holder of a key stores for later holders. `once()` keeps its completed slots in it. */
@@ -335,6 +349,7 @@ type Lost = Extract<RenewOutcome, { kind: 'lost' }>
 /** `values` is empty if there is no record. A quorum returns the values of a majority, which the caller merges. */
 export type ReadRecordOutcome = { readonly kind: 'read'; readonly values: readonly string[] } | Lost
 
+/** A store's answer to a write of a key's record. */
 export type WriteRecordOutcome = { readonly kind: 'written' } | Lost
 
 /** A request to take over a detached lease. The inherited `owner` and `fence` are those of the detached lease. */
@@ -398,13 +413,17 @@ export interface TtlAdvice {
   readonly failover?: { readonly minTtlMs: number; readonly extraMs: number }
 }
 
+/** The operations on a server that keeps leases. To write your own, see `docs/reference/store-interface.md`. */
 export interface Store {
   /** A human-readable name, such as `"redis"` or `"quorum(redis,redis,redis)"`. */
   readonly name: string
   /** A path, or a URL without its password, for use in messages. */
   readonly location?: string
+  /** What the store supports and guarantees, on the least capable server that it accepts. */
   readonly traits: StoreTraits
+  /** The store's preferences for the engine's requests. */
   readonly tuning?: StoreTuning
+  /** What messages say about the store's TTL. */
   readonly ttlAdvice?: TtlAdvice
   /**
    * Atomically acquires the key if it is free. Repeating a granted request with the same owner token resets the TTL and

@@ -7,6 +7,7 @@ import type { ActiveLease } from './active-lease.js'
 import type { ListedLease } from './host.js'
 import { MAX_MS, type Settings } from './options.js'
 
+/** The options of `leases.close()`. */
 export interface CloseOptions {
   /**
    * How long to keep renewing leases so that running work can finish. Default 0.

@@ -13,6 +13,16 @@ interface EventBase {
 /**
  * A lease event for logs and metrics. Avoid `key` as a metric label: the number of keys is unbounded.
  *
+ * Every event has the `namespace`, the `key`, the name of the `store`, and one of these values of `type`:
+ *
+ * - `attempt`: a request for the key has ended after `durationMs`, with an `outcome`. A refusal can name the `holder`,
+ *   say `why` the store is not ready, or suggest a `retryAfterMs`. A failure has an `error`.
+ * - `acquired`: the call has got the lease, after `waitedMs` and a number of `attempts`.
+ * - `renewed`: a renewal has succeeded, and took `latencyMs`.
+ * - `at-risk`: a renewal has failed, but the lease is still valid for `remainingMs`.
+ * - `lost`: the lease has ended before its release, for a `reason`.
+ * - `released`: the holder has given up the lease after `heldForMs`.
+ *
  * `readWrite()`, `runMany()` and `acquireMany()` can take several leases in the store for one call. Their events
  * describe a single lease under the key that you passed. `renewed` means that all the leases were renewed, and
  * `attempt` is emitted only for requests that the call waits for. `fence` is `0n`, except for a writer.
@@ -69,7 +79,10 @@ export type LeaseEvent = EventBase &
       }
   )
 
+/** The kinds of `LeaseEvent`. */
 export type LeaseEventType = LeaseEvent['type']
+
+/** A listener for lease events. */
 export type Observe = (event: LeaseEvent) => void
 export type Observers = ReadonlySet<Observe>
 

@@ -178,6 +178,7 @@ function checkHeartbeat(name: string, value: unknown): void {
   check.boolean(name, value)
 }
 
+/** The options of calls that can wait for a key, such as `run()` and `acquire()`. */
 export interface AcquireOptions extends TryAcquireOptions {
   /**
    * How long to wait for the lease. `0` does not wait for a holder. Default `Infinity`. With `0`, holdfast makes one

@@ -26,6 +26,7 @@ export interface LeaseGroup extends AsyncDisposable {
   release(): Promise<ReleaseResult>
 }
 
+/** The function that runs while a group of leases is held. */
 export type GroupWork<T> = (group: LeaseGroup) => T | PromiseLike<T>
 
 export async function acquireAll(

@@ -1,3 +1,4 @@
+/** The source of time and timers. */
 export interface Clock {
   /**
    * Returns monotonic time in milliseconds from an arbitrary origin. It is unaffected by changes to the wall clock, and
@@ -19,10 +20,12 @@ export interface Clock {
   belongsToOtherRequest?(resource: object): boolean
 }
 
+/** A pending callback of `Clock.timer()`. */
 export interface Timer {
   cancel(): void
 }
 
+/** The options of `Clock.timer()`. */
 export interface TimerOptions {
   /** Keeps the process running. Default `false`. */
   readonly keepAlive?: boolean

@@ -13,6 +13,7 @@ import { SystemClock } from './system-clock.js'
 export type { Clock, Timer, TimerOptions } from './clock.js'
 export type { HostClock } from './host-clock.js'
 
+/** The source of random numbers and unique IDs. */
 export interface Random {
   /** Returns a uniformly distributed number in [0, 1), for jitter. */
   next(): number
@@ -20,6 +21,7 @@ export interface Random {
   id(): string
 }
 
+/** The clocks and random numbers that holdfast uses. Replace them to test in virtual time. */
 export interface Environment {
   readonly clock: Clock
   readonly host: HostClock

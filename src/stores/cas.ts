@@ -7,6 +7,7 @@ import { createCasStore } from './cas/store.js'
 export type { CasBackend, CasEntry, CasFilter, CasListing, CasRead, CasReport, CasWrite } from './cas/backend.js'
 export { keyHash } from './cas/entry.js'
 
+/** The options that all compare-and-swap stores share. */
 export interface CasOptions {
   /**
    * The largest difference between the clocks of the servers that may answer, plus any forward jump of those clocks.

@@ -10,6 +10,7 @@ export type { DynamodbClientLike } from './dynamodb/requests.js'
 
 const OPTIONS = ['table', 'partitionKey', 'sortKey', 'ttlAttribute', 'maxClockSkewMs', 'environment']
 
+/** The options of `dynamodbStore()`. */
 export interface DynamodbOptions extends CasOptions {
   /** The name or ARN of an existing table. */
   readonly table: string

@@ -9,6 +9,7 @@ import { type ClusterOptions, findCluster } from './kubernetes/cluster.js'
 
 export type { KubeConfigLike } from './kubernetes/cluster.js'
 
+/** The options of `kubernetesStore()`. */
 export interface KubernetesOptions extends ClusterOptions, CasOptions {
   /**
    * Also deletes unused Leases that have their key's own name, such as `order-1`, unless another program has written

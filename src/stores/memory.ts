@@ -29,6 +29,7 @@ import { closedError } from './shared/outcomes.js'
 import { keysToRead, type OutcomeWithRecords, ReadAhead } from './shared/read-ahead.js'
 import { listedValues, matchesName } from './shared/record-listing.js'
 
+/** The options of `memoryStore()`. */
 export interface MemoryOptions {
   /** Provides the clock that expires leases. Default: the system environment. */
   readonly environment?: Environment

@@ -14,6 +14,7 @@ export interface MongooseConnectionLike {
   readonly readyState: number
 }
 
+/** The options of `mongodbStore()`. */
 export interface MongodbOptions extends CasOptions {
   /**
    * The collection that holds the leases. It is created on first use. Default `holdfast_leases`.

@@ -17,6 +17,7 @@ import { ask, type Examination, probeStore, runTrial, unsafeFindings } from './e
 import { findingsWithMembers } from './members.js'
 import { describeDelay, finalError, reportFindings } from './report.js'
 
+/** The options of `leases.check()`. */
 export interface CheckOptions {
   /** How long the check may take. Default 30,000, or 10,000 more than the store's connection timeout if that is set. */
   readonly timeoutMs?: number

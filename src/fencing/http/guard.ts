@@ -10,6 +10,7 @@ export interface FenceKeeper {
   advance(lease: Fenced): unknown
 }
 
+/** The options of `httpGuard()`. */
 export interface HttpGuardOptions {
   /**
    * The lease key that requests must present, or a function that returns it. Other keys get status 400. By default any
@@ -45,6 +46,7 @@ interface HonoContext {
   readonly req: { readonly raw: Request }
 }
 
+/** Checks the fencing token of each request, in a Node.js server or a web framework. */
 export interface HttpGuard {
   /** Checks a `node:http` request. Resolves with false if it was rejected, in which case the response has been sent. */
   node(request: NodeRequest, response: NodeResponse): Promise<boolean>

@@ -12,7 +12,9 @@ import { assertResultAccepted, FENCE_TABLE, type FenceTableName, fenceStatements
 import { checkDialect, type Run, type SqlDialect } from './statement.js'
 import { warnOutsideTransaction } from './transaction-check.js'
 
+/** The options of `checkFence()`. */
 export interface CheckFenceOptions extends GuardOptions {
+  /** The kind of database. */
   readonly dialect: SqlDialect
   /** Runs a statement **inside the transaction** of your writes. */
   readonly run: Run

@@ -42,6 +42,7 @@ export interface MysqlPool<Connection extends MysqlConnection> {
   getConnection(): Promise<Connection>
 }
 
+/** The options of `mysqlGuard()`. */
 export interface MysqlGuardOptions extends SqlGuardOptions {
   /** The database of the fence table, which must be the same for all writers. Default: the connection's. */
   readonly schema?: string

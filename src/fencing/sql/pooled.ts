@@ -18,11 +18,13 @@ import { raiseFence } from './check-fence.js'
 import { createTable, FENCE_TABLE, type FenceTableName } from './fence-table.js'
 import type { SqlDialect, Statement } from './statement.js'
 
+/** The options that the SQL guards share. */
 export interface SqlGuardOptions extends GuardOptions {
   /** The fence table, which is created if it is missing. Default: `holdfast_fences`. */
   readonly table?: string
 }
 
+/** Runs transactions on a pool, and refuses a holder with an old fencing token. */
 export interface SqlGuard<Client> {
   /**
    * Records the lease's token. Call it before the first read: otherwise a former holder's delayed write can land

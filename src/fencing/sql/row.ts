@@ -16,10 +16,13 @@ import {
   toStatement,
 } from './statement.js'
 
+/** The options of `rowGuard()`. */
 export interface RowGuardOptions extends Omit<GuardOptions, 'resource'> {
+  /** The kind of database. */
   readonly dialect: SqlDialect
   /** Executes one statement with your client. A transaction is optional. */
   readonly run: Run
+  /** The table whose rows the guard updates. */
   readonly table: string
   /** The `BIGINT NOT NULL DEFAULT 0` column that stores each row's token. Default: `lock_version`. */
   readonly column?: string
@@ -35,6 +38,7 @@ const describeKey = (value: unknown): string =>
 /** Maps column names to values. */
 export type Columns = Readonly<Record<string, unknown>>
 
+/** Updates single rows, each of which stores the highest fencing token that it has seen. */
 export interface RowGuard {
   /**
    * Records the lease's token in the row. Call it before reading the row; see {@link SqlGuard.advance}.

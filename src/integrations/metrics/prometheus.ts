@@ -5,6 +5,7 @@ import { jobsOf } from './job-table.js'
 import { ignoresCollect, isRegistry, loadPromClient, type PrometheusRegistry } from './prom-client.js'
 import { RegistryMetrics } from './registry-metrics.js'
 
+/** The options of `prometheus()`. */
 export interface PrometheusOptions {
   /**
    * Adds a `key` label to every metric, with the value that this function returns. Map keys to a few groups, as in

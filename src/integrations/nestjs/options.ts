@@ -30,11 +30,16 @@ export interface HoldfastOptionsFactory {
 
 /** Takes one of `useFactory`, `useClass` and `useExisting`. */
 export interface HoldfastModuleAsyncOptions {
+  /** The modules that export the injected providers. */
   readonly imports?: readonly unknown[] | undefined
+  /** The providers to pass to `useFactory`. */
   readonly inject?: readonly unknown[] | undefined
+  /** Returns the options. */
   // biome-ignore lint/suspicious/noExplicitAny: as in NestJS, a factory need not declare the types of its parameters
   readonly useFactory?: ((...injected: any[]) => HoldfastModuleOptions | Promise<HoldfastModuleOptions>) | undefined
+  /** A class that NestJS instantiates to get the options. */
   readonly useClass?: (new (...injected: never[]) => HoldfastOptionsFactory) | undefined
+  /** An existing provider that supplies the options. */
   readonly useExisting?: (abstract new (...injected: never[]) => HoldfastOptionsFactory) | undefined
 }
 

@@ -9,6 +9,7 @@ import { loadApi, type Meter, type Tracer } from './api.js'
 import { reportMetrics } from './instruments.js'
 import { createTracer } from './spans.js'
 
+/** The options of `openTelemetry()`. */
 export interface OpenTelemetryOptions {
   /** Default: a meter of the global provider, even if that is registered later. */
   readonly meter?: Meter

@@ -24,6 +24,7 @@ export interface Leader {
   readonly fenceIsEstimate?: true
 }
 
+/** The options of `leases.leaders()`. */
 export interface LeadersOptions {
   /** Ends the iteration without an error. */
   readonly signal?: AbortSignal

@@ -29,6 +29,7 @@ export interface CasWrite {
   readonly holder?: { readonly id: string; readonly freeAtMs: number } | undefined
 }
 
+/** The result of reading an entry, with the server's time. */
 export interface CasRead<V> {
   /** The server's Unix time at some moment during this request, even if there is no entry. Never a cached time. */
   readonly nowMs: number

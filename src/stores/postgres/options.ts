@@ -10,6 +10,7 @@ import {
 } from '../sql-session/options.js'
 import { SCHEMA_RULE } from './schema.js'
 
+/** The options of `postgresStore()`, which uses session locks. */
 export interface PostgresOptions extends SessionStoreOptions {
   /**
    * Declares that the connection goes through a pooler in session mode (PgBouncer: `pool_mode = session`). Other modes

@@ -7,6 +7,7 @@ import { DEFAULT_TUNING } from '../../util/default-tuning.js'
 import { applyTable, duration, OFF_BY_DEFAULT, type OptionTable, only } from '../../util/option-table.js'
 import { commonTtlLimits } from '../shared/options.js'
 
+/** The options of `quorumStore()`. */
 export interface QuorumOptions {
   /**
    * Allows one or two members, for tests or for migrating from one server to three. Two members are less available than

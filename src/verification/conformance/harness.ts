@@ -12,6 +12,7 @@ export interface TestFunction {
 export interface Harness {
   /** The prefix of every test name. */
   readonly name: string
+  /** The test runner's function that registers a test, such as `test` from `node:test`. */
   readonly test: TestFunction
   /** Opens a new, independent client of the same backend. The suite closes it. */
   open(): Promise<Store>
@@ -52,11 +53,13 @@ export interface Harness {
   readonly environment?: Environment
 }
 
+/** A test that the suite leaves out, with the reason. */
 export interface Skip {
   readonly test: string
   readonly reason: string
 }
 
+/** A client of the store whose connection the suite can break and repair. */
 export interface LossyLink {
   readonly store: Store
   /** Starts dropping replies. Requests are still delivered. */

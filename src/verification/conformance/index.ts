@@ -49,6 +49,7 @@ const checks: readonly Check[] = [
   ...traitsChecks,
 ]
 
+/** The tests that the suite has registered, and those that it has left out. */
 export interface Registered {
   /** The checks that were registered, in order. */
   readonly tests: readonly string[]

@@ -24,6 +24,7 @@ export type FaultPlan = (
   method?: Method,
 ) => Fault
 
+/** The options of `faultyStore()`. */
 export interface FaultOptions {
   /** The clock used for delays. Default: the system clock. */
   readonly clock?: Clock

@@ -6,6 +6,7 @@ import * as check from '../../util/validate.js'
 import type { FlowPolicy } from './tcp-flow.js'
 import { Link, type LinkContext, resetSocket } from './tcp-link.js'
 
+/** The options of `tcpProxy()`. */
 export interface TcpProxyOptions {
   /** The port of the target server. */
   readonly port: number

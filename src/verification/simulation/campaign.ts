@@ -22,6 +22,7 @@ export interface Tally {
   readonly fingerprint: number
 }
 
+/** A seed whose run broke a guarantee. */
 export interface Failure {
   readonly seed: number
   readonly violations: readonly Violation[]

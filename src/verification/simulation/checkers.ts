@@ -15,8 +15,11 @@ export const CHECKS = {
   'clean-up': 'in the end nothing is left',
   errors: 'nothing comes out of the library that it does not document',
 } as const
+
+/** The name of one of the simulator's checks. */
 export type CheckName = keyof typeof CHECKS
 
+/** A guarantee that a simulated run broke. */
 export interface Violation {
   readonly check: CheckName
   readonly message: string

@@ -2,6 +2,7 @@ import type { Clock, HostClock, Timer } from '../../runtime/environment.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import type { Scheduled, Scheduler } from './scheduler.js'
 
+/** How the clock of a simulated host differs from true time. */
 export interface ClockOptions {
   /** The speed of the clock relative to scheduler time. Default 1. */
   readonly rate?: number

@@ -28,6 +28,7 @@ export interface Scope {
   readonly mishaps: number
 }
 
+/** The result of trying every order of events. */
 export interface Explored {
   /** The number of interleavings run. */
   readonly ways: number

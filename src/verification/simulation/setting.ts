@@ -5,6 +5,8 @@ export type Assumption = (typeof ASSUMPTIONS)[number]
 
 /** The names of the features that clients can use instead of plain leases. */
 export const WORKLOADS = ['election', 'once', 'semaphore', 'burst', 'handoff'] as const
+
+/** What the simulated clients do. */
 export type Workload = (typeof WORKLOADS)[number]
 
 /** The configuration that schedules are generated for. */

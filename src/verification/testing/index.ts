@@ -14,6 +14,7 @@ import { ManualClock } from './manual-clock.js'
 const START_TIME = Date.UTC(2030, 0, 1)
 const RUN_LIMIT_MS = 3_600_000
 
+/** The options of `testLeases()`. */
 export interface TestLeasesOptions extends Omit<LeasesOptions, 'environment'> {
   /** The initial wall-clock time, from which `once()` derives its slots. Default: 2030-01-01T00:00:00Z. */
   readonly now?: Date | number

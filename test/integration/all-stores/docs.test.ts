@@ -209,7 +209,7 @@ async function problemInShell(block: CodeBlock): Promise<string | null> {
   if (commands.every((line) => NEVER_RUN.some(([pattern]) => pattern.test(line)))) return null
   // Only the last command may return the expected code. An earlier failure exits with 199.
   const code = codeOf(block)
-  const last = code.trimEnd().lastIndexOf('\n') + 1
+  const last = code.trimEnd().replaceAll('\\\n', '  ').lastIndexOf('\n') + 1
   const earlier = `${block.marks.get('given') ?? ''}\n${code.slice(0, last)}`
   // With `exec`, the signal reaches the command instead of the shell.
   const exec = block.marks.has('stays up') ? 'exec ' : ''
@@ -266,6 +266,17 @@ describe('every block of code in the documentation', () => {
     assert.deepEqual(at(unnamed), [], 'write sh for a shell, text for what is not code')
     assert.deepEqual(at(unreasoned), [], 'a mark needs a reason')
     assert.deepEqual(at(unknown), [], 'no such mark')
+  })
+
+  test('in the manual fits in 80 columns, unless it is output', () => {
+    const manual = [...pages].filter(([page]) => /^(?:README|docs\/(?!api|internals))/.test(page))
+    const wide = manual
+      .flatMap(([page, text]) => codeBlocks(page, text))
+      .filter(({ language, code }) => language !== 'text' && /^.{81}/m.test(code))
+    assert.deepEqual(
+      wide.map(({ page, line }) => `${page}:${line}`),
+      [],
+    )
   })
 
   test('that starts a schedule must be seen to run its job', () => {

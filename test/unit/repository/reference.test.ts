@@ -1,4 +1,4 @@
-/** Checks that the written reference covers the whole public API. The generated pages in docs/api/ do not count. */
+/** Checks that every public name has a doc comment, and that the manual has what a message or a search leads to. */
 import assert from 'node:assert/strict'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -6,6 +6,7 @@ import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import type ts from 'typescript-5'
 import { readEntryPoints } from '../../../scripts/api-docs/entry-points.js'
+import { anchors } from '../../support/repository/markdown.js'
 
 const root = fileURLToPath(new URL('../../../..', import.meta.url))
 const readAll = (directory: string) =>
@@ -14,13 +15,8 @@ const readAll = (directory: string) =>
     .map((path) => readFileSync(join(root, directory, path), 'utf8'))
     .join('\n')
 
-/** These pages are also the reference for their subjects. */
-const OTHER_PAGES = ['guides/crontab', 'guides/testing', 'internals/simulator', 'internals/torture'].map((page) =>
-  readFileSync(join(root, `docs/${page}.md`), 'utf8'),
-)
-const reference = [readAll('docs/reference'), readAll('docs/stores'), ...OTHER_PAGES].join('\n')
-const code = reference.match(/```.*?```|`[^`]+`/gs) ?? []
-const documented = new Set(code.join(' ').match(/\w+/g))
+const manual = ['docs/reference', 'docs/stores', 'docs/guides'].map(readAll).join('\n')
+const documented = new Set((manual.match(/```.*?```|`[^`]+`/gs) ?? []).join(' ').match(/\w+/g))
 const undocumented = (names: string[]) => [...new Set(names)].filter((name) => !documented.has(name))
 
 const { checker, entryPoints } = readEntryPoints(root)
@@ -28,26 +24,41 @@ const { checker, entryPoints } = readEntryPoints(root)
 /** The members of these types must be documented as well. */
 const WITH_MEMBERS = /Options$|Error$|^(?:Leases?|LeaseEvent|Holding|Store|StoreTraits|Harness)$/
 
-function memberNames(symbol: ts.Symbol): string[] {
+/** A member needs a comment of its own, unless the comment of its type names it. */
+function unexplainedMembers(symbol: ts.Symbol): string[] {
   const type = checker.getDeclaredTypeOfSymbol(symbol)
+  const comment = symbol
+    .getDocumentationComment(checker)
+    .map(({ text }) => text)
+    .join('')
   return (type.isUnion() ? type.types : [type])
-    .flatMap((variant) => variant.getProperties().map((member) => member.name))
-    .filter((name) => /^[a-z]/.test(name) && name !== 'stack')
+    .flatMap((variant) => variant.getProperties())
+    .filter((member) => /^[a-z]/.test(member.name) && isOurs(member) && lacksComment(member))
+    .filter((member) => !comment.includes(`\`${member.name}\``))
+    .map((member) => `${symbol.name}.${member.name}`)
 }
+
+const isOurs = (symbol: ts.Symbol) =>
+  symbol.declarations?.some((each) => each.getSourceFile().fileName.includes('/dist/types/'))
+const lacksComment = (symbol: ts.Symbol) => symbol.getDocumentationComment(checker).length === 0
 
 test('finds every entry point, and reports a name that is not documented', () => {
   const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
   assert.equal(entryPoints.length, Object.keys(exports).length - 1)
   assert.deepEqual(undocumented(['createLeases', 'noSuchExport']), ['noSuchExport'])
+  // The parameters of a function are symbols too, and this one has no comment.
+  const create = entryPoints.find(({ name }) => name === 'holdfast').exports.get('createLeases')
+  assert.equal(lacksComment(create), false)
+  assert.ok(checker.getTypeOfSymbol(create).getCallSignatures()[0].parameters.some(lacksComment))
 })
 
 for (const { name, exports } of entryPoints) {
   const symbols = [...exports.values()]
 
-  test(`${name}: every export, option and method is documented`, () => {
+  test(`${name}: every export, option and method has a doc comment`, () => {
     assert.ok(exports.size > 0)
-    const members = symbols.filter((symbol) => WITH_MEMBERS.test(symbol.name)).flatMap(memberNames)
-    assert.deepEqual(undocumented([...exports.keys(), ...members]), [])
+    const members = symbols.filter((symbol) => WITH_MEMBERS.test(symbol.name)).flatMap(unexplainedMembers)
+    assert.deepEqual([...symbols.filter(lacksComment).map((symbol) => symbol.name), ...members], [])
   })
 
   test(`${name}: every function has an @example`, () => {
@@ -65,7 +76,7 @@ for (const { name, exports } of entryPoints) {
 const hoverable = entryPoints.flatMap(({ name: entry, exports }) =>
   [...exports.values()]
     .flatMap((symbol) => [symbol, ...checker.getDeclaredTypeOfSymbol(symbol).getProperties()])
-    .filter((symbol) => symbol.declarations?.some((each) => each.getSourceFile().fileName.includes('/dist/types/')))
+    .filter(isOurs)
     .map((symbol) => ({ entry, symbol })),
 )
 
@@ -104,11 +115,36 @@ test('every error code, warning code and environment variable is documented', ()
   assert.deepEqual(undocumented(names), [])
 })
 
-test('every page that a message or a comment names exists', () => {
-  const pages = readAll('src').match(/\bdocs\/[\w/-]+\.md/g) ?? []
-  assert.ok(pages.includes('docs/stores/redis.md'))
+test('every error code and warning code has a heading in the reference', () => {
+  const source = readAll('src')
+  const variables = new Set([...readAll('docs/reference').match(/(?<=^\| `)HOLDFAST_\w+/gm), 'HOLDFAST_TUNE_DIRECTORY'])
+  const codes = new Set(source.match(/(?<=')(?:ERR_LEASE|HOLDFAST)_\w+(?=')/g))
+  const headings = anchors(readFileSync(join(root, 'docs/reference/errors.md'), 'utf8'))
+  assert.ok(codes.has('HOLDFAST_LONG_TTL') && !variables.has('HOLDFAST_LONG_TTL'))
   assert.deepEqual(
-    pages.filter((page) => !existsSync(join(root, page))),
+    [...codes].filter((code) => !variables.has(code) && !headings.has(code.toLowerCase())),
+    [],
+  )
+})
+
+/** Installed releases go on printing these, whatever the source says today. */
+const IN_RELEASED_MESSAGES = [
+  'docs/guides/one-key-per-entity.md',
+  'docs/stores/README.md#changing-stores',
+  'docs/stores/README.md#restart-grace-period',
+  'docs/stores/redis.md#restart-grace-period',
+]
+
+test('every page and heading that a message or a comment names exists', () => {
+  const exists = (link: string) => {
+    const [page, anchor] = link.split('#')
+    if (!existsSync(join(root, page))) return false
+    return anchor === undefined || anchors(readFileSync(join(root, page), 'utf8')).has(anchor)
+  }
+  const links = readAll('src').match(/\bdocs\/[\w/-]+\.md(?:#[\w-]+)?/g) ?? []
+  assert.ok(links.includes('docs/stores/redis.md') && !exists('docs/stores/redis.md#no-such-heading'))
+  assert.deepEqual(
+    [...links, ...IN_RELEASED_MESSAGES].filter((link) => !exists(link)),
     [],
   )
 })

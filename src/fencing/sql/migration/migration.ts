@@ -9,7 +9,9 @@ import { mysql } from './mysql.js'
 import { postgres } from './postgres.js'
 import { sqlite } from './sqlite.js'
 
+/** The options of `fenceMigration()`. */
 export interface MigrationOptions {
+  /** The kind of database. */
   readonly dialect: SqlDialect
   /** The table to protect with triggers. If omitted, the migration creates the fence table that the guards use. */
   readonly table?: string

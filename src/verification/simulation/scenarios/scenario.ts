@@ -15,6 +15,7 @@ export interface Scenario {
   run(tampering?: Tampering): Promise<Finding>
 }
 
+/** The outcome of a scenario, with its timeline. */
 export interface Finding {
   /** A description of the measured result. */
   readonly outcome: string
