@@ -323,6 +323,23 @@ describe('every block of code in the documentation', () => {
   })
 })
 
+const takesLeases = ({ code }: CodeBlock) =>
+  /(?<![\w':])leases(?:\.\w|[,)])/.test(code) && !/\b(?:const|using) (?:{ )?leases\b/.test(code)
+const namesServer = ({ code }: CodeBlock) => /localhost:(?:5432|6379)/.test(code)
+function withMarks(block: CodeBlock): CodeBlock {
+  const marks = new Map<string, string>()
+  if (takesLeases(block)) marks.set('setup', handlesShutdown(block) ? 'connected, staying up' : 'connected')
+  if (handlesShutdown(block)) marks.set('stays up', '.')
+  if (!(takesLeases(block) || namesServer(block)) || block.code.includes('.listen(')) marks.set('not run', 'types only')
+  return { ...block, code: withTestServers(block.code), marks }
+}
+/** The `@example` blocks in the source. */
+const examples = readdirSync(join(root, 'src'), { recursive: true, encoding: 'utf8' })
+  .filter((path) => path.endsWith('.ts'))
+  .flatMap((path) => codeBlocks(`src/${path}`, readFileSync(join(root, 'src', path), 'utf8').replace(/^ *\* ?/gm, '')))
+  .filter(isProgram)
+  .map(withMarks)
+
 /** Returns the names that no program in the sample shows. Comments and hidden code do not count. */
 function withoutExample(names: readonly string[], usage: (name: string) => string, all = blocks): string[] {
   const programs = all.filter((block) => isProgram(block) && isInSample(block) && !block.marks.has('not run'))
@@ -335,7 +352,7 @@ describe('an example that is run', () => {
   test('calls every public method of Leases', () => {
     const methods = Object.getOwnPropertyNames(Leases.prototype).filter((name) => name !== 'constructor')
     assert.ok(methods.includes('triggerJob'))
-    assert.deepEqual(withoutExample(methods, asMethod), [])
+    assert.deepEqual(withoutExample(methods, asMethod, [...blocks, ...examples]), [])
   })
 
   test('sets each common option of a job', () => {
@@ -373,24 +390,6 @@ test('the tests of the testing guide pass in Vitest', async () => {
 })
 
 describe('the @example blocks in the source', () => {
-  const takesLeases = ({ code }: CodeBlock) =>
-    /(?<![\w':])leases(?:\.\w|[,)])/.test(code) && !/\b(?:const|using) (?:{ )?leases\b/.test(code)
-  const namesServer = ({ code }: CodeBlock) => /localhost:(?:5432|6379)/.test(code)
-  function withMarks(block: CodeBlock): CodeBlock {
-    const marks = new Map<string, string>()
-    if (takesLeases(block)) marks.set('setup', handlesShutdown(block) ? 'connected, staying up' : 'connected')
-    if (handlesShutdown(block)) marks.set('stays up', '.')
-    if (!(takesLeases(block) || namesServer(block)) || block.code.includes('.listen('))
-      marks.set('not run', 'types only')
-    return { ...block, code: withTestServers(block.code), marks }
-  }
-  const examples = readdirSync(join(root, 'src'), { recursive: true, encoding: 'utf8' })
-    .filter((path) => path.endsWith('.ts'))
-    .flatMap((path) =>
-      codeBlocks(`src/${path}`, readFileSync(join(root, 'src', path), 'utf8').replace(/^ *\* ?/gm, '')),
-    )
-    .filter(isProgram)
-    .map(withMarks)
   let compiled: ReturnType<typeof compile>
   before(async () => {
     compiled = compile(examples)
