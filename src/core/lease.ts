@@ -63,6 +63,8 @@ export class Lease implements AsyncDisposable {
   /**
    * The fencing token. It is greater than every earlier token for this key in this store. Tokens are not consecutive. A
    * read lease has `0n`.
+   *
+   * To send the token, convert it to a string. `JSON.stringify()` rejects a `bigint`, and a number can lose digits.
    */
   readonly fence: bigint
   /** The `fenceScope` option, which names the store. Fencing tokens from different stores are not comparable. */
@@ -168,7 +170,8 @@ export class Lease implements AsyncDisposable {
    *
    * You cannot detach a read or write lease, a lease with `minHoldMs`, or on Redis a lease whose TTL is above the
    * store's `maxTtlMs`. Session locks and ZooKeeper cannot detach any lease, nor can a quorum that includes them. The
-   * memory store needs `detachable: true`.
+   * memory store needs `detachable: true`. If you cannot detach a lease, you can release it and let the other process
+   * acquire the key, but a third process may then get the key first.
    * @throws The same errors as {@link renew}, and `ERR_LEASE_UNSUPPORTED` if the store's leases end with their session.
    */
   detach(): Promise<string> {
