@@ -172,6 +172,11 @@ export class Lease implements AsyncDisposable {
    * store's `maxTtlMs`. Session locks and ZooKeeper cannot detach any lease, nor can a quorum that includes them. The
    * memory store needs `detachable: true`. If you cannot detach a lease, you can release it and let the other process
    * acquire the key, but a third process may then get the key first.
+   *
+   * If the token may wait an hour in a queue, acquire the lease with a TTL of an hour. Let the worker shorten it with
+   * `adopt(token, { ttlMs: 10_000 })`, so that a worker that crashes blocks the key only briefly. On Redis, a TTL above
+   * 30 s needs a setting such as `max-ttl=1h` in every process, which lengthens the restart grace period to match. On
+   * PostgreSQL and MySQL, `detach()` needs `locks=table`.
    * @throws The same errors as {@link renew}, and `ERR_LEASE_UNSUPPORTED` if the store's leases end with their session.
    */
   detach(): Promise<string> {

@@ -62,7 +62,11 @@ export interface LeasesOptions {
   readonly lockDelayMs?: number
   /** The lowest fencing token to grant. Set it when migrating from another store. Default `0n`. */
   readonly fenceFloor?: bigint
-  /** Names the store in `lease.scope`, so that guards can reject fencing tokens from another store. Default `''`. */
+  /**
+   * Names the store in `lease.scope`, so that guards can reject fencing tokens from another store. Default `''`.
+   *
+   * Tokens from two stores cannot be compared. To catch a mix-up between two stores, give each a different value.
+   */
   readonly fenceScope?: string
   /** A human-readable name for the holder. Default `hostname:pid`. */
   readonly label?: string

@@ -12,7 +12,11 @@ import { quoteInput } from '../util/redact.js'
 import * as check from '../util/validate.js'
 import { canonicalOrder, GroupAcquisition } from './group-acquisition.js'
 
-/** Leases on several keys, acquired by `runAll()` or `acquireAll()`. */
+/**
+ * Leases on several keys, acquired by `runAll()` or `acquireAll()`.
+ *
+ * Each key has its own fencing tokens, so give a guard the lease on its resource's key, as in `group.get('billing')`.
+ */
 export interface LeaseGroup extends AsyncDisposable {
   /** Aborts when any of the leases is lost. The others stay locked until the group is released. */
   readonly signal: AbortSignal

@@ -64,6 +64,8 @@ export interface MemoryServer {
  *
  * It supports listing, revocation, jobs, `lockDelayMs`, `minHoldMs` and `fenceFloor`. Its fencing tokens start at the
  * current time in microseconds, so a test should compare them, and not expect particular values.
+ *
+ * Calls that wait for one key get it in no guaranteed order. To simulate several processes, use {@link memoryServer}.
  * @example
  * ```ts
  * import { createLeases } from 'holdfast'

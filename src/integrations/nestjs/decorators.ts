@@ -49,6 +49,15 @@ const ADVICE = new Map([
  *
  * The `CronExpression` constants, inherited methods and the logging of errors work as they do with `@Cron`. The method
  * must be in a provider with the default scope. In place of `@weekdays`, which is refused, write `0 0 * * 1-5`.
+ *
+ * `SchedulerRegistry` does not list these jobs. Replace a job's `stop()` with `leases.pauseJob(name)`, and its
+ * `start()` with `leases.resumeJob(name)`. Both calls affect all replicas.
+ *
+ * To end early at shutdown, check `lease.signal`, and not a flag that `onModuleDestroy()` sets. NestJS calls that hook
+ * only after holdfast has waited for the job.
+ *
+ * When daylight saving time ends, a job with `CronExpression.EVERY_HOUR` runs at 02:00 only once, which leaves a gap of
+ * two hours. To run it every 60 minutes on that night too, write `0 * * * *`.
  * @throws {TypeError} if the name is missing, or an option of `@Cron` has no equivalent.
  * @example
  * ```ts

@@ -51,6 +51,9 @@ export interface TestLeases extends AsyncDisposable {
  *
  * Fake timers cannot speed up a `Leases` from `createLeases()` or `connect()`, because holdfast saves the timer
  * functions when it is imported. The label of `leases` is `test` by default, and that of `other` is `other`.
+ *
+ * If `onAlert` makes an HTTP request, mock it. `advance()` does not wait for a real request, so holdfast would think
+ * that the request has timed out, and send the alert again.
  * @example
  * ```ts
  * import { testLeases } from 'holdfast/testing'

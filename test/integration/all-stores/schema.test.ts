@@ -86,7 +86,8 @@ for (const { dialect, port, admin, role, records, sql } of SERVERS) {
     const directory = mkdtempSync(join(tmpdir(), 'holdfast-'))
     t.after(() => rmSync(directory, { recursive: true }))
     symlinkSync(join(root, 'tools/consumers/node_modules'), join(directory, 'node_modules'))
-    const guide = readFileSync(join(root, 'docs/guides/orms.md'), 'utf8')
+    const pages = ['docs/guides/orms.md', 'docs/reference/fencing.md']
+    const guide = pages.map((page) => readFileSync(join(root, page), 'utf8')).join('\n')
     const url = urlOf(admin, 'drizzle')
     const [core, kitDialect] = dialect === 'postgres' ? ['pg', 'postgresql'] : ['mysql', 'mysql']
     const push = async (filters = '', column = '') => {
