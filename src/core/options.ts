@@ -60,12 +60,28 @@ export interface LeasesOptions {
    * delay of 5 s, the lease is lost after 25 s, and a delay above 20 s causes a `RangeError`.
    */
   readonly lockDelayMs?: number
-  /** The lowest fencing token to grant. Set it when migrating from another store. Default `0n`. */
+  /**
+   * The lowest fencing token to grant. Set it when migrating from another store. Default `0n`.
+   *
+   * A floor above `Date.now() * 1000` is ahead of the clock. On Kubernetes, MongoDB and DynamoDB, each key's tokens
+   * then start at the floor, and rise by 1 with each lease. If no key has had more than a million leases, for example,
+   * no token is above the floor plus a million. These stores keep the entry of every such key to remember its last
+   * token, so do not delete one yourself.
+   *
+   * If you need a new floor and cannot read the highest token anywhere, make a generous estimate. If you had set a
+   * floor, add the number of leases granted since then to it. If PostgreSQL or MySQL has had failovers, take
+   * `Date.now() * 1000` and add 2³⁶ (19 hours) for each, and once more for session locks. If both apply, use the higher
+   * result.
+   */
   readonly fenceFloor?: bigint
   /**
    * Names the store in `lease.scope`, so that guards can reject fencing tokens from another store. Default `''`.
    *
    * Tokens from two stores cannot be compared. To catch a mix-up between two stores, give each a different value.
+   *
+   * If you change the name, update your guards, which remember the old name and would reject the new one. For example,
+   * if the new name is `us`, run `UPDATE holdfast_fences SET scope = 'us'` in each guarded SQL database. For a Redis
+   * guard of the resource `billing`, run `HSET 'holdfast:guard:{billing}' scope us`.
    */
   readonly fenceScope?: string
   /** A human-readable name for the holder. Default `hostname:pid`. */

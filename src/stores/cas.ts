@@ -7,7 +7,15 @@ import { createCasStore } from './cas/store.js'
 export type { CasBackend, CasEntry, CasFilter, CasListing, CasRead, CasReport, CasWrite } from './cas/backend.js'
 export { keyHash } from './cas/entry.js'
 
-/** The options that all compare-and-swap stores share. */
+/**
+ * The options that all compare-and-swap stores share.
+ *
+ * If a round trip to the server takes more than 200 ms, raise the TTL (`ttlMs`) from its default of 10 s to about 50
+ * round trips. For example, a round trip of 300 ms needs a TTL of 15 s.
+ *
+ * These stores do not serve waiters in order. If you limit a call's wait with `waitMs`, allow time for every competing
+ * process to go first. Count the time for which each holds the key, but at least a second for each.
+ */
 export interface CasOptions {
   /**
    * The largest difference between the clocks of the servers that may answer, plus any forward jump of those clocks.

@@ -21,6 +21,10 @@ export interface DynamodbOptions extends CasOptions {
    *
    * With a sort key, the store spreads a namespace over four partition keys, so it can count on at most 4,000 writes a
    * second. If you need more, give holdfast its own table without a sort key.
+   *
+   * If the table also has your own data, you can limit the store's role to holdfast's items. Add the condition
+   * `dynamodb:LeadingKeys` with `holdfast#*` to the role's policy, and leave out `dynamodb:Scan`. The condition cannot
+   * restrict a scan, so that permission would let the role read all your items.
    */
   readonly sortKey?: string | undefined
   /** The attribute that the table's Time to Live uses. Default `deleteAfter`. */

@@ -14,6 +14,12 @@ export { type EtcdOptions, etcdTraits } from './etcd/options.js'
  *
  * etcd rounds TTLs up to whole seconds, with a default minimum of 2. See `docs/stores/etcd.md`.
  *
+ * The minimum TTL is 1.5 election timeouts. With a shorter TTL, a dead holder still blocks its key for that minimum.
+ *
+ * etcd expires at most 1,000 leases a second, so allow extra time for a takeover if one process holds thousands. If a
+ * process dies with 10,000 leases, the last of its keys is free about 10 s later than the TTL alone would suggest.
+ * Other processes' leases that expire in those 10 s are freed late too.
+ *
  * @throws TypeError if an option is unknown or has the wrong type.
  * @throws RangeError if an option is out of range.
  * @example

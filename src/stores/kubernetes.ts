@@ -34,6 +34,19 @@ const OPTIONS = [
 /**
  * Creates a store that keeps each key in a Kubernetes Lease. By default it uses the service account and namespace of
  * the pod that it runs in.
+ *
+ * A holdfast process can share a lock with a program that uses client-go's leader election, so that only one of them
+ * holds it at a time. Use the name of that program's Lease as your key, and leave holdfast's `namespace` option at
+ * `default`. The name must not start with `holdfast-`.
+ *
+ * If the other program dies, holdfast may have to watch its Lease stay unchanged for that program's whole
+ * `LeaseDuration` before taking over. Take a shared Lease with `leases.run()`, and make any `waitMs` longer than that
+ * duration. Avoid `leases.tryRun()`, which does not wait, and so may never take over from a dead program.
+ *
+ * If the other program uses a client-go older than 0.27, set that program's `LeaseDuration` to at least holdfast's TTL
+ * plus 2 s. Those versions ignore the duration that holdfast writes into the Lease, and apply their own. With a shorter
+ * one, the program can take the Lease while holdfast still holds it.
+ *
  * @example
  * ```ts
  * import { createLeases } from 'holdfast'

@@ -32,6 +32,10 @@ export interface MongodbOptions extends CasOptions {
  * A burst of calls can open as many connections as the client's pool allows. Set the client's `maxIdleTimeMS`, for
  * example to 30,000, so that it closes them afterwards.
  *
+ * A free Atlas cluster is throttled above 100 operations a second. Acquiring and releasing a lease takes two to four
+ * operations in all, so such a cluster serves at most 25 to 50 leases a second. See
+ * https://www.mongodb.com/community/forums/t/mongodb-atlas-free/222467.
+ *
  * @param database A `Db` from the `mongodb` package, or an open Mongoose connection.
  * @example
  * ```ts

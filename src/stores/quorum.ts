@@ -36,6 +36,23 @@ export type { QuorumOptions } from './quorum/options.js'
  * A member skips the grace period if it has `trustRestart`, or is a replica that was just promoted. In either case,
  * keep the members' clocks within milliseconds of each other, or a new holder can get a lower token than the last.
  *
+ * A Redis member must report its `run_id` in `INFO`, which Upstash and Dragonfly do not. The TTL should be at least 50
+ * times the round trip to the members. With a round trip of 100 ms, use at least 5 s.
+ *
+ * The tokens are ahead of the clock if `fenceFloor` is above the current Unix time in microseconds, if a PostgreSQL or
+ * MySQL member has ever failed over to a replica, or if a member uses PostgreSQL's session locks, whose tokens are
+ * always 19 hours ahead. Even one member that loses its data can then make tokens go back, so use only members that
+ * keep their data through a restart.
+ *
+ * Each member can be a separate Redis Cluster, which divides the keys between its masters. Give the masters no
+ * replicas, because a promoted replica could lack leases and the records of jobs. Use at least three masters, and set
+ * `cluster-require-full-coverage no`, so that a failed master costs its Cluster the vote only for that master's keys.
+ * Restart or reshard only one Cluster at a time, and let its grace period end before you go on to the next.
+ *
+ * A Cluster's grace period starts when a client next uses the quorum, which can be long after the restart or
+ * resharding. If only occasional jobs use the quorum, let each wait for a minute, for example with `waitMs: 60_000` in
+ * `once()`.
+ *
  * @throws TypeError if the members cannot form a quorum or an option is unknown.
  * @example
  * ```ts

@@ -27,6 +27,10 @@ export { type RedisSentinelOptions, redisSentinel } from './redis/sentinel/drive
  * data. A server clock jump, a flush or a failover can end a lease early, so use the fencing token to protect writes.
  * See `docs/stores/redis.md`.
  *
+ * If a durable server's settings were weakened, as with `CONFIG SET appendfsync everysec` or a start with
+ * `appendonly no`, the store may wrongly trust its data after a restart. Restore the settings, stop all clients, and
+ * restart the server. Once it is up, wait for the length of a grace period before you start the clients.
+ *
  * @throws TypeError if `client` is not a supported client, or an option is unknown or has the wrong type.
  * @throws RangeError if an option is out of range.
  * @example

@@ -12,6 +12,10 @@ export { type ZookeeperOptions, zookeeperTraits } from './zookeeper/options.js'
  * All leases share one session, which survives reconnections and server restarts. Close the store before exiting, or
  * its keys stay held until the session times out. See `docs/stores/zookeeper.md`.
  *
+ * The store does not support `fenceFloor`. If you move to it from another store, make each fenced resource forget the
+ * old store's tokens instead, while all processes are stopped. For example, delete the resource's row from the SQL
+ * guard's table, or delete the Redis guard's key.
+ *
  * @throws TypeError if an option is unknown or has the wrong type.
  * @throws RangeError if an option is out of range.
  * @example

@@ -48,6 +48,9 @@ export interface RedisOptions {
   /**
    * Puts all keys into one hash slot, for a single endpoint in front of several shards. It changes the key names, so
    * **use the same value in every process**. A Cluster client always uses hash tags and ignores it. Default `false`.
+   *
+   * Do not let some processes use this option while others connect to the same servers as Cluster clients. The two
+   * groups would use different Redis keys, and could hold the same lease at once.
    */
   readonly hashTag?: boolean
   /**
@@ -75,6 +78,9 @@ export interface RedisOptions {
    * Always return the same result for the same arguments. In a URL, write `plain-key=locks:{key}` or
    * `plain-key={namespace}:{key}`. If either of the two Redis keys is lost, the lease is lost. These limits also apply:
    *
+   * - The store must use the same database as the other library, and the CLI needs the mapping too.
+   * - The other library ignores the restart grace period, so after a restart it can take a key whose holder is still
+   *   working.
    * - The other library does not join holdfast's queue of waiters. If a key is always busy, the callers of one library
    *   may never get it.
    * - If the other library uses several servers, build a quorum of exactly those servers. Limit redlock's `retryCount`,
@@ -82,6 +88,8 @@ export interface RedisOptions {
    * - If a process without this option detaches a lease, `adopt()` in a process that has it fails, and ends the lease.
    * - `inspect()` shows a key that the other library holds, but `list()` does so only while a holdfast caller waits.
    * - `revoke()` needs `force` for such a key, and cannot notify its holder, which may go on working.
+   *
+   * Remove the option once no process uses the other library any more.
    */
   readonly plainKey?: ((key: string, namespace: string) => string | undefined) | undefined
   /** Clock and randomness. Default: the system's. */

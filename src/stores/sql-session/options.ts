@@ -18,7 +18,12 @@ export interface SessionStoreOptions {
    * Default `false`.
    */
   readonly trustRestart?: boolean
-  /** `'none'` disables fencing tokens, so that no table is needed. Every `fence` is then 0. */
+  /**
+   * `'none'` disables fencing tokens, so that no table is needed. Every `fence` is then 0.
+   *
+   * On PostgreSQL, also keep the clocks of the primary and its standbys within a second of each other. Otherwise a key
+   * can have two holders after a promotion.
+   */
   readonly fencing?: 'none'
   /**
    * The server's name in messages until a connection reports its address, such as `'mysql at db-1:3306'`. Useful for

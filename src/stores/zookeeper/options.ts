@@ -28,6 +28,9 @@ export interface ZookeeperOptions {
   /**
    * The limit on the total length of the session's znode paths. Keep it below twice the servers' `jute.maxbuffer`, or
    * the end of the session can stop the ensemble. Default: 2,000,000, which allows about 25,000 short keys.
+   *
+   * The limit counts the keys that the store holds or waits for, and the store refuses any more. When a session ends,
+   * ZooKeeper writes all its paths in one transaction, and the servers cannot read back one that is too large.
    */
   readonly maxSessionBytes?: number
   /** Clock and randomness. Default: the system's. */
