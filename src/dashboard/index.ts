@@ -10,6 +10,12 @@ export type { DashboardOptions, NodeRequest, NodeResponse }
 /**
  * Returns a handler for `node:http`, Express or Fastify that serves the dashboard at any path. It has no login.
  *
+ * If the store fails, or does not answer within 2 seconds, the page shows the last data that it has and marks it as
+ * old. The response then has the HTTP status 503.
+ *
+ * On PostgreSQL and MySQL, give the dashboard and all your processes the same URL. Compare the URLs yourself, because
+ * the dashboard can miss a process that lacks `locks=table`.
+ *
  * @example
  * ```ts
  * import { createServer } from 'node:http'

@@ -8,6 +8,10 @@ export interface DashboardOptions<R = unknown> {
    * Enables the buttons. It runs on every POST, which is denied unless it returns the operator's name. It does not
    * protect reading: mount the handler behind a login.
    *
+   * Each run that failed or was missed has a Rerun button until a rerun succeeds. While the job is failed or overdue,
+   * the button at the top of the page reruns the oldest of them. If a job missed several times in a row, up to ten of
+   * them have a button. Start any others with `holdfast trigger --planned-at`.
+   *
    * A button's query has the job's key as `job`, and an `action` of `trigger`, `pause`, `resume` or `stop`. To let a
    * user stop runs but not withdraw triggers, deny a request whose query has `cancel-triggers`. In TypeScript, annotate
    * the parameter with your framework's request type, so that you can use properties such as `user`.
@@ -15,7 +19,11 @@ export interface DashboardOptions<R = unknown> {
   readonly authorize?: (request: R) => string | false | null | undefined | Promise<string | false | null | undefined>
   /** Names the deployment at the top of each page. */
   readonly title?: string
-  /** Restricts the pages and buttons to keys that begin with this, and those in `expect`. */
+  /**
+   * Restricts the pages and buttons to keys that begin with this, and those in `expect`. Set it if you have very many
+   * keys: the page checks every job that has a schedule, but at most 10,000 other jobs, and lists at most 10,000
+   * leases.
+   */
   readonly prefix?: string
   /** Jobs that must exist. They appear even if they have no history, or the store cannot list jobs. */
   readonly expect?: readonly string[]

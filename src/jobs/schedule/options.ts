@@ -21,6 +21,10 @@ export interface ScheduleOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
    * Five fields, six with seconds first, a nickname such as `@daily`, or an interval such as `@every 45m`. An interval
    * must come to a whole number of seconds, and at most 1,830 days. holdfast shows it in the units `s`, `m`, `h` and
    * `d`, so `@every 2w` appears as `@every 14d`.
+   *
+   * If you change the expression or the zone in a rolling deploy, the job runs at the times of both schedules until the
+   * last old replica has stopped. If an extra run would do harm, deploy when neither schedule is due. If you roll back
+   * within 25 minutes, a run that was missed in between may cause no alert, so check the job's history.
    */
   readonly cron: string
   /** An IANA name. Default: the zone after `CRON_TZ=` in `cron`, or `'UTC'`, whatever the zone of the host. */
