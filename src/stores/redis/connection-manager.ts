@@ -1,5 +1,6 @@
 import { StoreError } from '../../errors.js'
 import type { Cancellation } from '../../store.js'
+import { formatAddress } from '../../util/address.js'
 import { cancelledError, unlessAborted } from '../../util/cancellation.js'
 import { errorMessage } from '../../util/error-message.js'
 import { formatMs } from '../../util/message-style.js'
@@ -48,6 +49,8 @@ export interface ConnectionProvider {
   use(signal: Cancellation): Promise<Connection>
   /** Returns the connection on which to retry a failed request. Rethrows `error` if it must not be retried. */
   reroute(error: unknown, retries: RetryCounts, signal: Cancellation): Promise<Connection>
+  /** Names an announced address that calls are waiting for. */
+  explainTimeout?(): string | undefined
   close(): void
 }
 
@@ -134,6 +137,19 @@ export class ConnectionManager implements ConnectionProvider {
     if (signal.aborted) throw cancelledError(signal)
   }
 
+  explainTimeout(): string | undefined {
+    return this.usable ? undefined : [...this.#open].map((each) => this.#explainSilence(each)).findLast(Boolean)
+  }
+
+  /** The store's location shows only the addresses that the user gave, and those have answered. */
+  #explainSilence({ unansweredAnnouncement }: Connection): string | undefined {
+    if (!unansweredAnnouncement) return undefined
+    const { address, by, settings } = unansweredAnnouncement
+    const silence = `the master at ${formatAddress(address)}, which ${by} announced, has not answered`
+    if (this.#current) return silence
+    return `${silence}. If this host cannot reach that address, correct ${settings}, or set the client's natMap`
+  }
+
   /** Stops accepting requests, and closes each connection once its pending replies have arrived. */
   leave(): void {
     this.#closed = true
@@ -164,7 +180,11 @@ export class ConnectionManager implements ConnectionProvider {
     this.#open.add(connection)
     const { connectTimeoutMs } = this.#settings
     let failure = `timed out: could not connect and authenticate within ${formatMs(connectTimeoutMs)}`
-    const timer = clock.timer(connectTimeoutMs, () => connection.end(silenceError(failure)), { afterIo: true })
+    const giveUp = () => {
+      const explanation = this.#explainSilence(connection)
+      connection.end(explanation ? silenceError(`${failure}; ${explanation}`, 'explained') : silenceError(failure))
+    }
+    const timer = clock.timer(connectTimeoutMs, giveUp, { afterIo: true })
     try {
       await connection.ready()
       failure = `timed out: no response within ${formatMs(connectTimeoutMs)} of connecting`

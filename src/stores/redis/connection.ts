@@ -7,7 +7,7 @@ import { NEVER_CANCELLED } from '../../util/cancellation.js'
 import { LinkedList, ListNode } from '../../util/linked-list.js'
 import { resultWithin } from '../../util/within.js'
 import { Responsiveness } from '../shared/responsiveness.js'
-import type { DriverConnection, RedisClient, ReplyHandler } from './drivers/driver.js'
+import type { Announcement, DriverConnection, OpeningConnection, RedisClient, ReplyHandler } from './drivers/driver.js'
 import { describeDisconnect, isDemoted, isLoggedOut, redactError, toStoreError } from './errors.js'
 import type { Settings } from './options.js'
 import type { ServerInfo } from './server-info.js'
@@ -78,6 +78,7 @@ export class Connection {
   readonly #clock: Clock
   readonly #driver: DriverConnection
   readonly #ready: Promise<unknown>
+  readonly #announcement: OpeningConnection['announcement']
   readonly #onEnd: () => void
   /** In send order, which is also reply order. */
   readonly #pending = new LinkedList<PendingCommand>()
@@ -114,9 +115,13 @@ export class Connection {
     this.#clock = clock
     this.#onEnd = onEnd
     this.#responsiveness = new Responsiveness(clock.now())
-    const { driver, ready } = client.connect({ ended: (error) => this.end(error), message: onMessage }, clock)
+    const { driver, ready, announcement } = client.connect(
+      { ended: (error) => this.end(error), message: onMessage },
+      clock,
+    )
     this.#driver = driver
     this.#ready = ready
+    this.#announcement = announcement
     ready.catch((error) => this.end(error))
   }
 
@@ -176,6 +181,11 @@ export class Connection {
   get server(): ServerInfo {
     if (!this.#server) throw new Error('internal error: the connection was used before the server was inspected')
     return this.#server
+  }
+
+  /** Set while the connection leads to an address that another server announced, and nothing there has replied. */
+  get unansweredAnnouncement(): Announcement | undefined {
+    return this.#hasReplied ? undefined : this.#announcement?.()
   }
 
   /** Whether new requests may use this connection. */

@@ -194,6 +194,10 @@ export class ClusterStore implements Store {
     return { ...probe, traits: { ...this.traits, fencing: 'volatile' } }
   }
 
+  explainTimeout(): string | undefined {
+    return this.#topology.explainTimeout()
+  }
+
   async close(): Promise<void> {
     // A process that exits after a refusal must still start every grace period, or each key is refused in its turn.
     const touches = this.#buckets.flatMap(({ touching }) => touching ?? [])

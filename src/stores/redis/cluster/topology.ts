@@ -33,6 +33,8 @@ export interface ClusterNode {
   /** Receives this node's sharded Pub/Sub messages. */
   readonly subscriber: Subscriber
   readonly state: NodeState
+  /** The address of the last other node that named this one as a master. */
+  announcedBy?: Address
 }
 
 /** Tracks the nodes of a cluster and which node serves each slot. */
@@ -102,7 +104,7 @@ export class ClusterTopology {
   redirectTarget(message: string, sender: ClusterNode | undefined): ClusterNode | null {
     const text = /^\S+ \d+ (\S+)/.exec(message)?.[1]
     const address = text === undefined ? null : parseNodeAddress(text, sender?.address.host ?? '')
-    return address && this.#node(this.#source.translate(address))
+    return address && this.#announced(this.#source.translate(address), sender)
   }
 
   setOwner(slot: number, node: ClusterNode): void {
@@ -154,6 +156,12 @@ export class ClusterTopology {
     return (this.#map?.replicas.length ?? 0) > 0
   }
 
+  /** Names a master that is being connected to, and has not answered. */
+  explainTimeout(): string | undefined {
+    const masters = [...this.#owners.values(), ...(this.#map?.masters ?? [])]
+    return masters.map((address) => this.#nodes.get(formatAddress(address))?.connections.explainTimeout()).find(Boolean)
+  }
+
   close(): void {
     this.#closed = true
     this.subscriber.close()
@@ -171,14 +179,30 @@ export class ClusterTopology {
     return this.#source.node(all[this.#rotation++ % all.length] as Address)
   }
 
+  #announced(address: Address, sender: ClusterNode | undefined): ClusterNode {
+    const node = this.#node(address)
+    if (sender && sender !== node) node.announcedBy = sender.address
+    return node
+  }
+
   #node(address: Address): ClusterNode {
     const name = formatAddress(address)
     const known = this.#nodes.get(name)
     if (known) return known
     const client = this.#source.node(address)
+    const announcement = () =>
+      node.announcedBy && {
+        address,
+        by: `the node ${formatAddress(node.announcedBy)}`,
+        settings: 'cluster-announce-ip',
+      }
     const manage = (each: RedisClient, isImporting: boolean) =>
       new ConnectionManager(
-        { ...each, confirmMaster: (at) => this.#witnesses.confirm(node, isImporting, at) },
+        {
+          ...each,
+          connect: (...args) => ({ ...each.connect(...args), announcement }),
+          confirmMaster: (at) => this.#witnesses.confirm(node, isImporting, at),
+        },
         this.#settings,
         null,
       )
@@ -261,7 +285,7 @@ export class ClusterTopology {
       const [slots, info] = await unlessAborted(both, timeout.signal)
       const map = parseSlotMap(slots, info, node.address, this.#source.translate)
       if (askedAt >= node.state.view.askedAt) node.state.view = { masterIds: new Set(map.masterIds), askedAt }
-      for (const [i, address] of map.masters.entries()) this.#node(address).state.id = map.masterIds[i]
+      for (const [i, address] of map.masters.entries()) this.#announced(address, node).state.id = map.masterIds[i]
       return map
     } finally {
       timer.cancel()

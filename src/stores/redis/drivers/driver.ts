@@ -56,6 +56,16 @@ export interface RedisClient {
 export interface OpeningConnection {
   readonly driver: DriverConnection
   readonly ready: Promise<unknown>
+  /** Returns where the connection leads, once that is known, if another server supplied the address. */
+  readonly announcement?: () => Announcement | undefined
+}
+
+export interface Announcement {
+  readonly address: Address
+  /** Who announced the address, such as `the sentinels`. */
+  readonly by: string
+  /** The Redis settings that determine it. */
+  readonly settings: string
 }
 
 /**

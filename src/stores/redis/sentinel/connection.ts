@@ -9,7 +9,14 @@ import { type Address, formatAddress } from '../../../util/address.js'
 import { shareWhilePending } from '../../../util/async.js'
 import type { StoreWarnings } from '../../../util/warnings.js'
 import { Responsiveness } from '../../shared/responsiveness.js'
-import type { DriverConnection, DriverEvents, OpeningConnection, RedisClient, ReplyHandler } from '../drivers/driver.js'
+import type {
+  Announcement,
+  DriverConnection,
+  DriverEvents,
+  OpeningConnection,
+  RedisClient,
+  ReplyHandler,
+} from '../drivers/driver.js'
 import { redactError, redactedMessage } from '../errors.js'
 import { formatSentinelLocation, MasterDiscovery } from './discovery.js'
 import type { SentinelSource } from './drivers.js'
@@ -55,7 +62,7 @@ class MasterTracker {
   connect(events: DriverEvents, clock: Clock): OpeningConnection {
     const driver = new MasterConnection(this, events, clock)
     this.#connections.add(driver)
-    return { driver, ready: driver.open() }
+    return { driver, ready: driver.open(), announcement: () => driver.announcement }
   }
 
   async master(clock: Clock): Promise<Address> {
@@ -125,6 +132,12 @@ class MasterConnection implements DriverConnection {
     await ready.catch((error) => {
       throw this.#withMasterAddress(error)
     })
+  }
+
+  get announcement(): Announcement | undefined {
+    if (!this.#address) return undefined
+    const address = this.#tracker.source.translate(this.#address)
+    return { address, by: 'the sentinels', settings: '"sentinel monitor" and replica-announce-ip' }
   }
 
   send(args: readonly string[], handler: ReplyHandler): void {
