@@ -12,6 +12,7 @@ interface Operation {
   readonly call: number
   return: number | null
   readonly key?: string
+  readonly lease?: number
   readonly token?: bigint | null
   readonly deadline?: number
   readonly shared?: true
@@ -23,13 +24,6 @@ interface Operation {
 
 const RESOURCES = ['fenced', 'unfenced'] as const
 
-const about = ({ worker, key, fence, isShared }: Hold) => ({
-  process: worker + 1,
-  key,
-  token: fence,
-  ...(isShared && { shared: true as const }),
-})
-
 /** A write's value is its number among the writes to its key. Both resources begin with 0. */
 const valueOfVersion = (index: number): number => index + 1
 
@@ -40,13 +34,24 @@ export class Operations {
   readonly #calls = new Map<number, Operation>()
   /** The latest release of each worker and key, until the worker reports its outcome. */
   readonly #releases = new Map<string, Operation>()
+  /** The number of each lease. A reader has no token, and a store that has lost its data can repeat one. */
+  readonly #leases = new Map<Hold, number>()
+  /** The latest lease of each worker and key. */
+  readonly #latest = new Map<string, Hold>()
   readonly #writeCounts = new Map<string, number>()
 
   constructor(ttlMs: number) {
     this.#ttlMs = ttlMs
   }
 
-  /** Records the events that concern no `Hold`. */
+  #about(hold: Hold): Pick<Operation, 'process' | 'key' | 'lease' | 'token' | 'shared'> {
+    const { worker, key, fence, isShared } = hold
+    const lease = this.#leases.get(hold) ?? this.#leases.size + 1
+    this.#leases.set(hold, lease)
+    return { process: worker + 1, key, lease, token: fence, ...(isShared && { shared: true }) }
+  }
+
+  /** Records the events that come without a `Hold`. */
   onEvent(worker: number, event: WorkerEvent): void {
     const process = worker + 1
     if (event.type === 'calling') {
@@ -57,8 +62,10 @@ export class Operations {
       Object.assign(this.#calls.get(worker) ?? {}, { type: event.hasFailed ? 'info' : 'fail', return: event.at })
       this.#calls.delete(worker)
     } else if (event.type === 'renewal-failed') {
-      const { key, fence: token, at } = event
-      this.#all.push({ process, f: 'renew', type: 'info', call: at - this.#ttlMs, return: null, key, token })
+      const hold = this.#latest.get(`${worker} ${event.key}`)
+      // Any other lease is one that the history leaves out.
+      if (hold && (hold.fence === null || hold.fence === event.fence))
+        this.#all.push({ ...this.#about(hold), f: 'renew', type: 'info', call: event.at - this.#ttlMs, return: null })
     } else if (event.type === 'released') {
       const type = ({ released: 'ok', lost: 'fail', unknown: 'info' } as const)[event.outcome]
       Object.assign(this.#releases.get(`${worker} ${event.key}`) ?? {}, { type, return: event.at })
@@ -68,7 +75,8 @@ export class Operations {
 
   /** `isCalled` is false for a lease that the worker holds beside its workload. */
   acquired(hold: Hold, isCalled: boolean): void {
-    const grant = { ...about(hold), f: 'acquire', type: 'ok', return: hold.from, deadline: hold.until } as const
+    this.#latest.set(`${hold.worker} ${hold.key}`, hold)
+    const grant = { ...this.#about(hold), f: 'acquire', type: 'ok', return: hold.from, deadline: hold.until } as const
     const call = isCalled ? this.#calls.get(hold.worker) : undefined
     if (!call) return void this.#all.push({ ...grant, call: Math.min(hold.requestedAt, hold.from) })
     Object.assign(call, grant)
@@ -78,25 +86,25 @@ export class Operations {
   /** A deadline is less than one TTL after its request was sent. */
   renewed(hold: Hold, seenAt: number): void {
     const call = Math.min(Math.max(hold.until - this.#ttlMs, hold.from), seenAt)
-    this.#all.push({ ...about(hold), f: 'renew', type: 'ok', call, return: seenAt, deadline: hold.until })
+    this.#all.push({ ...this.#about(hold), f: 'renew', type: 'ok', call, return: seenAt, deadline: hold.until })
   }
 
   /** The holder has stopped relying on the lease, or has been killed. */
   ended(hold: Hold): void {
-    const release: Operation = { ...about(hold), f: 'release', type: 'info', call: hold.until, return: null }
+    const release: Operation = { ...this.#about(hold), f: 'release', type: 'info', call: hold.until, return: null }
     this.#all.push(release)
     if (hold.state !== 'killed') this.#releases.set(`${hold.worker} ${hold.key}`, release)
   }
 
   read(hold: Hold, versions: Versions, at: number): void {
-    const read = { ...about(hold), f: 'read', type: 'ok', call: hold.from, return: at } as const
+    const read = { ...this.#about(hold), f: 'read', type: 'ok', call: hold.from, return: at } as const
     for (const resource of RESOURCES) this.#all.push({ ...read, resource, value: valueOfVersion(versions[resource]) })
   }
 
   wrote({ hold, at, fenced }: Write, calledAt: number): void {
     const value = (this.#writeCounts.get(hold.key) ?? 0) + 1
     this.#writeCounts.set(hold.key, value)
-    const write = { ...about(hold), f: 'write', call: calledAt, return: at, value } as const
+    const write = { ...this.#about(hold), f: 'write', call: calledAt, return: at, value } as const
     this.#all.push({ ...write, resource: 'fenced', type: fenced === 'kept' ? 'ok' : 'fail' })
     this.#all.push({ ...write, resource: 'unfenced', type: 'ok' })
   }

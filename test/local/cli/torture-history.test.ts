@@ -25,25 +25,30 @@ function lostUpdates(operations, resource) {
 function mutexViolations(operations) {
   const succeeded = operations.filter(({ type, f }) => type === 'ok' || f === 'release')
   const grants = succeeded.filter(({ f }) => f === 'acquire').toSorted((a, b) => a.return - b.return)
-  const leases = grants.map(({ process, key, token, return: from }) => {
-    const own = succeeded.filter((each) => each.process === process && each.key === key && each.token === token)
+  const leases = grants.map(({ lease, key, token, shared, return: from }) => {
+    const own = succeeded.filter((each) => each.lease === lease)
     const deadline = Math.max(...own.map((each) => each.deadline ?? 0))
-    return { key, token: BigInt(token), from, until: Math.min(deadline, own.find(({ f }) => f === 'release').call) }
+    const until = Math.min(deadline, own.find(({ f }) => f === 'release').call)
+    return { key, token: shared ? null : BigInt(token), shared, from, until }
   })
   const valid = leases.filter(({ from, until }) => from < until)
+  const overlap = (earlier, later) => earlier.until > later.from && !(earlier.shared && later.shared)
+  const tokenFalls = (earlier, later) => !earlier.shared && !later.shared && earlier.token >= later.token
   return valid.filter((lease, index) =>
-    valid
-      .slice(0, index)
-      .some(({ key, until, token }) => key === lease.key && (until > lease.from || token >= lease.token)),
+    valid.slice(0, index).some((each) => each.key === lease.key && (overlap(each, lease) || tokenFalls(each, lease))),
   )
 }
 
-test('the exported history shows lost updates only on the unfenced resource', NOT_ON_WINDOWS, async () => {
-  const run = '--launch sqlite --seed 1 --cycles 4 --workloads lease,semaphore --faults pause-holder,kill-holder'
-  const { code, stdout, stderr } = await cli.run(['torture', ...run.split(' '), '--json', '--history', 'history.jsonl'])
+async function exportHistory(flags: string) {
+  const args = `torture --launch sqlite --seed 1 ${flags} --json --history history.jsonl`.split(' ')
+  const { code, stdout, stderr } = await cli.run(args)
   assert.equal(code, 0, stdout + stderr)
   const lines = readFileSync(join(cli.directory, 'history.jsonl'), 'utf8').trimEnd().split('\n')
-  const operations = lines.map((line) => JSON.parse(line))
+  return lines.map((line) => JSON.parse(line))
+}
+
+test('the exported history shows lost updates only on the unfenced resource', NOT_ON_WINDOWS, async () => {
+  const operations = await exportHistory('--cycles 4 --workloads lease,semaphore --faults pause-holder,kill-holder')
 
   assert.ok(lostUpdates(operations, 'unfenced') > 0)
   assert.equal(lostUpdates(operations, 'fenced'), 0)
@@ -59,6 +64,23 @@ test('the exported history shows lost updates only on the unfenced resource', NO
   assert.notDeepEqual(mutexViolations(altered('release', { call: Number.POSITIVE_INFINITY })), [])
   const reversed = operations.map((each) => ({ ...each, token: each.token && `-${each.token}` }))
   assert.notDeepEqual(mutexViolations(reversed), [])
+})
+
+test("each lease in the exported history has its own number, also a reader's", NOT_ON_WINDOWS, async () => {
+  const operations = await exportHistory('--cycles 4 --workloads read-write --faults pause-holder,kill-holder')
+  const grants = operations.filter(({ f, type }) => f === 'acquire' && type === 'ok')
+  assert.ok(grants.filter(({ shared }) => shared).length > 3, 'a worker has read more than once')
+  const byNumber = new Map(grants.map((grant) => [grant.lease, grant]))
+  assert.equal(byNumber.size, grants.length)
+  const identity = ({ process, key, token, shared }) => ({ process, key, token, shared })
+  for (const each of operations.filter(({ f }) => ['renew', 'release', 'read', 'write'].includes(f)))
+    assert.deepEqual(identity(each), identity(byNumber.get(each.lease)))
+  assert.deepEqual(mutexViolations(operations), [])
+
+  // The checker must notice a reader that stays while a writer holds the key.
+  const forever = { call: Number.POSITIVE_INFINITY }
+  const lingering = operations.map((each) => (each.shared && each.f === 'release' ? { ...each, ...forever } : each))
+  assert.notDeepEqual(mutexViolations(lingering), [])
 })
 
 test('a history that cannot be written is refused before the run', NOT_ON_WINDOWS, async () => {
