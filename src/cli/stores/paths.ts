@@ -65,10 +65,21 @@ function createDirectory(path: string): void {
     if (isDirectory(path)) return
     const code = (error as NodeJS.ErrnoException).code ?? String(error)
     throw unavailableError(
-      `cannot create the directory ${path} for the lease file (${code}); create it, or ${REMEDY}`,
+      `cannot create the directory ${path} for the lease file (${code}); ${describeObstacle(path, code)}, or ${REMEDY}`,
       error,
     )
   }
+}
+
+function describeObstacle(path: string, code: string): string {
+  const parent = dirname(path)
+  if (code === 'EEXIST') return 'a file or a broken link has that name, so remove it'
+  if (code === 'EROFS') return `${parent} is on a read-only file system, so mount a writable one there`
+  if (code !== 'EACCES' && code !== 'EPERM') return 'create it'
+  const { uid } = statSync(parent)
+  return uid === process.geteuid?.()
+    ? `this user may not write to ${parent}, so change its permissions`
+    : `${parent} belongs to ${uid === 0 ? 'root' : `user ${uid}`}, so change its owner`
 }
 
 function isDirectory(path: string): boolean {

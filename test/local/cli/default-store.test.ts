@@ -1,10 +1,10 @@
 /** Tests the creation of the default lease file in the user's state directory. */
 import assert from 'node:assert/strict'
-import { existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
+import { chmodSync, chownSync, existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
-import { LINUX_ONLY } from '../../support/host/platform.js'
+import { LINUX_ONLY, NOT_ON_WINDOWS } from '../../support/host/platform.js'
 
 const cli = cliFixture()
 const directory = (name: string): string => {
@@ -38,6 +38,33 @@ test('concurrent first runs all succeed', async () => {
   for (const { code, stderr } of await Promise.all(all)) assert.equal(code, 0, stderr)
 })
 
+describe('if a parent directory forbids creating the directory, the error names it', () => {
+  async function refusal(name: string, prepare: (parent: string) => void): Promise<string> {
+    const parent = directory(name)
+    prepare(parent)
+    const { code, stderr } = await cli.runUnprivileged(['ls'], { env: { XDG_STATE_HOME: parent } })
+    assert.equal(code, 69, stderr)
+    assert.doesNotMatch(stderr, /create it/)
+    return stderr.replaceAll(parent, 'PARENT')
+  }
+
+  test('it is read-only', NOT_ON_WINDOWS, async () => {
+    assert.match(
+      await refusal('read-only', (parent) => chmodSync(parent, 0o500)),
+      /may not write to PARENT, so change its perm/,
+    )
+  })
+
+  test('it belongs to another user', {
+    skip: process.getuid?.() !== 0 && 'only root can change an owner',
+  }, async () => {
+    assert.match(
+      await refusal('foreign', (parent) => chownSync(parent, 1, 1)),
+      /PARENT belongs to user 1, so change its owner/,
+    )
+  })
+})
+
 describe('if the directory cannot be created, exits with 69, suggests a remedy and creates nothing', () => {
   const file = () => {
     const path = join(cli.directory, 'regular-file')
@@ -61,7 +88,11 @@ describe('if the directory cannot be created, exits with 69, suggests a remedy a
       () => ({ XDG_STATE_HOME: join(cli.directory, 'no/such/state') }),
       /the parent directory of XDG_STATE_HOME, \S+no\/such, does not exist/,
     ],
-    ['XDG_STATE_HOME is a file', () => ({ XDG_STATE_HOME: file() }), /cannot create the directory /],
+    [
+      'XDG_STATE_HOME is a file',
+      () => ({ XDG_STATE_HOME: file() }),
+      /cannot create the directory .*a file .* has that name/,
+    ],
     ['HOME is a file', () => ({ HOME: file(), XDG_STATE_HOME: '' }), /the home directory, \S+, is not a directory/],
     ['HOME is below a file', () => ({ HOME: join(file(), 'x'), XDG_STATE_HOME: '' }), /does not exist/],
     ['HOME has a name that is too long', () => ({ HOME: `/${'x'.repeat(300)}`, XDG_STATE_HOME: '' }), /ENAMETOOLONG/],

@@ -68,11 +68,14 @@ export class CliFixture {
   }
 
   /** Like `run`, but subject to file permissions even if the tests run as root. */
-  runUnprivileged(args: readonly string[]): Promise<Result> {
-    if (process.getuid?.() !== 0) return this.run(args)
+  runUnprivileged(args: readonly string[], options: Options = {}): Promise<Result> {
+    if (process.getuid?.() !== 0) return this.run(args, options)
     const drop = '-dac_override,-dac_read_search'
-    return this.spawn('setpriv', [`--inh-caps=${drop}`, `--bounding-set=${drop}`, process.execPath, MAIN, ...args])
-      .ended
+    return this.spawn(
+      'setpriv',
+      [`--inh-caps=${drop}`, `--bounding-set=${drop}`, process.execPath, MAIN, ...args],
+      options,
+    ).ended
   }
 
   spawn(file: string, args: readonly string[], options: Options = {}, more: SpawnOptions = {}): Running {
