@@ -54,7 +54,9 @@ export function systemSuspendMeter(libc: Libc | null): SuspendMeter | null {
   if (libc) return new SuspendMeter(libc.boot, monotonic)
   if (process.platform !== 'linux') return null
   try {
-    if (ENGINE === 'node') return isBootClockReliable() ? new SuspendMeter(uptimeMs, monotonic) : null
+    // Node.js reports the uptime even if this process cannot read /proc, but then perhaps in whole seconds.
+    if (ENGINE === 'node' && readText('/proc/self/stat') !== null)
+      return isBootClockReliable() ? new SuspendMeter(uptimeMs, monotonic) : null
     return uptimeMs() > 0 ? new SuspendMeter(uptimeMs, monotonic, UPTIME_RESOLUTION_MS) : null
   } catch {
     return null

@@ -1,9 +1,12 @@
 /** Warns about the defaults that surprise someone who moves a job from a crontab. */
 import { warnOfAbbreviation } from '../../jobs/run/slot-plan.js'
 import { Calendar } from '../../jobs/schedule/calendar.js'
-import type { LeaseWarning } from '../../store.js'
+import type { LeaseWarning, WarningListener } from '../../store.js'
 import { has, type Parsed } from '../parser/args.js'
+import { checkShell } from '../process/host-warnings.js'
+import { SHELL } from '../process/shell.js'
 import type { CommandSession } from '../run/session.js'
+import type { HookScripts } from './hooks.js'
 import type { Job, JobList } from './job.js'
 
 const warning = (code: string, message: string): LeaseWarning => ({ name: 'HoldfastWarning', code, message })
@@ -14,6 +17,17 @@ export function checkStoreDefault(parsed: Parsed, { request, warn }: CommandSess
     `no store is set, so this host uses its own file, ${request.target.location}, and every other host would run ` +
     'the job too. Pass --store or set HOLDFAST_STORE; for a single host, name that file.'
   warn(warning('HOLDFAST_DEFAULT_STORE', message))
+}
+
+export function checkHookShell({ onFailure, onSuccess }: HookScripts, warn: WarningListener): void {
+  if (onFailure !== undefined) checkShell(SHELL, '--on-failure', warn)
+  if (onSuccess !== undefined) checkShell(SHELL, '--on-success', warn)
+}
+
+/** A job with a directory needs the system's shell as well as its own. */
+export function checkCrontabShells({ jobs, startupJobs = [] }: JobList, warn: WarningListener): void {
+  const shells = [...jobs, ...startupJobs].flatMap(({ command, variables }) => [command[0], variables?.SHELL])
+  for (const shell of new Set(shells)) if (shell) checkShell(shell, 'jobs of the crontab', warn)
 }
 
 /** A dry run also gets the warnings that a schedule would give itself. */

@@ -6,6 +6,7 @@ import { userInfo } from 'node:os'
 import { join, resolve } from 'node:path'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { EXIT, UsageErrors, usageError } from '../exit.js'
+import { SHELL } from '../process/shell.js'
 import { AT_STARTUP, type CrontabEntry, parseCrontab, type Variables } from './crontab.js'
 import type { Supervision } from './crontab-command.js'
 import { hasChdir, type InvalidSettingAt } from './crontab-comments.js'
@@ -14,10 +15,10 @@ import { isDirectory } from './run-job.js'
 
 export const MAX_FILE_BYTES = 1_048_576
 /** Fails the run, with the shell's message, if the directory is missing by then. */
-const IN_DIRECTORY = ['/bin/sh', '-c', 'cd "$1" && shift && exec "$@"', 'sh']
+const IN_DIRECTORY = [SHELL, '-c', 'cd "$1" && shift && exec "$@"', 'sh']
 /** Replaces the command of a job whose directory is unknown. In another one, it could delete the wrong files. */
 const WITHOUT_DIRECTORY = [
-  '/bin/sh',
+  SHELL,
   '-c',
   `echo 'holdfast: the command did not run, because its chdir setting is invalid' >&2; exit ${EXIT.usage}`,
 ]
@@ -77,7 +78,7 @@ export async function loadCrontab(source: CrontabSource, reload?: Reload): Promi
     ...(reload ? lostDirectories(entries, reload.previous.entries) : []),
   ]
   if (refusals.length > 0) throw new UsageErrors(refusals.map((refusal) => `${path}, ${refusal}`))
-  const defaults = { SHELL: '/bin/sh', HOME: process.env.HOME ?? account.homedir, LOGNAME: account.username }
+  const defaults = { SHELL, HOME: process.env.HOME ?? account.homedir, LOGNAME: account.username }
   const notes = entries.length > 0 ? [] : [`${path} has no jobs.`]
   if (source.isWatching && !hasFinalNewline)
     notes.push(`${path} has no final newline, so --watch cannot tell whether a new version is complete. Add one.`)

@@ -7,6 +7,7 @@ import { formatDuration } from '../../util/format-duration.js'
 import { within } from '../../util/within.js'
 import { say } from '../output/output.js'
 import { startCommand } from '../process/child.js'
+import { SHELL } from '../process/shell.js'
 import { storeVariables } from '../run/runner.js'
 import type { CommandSession } from '../run/session.js'
 import { describeRun, type Job } from './job.js'
@@ -127,7 +128,7 @@ export class Hooks {
       HOLDFAST_READ_FENCE: undefined,
     }
     const launch = { stdio: ['pipe', 'inherit', 'inherit'], input: event.output ?? '', isDetached: true } as const
-    const { tree, ended } = startCommand(['/bin/sh', '-c', script], env, random.id(), null, launch)
+    const { tree, ended } = startCommand([SHELL, '-c', script], env, random.id(), null, launch)
     const deadline = clock.now() + this.#limitMs
     const result = await within(clock, this.#limitMs, ended)
     if (result?.kind === 'not-started') return { failure: `did not start: ${result.why}`, hasSucceeded: false }

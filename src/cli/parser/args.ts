@@ -3,6 +3,7 @@ import { commandLine, STORE_PLACEHOLDER, STORE_VARIABLE, shellLine } from '../..
 import { nearest } from '../../util/nearest.js'
 import { quoteInput, redactUrl } from '../../util/redact.js'
 import { usageError } from '../exit.js'
+import { SHELL } from '../process/shell.js'
 import type { CommandSpec, OptionSpec } from '../specs/spec.js'
 import { storeUrlHint } from '../stores/url-hint.js'
 
@@ -70,7 +71,7 @@ function selectCommand(script: string | undefined, command: readonly string[]): 
   if (command.length > 0) throw usageError(ONE_COMMAND)
   // An unset variable must not look like a successful job.
   if (script.trim() === '') throw usageError("--command (-c) is empty; give a shell command, such as -c 'echo hi'")
-  return ['/bin/sh', '-c', script]
+  return [SHELL, '-c', script]
 }
 
 /**

@@ -125,12 +125,17 @@ export function assertExecutable(file: string): void {
   throw new CliError(why, { exitCode })
 }
 
+/** Whether the file at an absolute path is known to be missing or not executable. */
+export const cannotExecute = (path: string): boolean => executionProblem(path) !== null
+
 function executionProblem(path: string): string | undefined | null {
   try {
     accessSync(path, fileModes.X_OK)
     return statSync(path).isFile() ? null : 'EACCES'
   } catch (error) {
-    return (error as NodeJS.ErrnoException).code
+    const { code, name } = error as NodeJS.ErrnoException
+    // The permissions of Node.js and Deno can forbid looking at a program that may be started.
+    return code === 'ERR_ACCESS_DENIED' || name === 'NotCapable' ? null : code
   }
 }
 

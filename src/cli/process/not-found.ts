@@ -1,6 +1,7 @@
 import { closeSync, constants, openSync, readSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { shellWord } from '../../display/shell.js'
+import { SHELL } from './shell.js'
 
 /** Linux reads no more of a `#!` line than this. */
 const FIRST_LINE_BYTES = 256
@@ -11,6 +12,8 @@ export const candidatePaths = (file: string): string[] =>
 /** Explains ENOENT from starting a command. The system also reports it for a script whose interpreter is missing. */
 export function describeNotFound(file: string): string {
   const word = shellWord(file)
+  if (file === SHELL)
+    return `this system has no ${SHELL}, which -c, hooks and crontabs need; install a shell, or give a program after --`
   if (file.endsWith('\r'))
     return `command not found: ${word}; convert the script that calls holdfast from CRLF to LF line endings`
   const interpreter = candidatePaths(file)

@@ -1,5 +1,5 @@
 /** Reads process information from `/proc`. Linux only. */
-import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
+import { accessSync, constants, readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { hasEnded, type ProcessStat, readStat } from '../../runtime/process-stat.js'
 
 export interface ProcessInfo extends Omit<ProcessStat, 'started'> {
@@ -72,9 +72,10 @@ export function environmentWords(pid: number, name: string): string[] {
   }
 }
 
-/** Whether `/proc` exists and belongs to this process's PID namespace. */
+/** Whether `/proc` can be read and belongs to this process's PID namespace. */
 export function canSeeProcesses(): boolean {
   try {
+    accessSync('/proc', constants.R_OK)
     return readlinkSync('/proc/self') === String(process.pid)
   } catch {
     return false

@@ -11,6 +11,8 @@ import type { Parsed } from '../parser/args.js'
 import { readFlag } from '../parser/flags.js'
 import { Cgroup } from '../process/cgroup.js'
 import { assertSupportedPlatform, assertUtf8Arguments } from '../process/child.js'
+import { checkProcessList, checkShell } from '../process/host-warnings.js'
+import { SHELL } from '../process/shell.js'
 import { RUN_FLAGS } from '../specs/run.js'
 import { maxTtlAdvice } from '../stores/target.js'
 import { checkInitProcess } from '../warnings.js'
@@ -80,6 +82,9 @@ export async function withSession(
     plannerFor(request, store)
   })
   checkInitProcess(session.warn)
+  checkProcessList(session.warn)
+  // A standby would otherwise find out only when it has to take over.
+  if (mode === 'elect' && request.command[0] === SHELL) checkShell(SHELL, 'the command', session.warn)
   const address = readFlag(parsed, RUN_FLAGS.metricsListen)
   try {
     if (address === undefined) return await work(session)

@@ -14,6 +14,7 @@ import type { InterruptedError, Signals } from '../process/signals.js'
 import { reportSurvivors } from '../process/terminate.js'
 import { type ProcessTree, QUIET_SCANS } from '../process/tree.js'
 import { WatchdogLink } from '../watchdog/link.js'
+import { describeSpawnError } from '../watchdog/watchdog.js'
 import { CommandDeadline } from './command-deadline.js'
 import { releaseEnded, releaseUnstarted } from './grant.js'
 import { type WaitScope, waitForBackground } from './leftovers.js'
@@ -84,9 +85,14 @@ export async function killEverything(): Promise<void> {
 export async function superviseCommand(context: RunContext): Promise<number> {
   const { lease, plan, cgroup, signals, environment } = context
   const cookie = environment.random.id()
-  const watchdog = tryStartWatchdog(lease, plan, cookie, cgroup?.directory ?? null, environment, context.carriers)
-  if (!watchdog) return reportNotStarted(context, null, NO_WATCHDOG)
-  if (!(await watchdog.ready()) && lease.held) return reportNotStarted(context, watchdog, NO_WATCHDOG)
+  let watchdog: WatchdogLink
+  try {
+    watchdog = new WatchdogLink(lease, plan, cookie, cgroup?.directory ?? null, environment, context.carriers)
+  } catch (error) {
+    return reportNotStarted(context, null, noWatchdog(error))
+  }
+  if (!(await watchdog.ready()) && lease.held)
+    return reportNotStarted(context, watchdog, noWatchdog(watchdog.spawnError))
   if (isCrashing) return new Promise(() => {})
   // The lease may have expired if this process was paused after acquiring it.
   if (!lease.held) {
@@ -246,21 +252,13 @@ function reportUnrecordedSlot({ report, say }: RunContext, error: unknown): numb
 const DESCENDANTS_UNKNOWN =
   'neither /proc nor ps lists processes here, so only the command was signalled; its children may still be running'
 
-const NO_WATCHDOG: CommandResult = {
+const noWatchdog = (error: unknown): CommandResult => ({
   kind: 'not-started',
   exitCode: EXIT.notExecutable,
-  why:
-    'the command did not run because its watchdog could not be started; ' +
-    'check the process limit and the size of the environment',
-}
-
-function tryStartWatchdog(...args: ConstructorParameters<typeof WatchdogLink>): WatchdogLink | null {
-  try {
-    return new WatchdogLink(...args)
-  } catch {
-    return null
-  }
-}
+  why: error
+    ? `the command did not run because its watchdog could not be started: ${describeSpawnError(error)}`
+    : 'the command did not run because its watchdog was not ready in time; check whether this host is overloaded',
+})
 
 async function reportNotStarted(
   context: RunContext,

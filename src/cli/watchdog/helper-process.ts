@@ -63,9 +63,11 @@ export class HelperProcess {
     this.#child.stdin?.write(lines)
   }
 
-  /** Starts a replacement, then kills the current process. */
-  replace(): void {
+  /** Starts a replacement, then kills the current process. Returns whether the replacement started. */
+  replace(): boolean {
+    const old = this.#child
     if (!this.#restartDisabled) this.#restart()
+    return this.#child !== old
   }
 
   /** Kills the process and resolves when it has exited. */

@@ -76,6 +76,11 @@ export class WatchdogLink {
     return isReady() && this.#killAt === null
   }
 
+  /** The error that keeps a helper from starting, if any. */
+  get spawnError(): Error | undefined {
+    return this.#watchdog.spawnError
+  }
+
   attach(tree: ProcessTree): void {
     this.#root = tree.root
     this.#deadline = this.#currentDeadline()

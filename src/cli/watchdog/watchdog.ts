@@ -5,6 +5,7 @@
  * watchdog is a shell that waits until both have exited, then stops the commands and starts a new watchdog.
  *
  * A command does not wait for either to start, since their pipes buffer the orders. A helper that dies is replaced.
+ * On a system without a shell, the watchdog works alone.
  */
 
 import { type ChildProcess, type IOType, spawn } from 'node:child_process'
@@ -15,10 +16,12 @@ import { ENGINE } from '../../runtime/engine.js'
 import type { Clock, Timer } from '../../runtime/environment.js'
 import { executable, WATCHDOG_ARGUMENT } from '../../runtime/executable.js'
 import { restoreSockets } from '../../runtime/socket-descriptor.js'
+import { errorMessage } from '../../util/error-message.js'
 import { CliError, EXIT } from '../exit.js'
 import { say } from '../output/output.js'
 import { canSeeProcesses, readProcess } from '../process/processes.js'
 import { withoutSecrets } from '../process/secrets.js'
+import { SHELL } from '../process/shell.js'
 import { WATCHDOG_PROGRAM } from '../programs.js'
 import { HelperProcess } from './helper-process.js'
 import { ACTING, ALL_TOLD, encodeOrders, FORGET, PING, type WatchdogOrders, WITHHOLDING } from './protocol.js'
@@ -63,6 +66,15 @@ const MAX_UNANSWERED_PINGS = 3
 /** Interval between health checks of the helpers. */
 const HEALTH_CHECK_MS = 1_000
 
+/** Spawning fails with these codes if the program is missing or not executable, which waiting does not cure. */
+const NO_PROGRAM: readonly unknown[] = ['ENOENT', 'EACCES']
+const SPAWN_REMEDIES: Readonly<Record<string, string>> = {
+  EAGAIN: 'check the process limit',
+  E2BIG: 'make the environment smaller',
+  EMFILE: 'check the limit on open files',
+  ERR_ACCESS_DENIED: 'start Node.js with --allow-child-process',
+}
+
 const DOWNGRADED =
   'holdfast was downgraded while it ran, and the older watchdog cannot supervise its commands, so they were killed; ' +
   'start holdfast again'
@@ -89,6 +101,9 @@ type Helper = 'backup' | 'watchdog'
 export class Watchdog {
   /** Exists while this process has a command. */
   static #current: Watchdog | undefined
+  static readonly #reportedFailures = new Set<string>()
+  /** Whether the last watchdog crashed. Its replacements get no stderr, or each would repeat its stack trace. */
+  static #isMuted = false
   readonly #backup: HelperProcess
   readonly #watchdog: HelperProcess
   readonly #clock: Clock
@@ -100,9 +115,8 @@ export class Watchdog {
   #unansweredPings = 0
   /** Runs while the watchdog withholds notices. */
   #noticeTimer: Timer | undefined
-  readonly #reportedFailures = new Set<Helper>()
-  /** Whether the last watchdog crashed. Its replacements get no stderr, or each would repeat its stack trace. */
-  #isMuted = false
+  /** The error of each helper whose latest start has failed. */
+  readonly #spawnErrors = new Map<Helper, NodeJS.ErrnoException>()
 
   /** Adds a command to the watchdog of this process, which is started if necessary. */
   static watch(command: Watched, clock: Clock): Watchdog {
@@ -120,7 +134,7 @@ export class Watchdog {
     this.#backup = new HelperProcess(() => this.#spawnBackup(), clock, {
       state: () => stateOf('backup'),
       onLine,
-      onSpawnError: ({ code }) => this.#reportFailure('backup', code),
+      onSpawnError: (error) => this.#handleSpawnError('backup', error),
       // The watchdog holds the old backup's pipe, so replacing the backup requires a new watchdog too.
       onReplaced: () => this.#watchdog.replace(),
     })
@@ -128,7 +142,7 @@ export class Watchdog {
       this.#watchdog = new HelperProcess(() => this.#spawnWatchdog(), clock, {
         state: () => stateOf('watchdog') + PING,
         onLine,
-        onSpawnError: ({ code }) => this.#reportFailure('watchdog', code),
+        onSpawnError: (error) => this.#handleSpawnError('watchdog', error),
         onCrash: (code) => this.#handleCrash(code),
         onReplaced: () => {
           for (const command of this.#commands.keys()) command.onReplaced()
@@ -155,6 +169,15 @@ export class Watchdog {
   /** Whether the helpers would have the command's orders and connections if holdfast were killed now. */
   isReadyFor(command: Watched): boolean {
     return !this.#backup.hasBacklog && !this.#watchdog.hasBacklog && this.#hasSocketsOf(command)
+  }
+
+  /** The error that keeps a necessary helper from starting, if any. */
+  get spawnError(): Error | undefined {
+    return this.#spawnErrors.get('watchdog') ?? (this.#lacksShell ? undefined : this.#spawnErrors.get('backup'))
+  }
+
+  get #lacksShell(): boolean {
+    return NO_PROGRAM.includes(this.#spawnErrors.get('backup')?.code)
   }
 
   /** Whether the watchdog may have signalled a command whose {@link Watched.onActing} has not been called yet. */
@@ -192,20 +215,20 @@ export class Watchdog {
 
   /** A process inherits sockets only when it starts, so a new connection needs new helpers. */
   #join(command: Watched): void {
-    if (this.#register(command).includes(null) || !this.#hasSocketsOf(command)) this.#backup.replace()
+    if (!this.#register(command).includes(null) && this.#hasSocketsOf(command)) return
+    if (!this.#backup.replace()) this.#watchdog.replace()
   }
 
   #hasSocketsOf(command: Watched): boolean {
     const has = (helper: Helper, fd: number) => this.#inherited[helper].get(fd) === socketIdentity(fd)
-    return command.carriers().every((fd) => has('backup', fd) && has('watchdog', fd))
+    return command.carriers().every((fd) => (this.#lacksShell || has('backup', fd)) && has('watchdog', fd))
   }
 
   /** Whether a helper keeps a connection open, and so its locks held, that holdfast has closed and no command needs. */
-  #hasAbandonedSocket(): boolean {
+  #hasAbandonedSocket(helper: Helper): boolean {
     const isNeeded = (socket: string | null) =>
       [...this.#commands.values()].some((each) => each.sockets.includes(socket))
-    const { backup, watchdog } = this.#inherited
-    return [...backup, ...watchdog].some(([fd, socket]) => socketIdentity(fd) !== socket && !isNeeded(socket))
+    return [...this.#inherited[helper]].some(([fd, socket]) => socketIdentity(fd) !== socket && !isNeeded(socket))
   }
 
   #lineFor(helper: Helper, command: Watched): string {
@@ -226,8 +249,8 @@ export class Watchdog {
     for (const command of this.#commands.keys()) command.onHealthCheck()
     const { pid } = this.#backup
     const isBackupStopped = pid !== undefined && canSeeProcesses() && readProcess(pid)?.state === 'T'
-    if (isBackupStopped || this.#hasAbandonedSocket()) this.#backup.replace()
-    else if (this.#unansweredPings >= MAX_UNANSWERED_PINGS) {
+    const areBothNew = (isBackupStopped || this.#hasAbandonedSocket('backup')) && this.#backup.replace()
+    if (!areBothNew && (this.#unansweredPings >= MAX_UNANSWERED_PINGS || this.#hasAbandonedSocket('watchdog'))) {
       this.#unansweredPings = 0
       this.#watchdog.replace()
     }
@@ -243,8 +266,8 @@ export class Watchdog {
     else if (line.startsWith(ACTING)) {
       const cookie = line.slice(ACTING.length)
       for (const command of this.#commands.keys()) if (command.cookie === cookie) command.onActing()
-    } else if (this.#isMuted) {
-      this.#isMuted = false
+    } else if (Watchdog.#isMuted) {
+      Watchdog.#isMuted = false
       this.#watchdog.replace()
     }
   }
@@ -265,17 +288,23 @@ export class Watchdog {
   }
 
   #handleCrash(code: number): void {
-    this.#isMuted = true
+    Watchdog.#isMuted = true
     this.#reportFailure('watchdog', `${MAIN} exited with code ${code}`)
   }
 
-  #reportFailure(helper: Helper, why: string | undefined): void {
-    if (this.#reportedFailures.has(helper)) return
-    this.#reportedFailures.add(helper)
+  #handleSpawnError(helper: Helper, error: NodeJS.ErrnoException): void {
+    this.#spawnErrors.set(helper, error)
+    this.#reportFailure(helper, describeSpawnError(error))
+  }
+
+  /** Reports each cause once in this process, however many commands it runs. */
+  #reportFailure(helper: Helper, why: string): void {
+    if (Watchdog.#reportedFailures.has(`${helper} ${why}`)) return
+    Watchdog.#reportedFailures.add(`${helper} ${why}`)
     say(
       helper === 'backup'
-        ? `could not start the backup watchdog, which needs /bin/sh (${why}); retrying. ` +
-            'It stops the command if holdfast and its watchdog are both killed'
+        ? `could not start the backup watchdog, which needs ${SHELL} (${why}). ` +
+            'Without it, the command can outlive its lease if holdfast and its watchdog are both killed'
         : `could not start the watchdog that stops the command if holdfast is killed (${why}); retrying. ` +
             'Until it starts, the command can outlive its lease',
     )
@@ -283,11 +312,11 @@ export class Watchdog {
 
   #spawnBackup() {
     const args = ['-c', BACKUP_SCRIPT, process.execPath, ...SHELL_FLAGS, MAIN]
-    return this.#spawn('backup', '/bin/sh', args, ['pipe', 'ignore', 'inherit', 'ignore'])
+    return this.#spawn('backup', SHELL, args, ['pipe', 'ignore', 'inherit', 'ignore'])
   }
 
   #spawnWatchdog() {
-    const stderr = this.#isMuted ? 'ignore' : 'inherit'
+    const stderr = Watchdog.#isMuted ? 'ignore' : 'inherit'
     return this.#spawn('watchdog', ownProgram(), [MAIN], ['pipe', 'pipe', stderr, this.#backup.pipe ?? 'ignore'])
   }
 
@@ -295,7 +324,9 @@ export class Watchdog {
     const carriers = [...new Set([...this.#commands.keys()].flatMap((command) => command.carriers()))]
     try {
       const child = spawn(file, args, { ...spawnOptions(), stdio: [...stdio, ...carriers] })
-      if (child.pid !== undefined) this.#inherited[helper] = new Map(carriers.map((fd) => [fd, socketIdentity(fd)]))
+      if (child.pid === undefined) return child
+      this.#inherited[helper] = new Map(carriers.map((fd) => [fd, socketIdentity(fd)]))
+      this.#spawnErrors.delete(helper)
       return child
     } finally {
       restoreSockets(carriers)
@@ -303,10 +334,18 @@ export class Watchdog {
   }
 }
 
+/** Returns the error's message and code, and the remedy if one is known. */
+export function describeSpawnError(error: unknown): string {
+  const { code = '' } = error as NodeJS.ErrnoException
+  const message = errorMessage(error).replace(/\.$/, '')
+  const remedy = SPAWN_REMEDIES[code]
+  return `${message.includes(code) ? '' : `${code}: `}${message}${remedy ? `; ${remedy}` : ''}`
+}
+
 /** Tells a socket from a later one with the same descriptor. Returns `null` if it is closed or has no identity. */
 function socketIdentity(fd: number): string | null {
   try {
-    if (process.platform === 'linux') return readlinkSync(`/proc/self/fd/${fd}`)
+    if (canSeeProcesses()) return readlinkSync(`/proc/self/fd/${fd}`)
     const { ino } = fstatSync(fd, { bigint: true })
     return ino === 0n ? null : String(ino)
   } catch {

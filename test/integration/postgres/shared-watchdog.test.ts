@@ -5,6 +5,7 @@ import { connect } from '../../../src/connect/index.js'
 import { alive, eventually, isolatedTest } from '../../support/cli/fixture.js'
 import { pidsOf, startMany } from '../../support/cli/many-commands.js'
 import { waitForHelper } from '../../support/cli/run-losses.js'
+import { WITHOUT_SHELL } from '../../support/host/platform.js'
 import { postgresServer } from '../../support/servers/postgres.js'
 
 const server = await postgresServer()
@@ -27,4 +28,20 @@ isolatedTest('after a reconnection, the watchdog keeps the locks of a killed hol
   process.kill(watchdog, 'SIGCONT')
   await using _lease = await leases.acquire(keys[0], { waitMs: 60_000 })
   assert.deepEqual(pidsOf(replica).filter(alive), [])
+})
+
+isolatedTest('without /bin/sh, the command runs, and the watchdog alone keeps its lock', async (cli) => {
+  const args = ['run', '--trust-restart', '--store', server.url(), 'no-shell']
+  const run = cli.start([...args, '--', 'sh', '-c', 'echo pid $$; exec sleep 300'], { env: WITHOUT_SHELL })
+  const [, pid] = await run.waitForOutput(/^pid (\d+)$/m)
+  const watchdog = await waitForHelper(run.pid, 'watchdog')
+  cli.track(watchdog)
+  process.kill(watchdog, 'SIGSTOP')
+  run.process.kill('SIGKILL')
+  await run.exited
+  await using leases = await connect(`${server.url()}?trust-restart=yes`, { onWarning() {} })
+  assert.ok(await leases.inspect('no-shell'))
+  process.kill(watchdog, 'SIGCONT')
+  await using _lease = await leases.acquire('no-shell', { waitMs: 60_000 })
+  assert.equal(alive(Number(pid)), false)
 })

@@ -3,9 +3,10 @@ import assert from 'node:assert/strict'
 import { existsSync, readdirSync, readlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { alive, eventually, isolatedLinuxTest } from '../../support/cli/fixture.js'
-import { IMITATIONS } from '../../support/host/platform.js'
+import { IMITATIONS, WITHOUT_SHELL } from '../../support/host/platform.js'
 
 const onWindows = { env: IMITATIONS.Windows }
+const withoutShell = { env: WITHOUT_SHELL }
 
 isolatedLinuxTest('on Windows, run, cron and elect name their replacement, and do not open the store', async (cli) => {
   for (const [replacement, command, ...args] of [
@@ -44,19 +45,67 @@ isolatedLinuxTest('on macOS, cron captures the output of a run, and then closes 
   await cron.ended
 })
 
-const HIDE_SHELL = `const { prototype } = require('node:child_process').ChildProcess, { spawn } = prototype
-prototype.spawn = function (options) {
-  return spawn.call(this, options.file === '/bin/sh' ? { ...options, file: '/missing/sh' } : options)
-}`
-
 isolatedLinuxTest('without /bin/sh, run says that only the backup is missing, and the watchdog works', async (cli) => {
-  writeFileSync(join(cli.directory, 'hide-shell.cjs'), HIDE_SHELL)
-  const env = { NODE_OPTIONS: '--require=./hide-shell.cjs' }
-  const run = cli.start(['run', '--ttl', '1m', 'k', '--', 'sh', '-c', 'echo pid $$; exec sleep 300'], { env })
+  const run = cli.start(['run', '--ttl', '1m', 'k', '--', 'sh', '-c', 'echo pid $$; exec sleep 300'], withoutShell)
   const [, pid] = await run.waitForOutput(/^pid (\d+)$/m)
   const [message] = await run.waitForOutput(/could not start.*\n/)
   assert.match(message, /backup watchdog.*\/bin\/sh.*ENOENT/)
   run.process.kill('SIGKILL')
   await eventually('the command is dead', () => !alive(Number(pid)))
   assert.equal((await run.ended).stderr.match(/could not start/g).length, 1)
+})
+
+/** Returns what the process has printed on stderr by the time that its output matches. */
+async function stderrUntil(running, pattern: RegExp): Promise<string> {
+  await running.waitForOutput(pattern)
+  running.process.kill('SIGTERM')
+  return (await running.ended).stderr
+}
+
+isolatedLinuxTest('without /bin/sh, cron warns about its hooks, and mentions the backup only once', async (cli) => {
+  const hooks = ['--on-failure', 'true', '--on-success', 'true']
+  const cron = cli.start(['cron', ...hooks, 'k', '* * * * * *', '--', 'echo', 'ran'], withoutShell)
+  const stderr = await stderrUntil(cron, /(?:ran\n){3}/)
+  for (const hook of ['--on-failure', '--on-success'])
+    assert.match(stderr, new RegExp(`warning: ${hook} will fail, because the shell /bin/sh .*HOLDFAST_NO_SHELL`))
+  assert.equal(stderr.match(/could not start the backup/g).length, 1, stderr)
+})
+
+isolatedLinuxTest('without /bin/sh, a crontab gets one warning at startup, and its dry run passes', async (cli) => {
+  writeFileSync(join(cli.directory, 'crontab'), '# name: one\n@yearly echo one\n# name: two\n@yearly echo two\n')
+  const args = ['cron', '--time-zone', 'UTC', '--file', 'crontab']
+  const stderr = await stderrUntil(cli.start(args, withoutShell), /HOLDFAST_NO_SHELL/)
+  assert.equal(stderr.match(/jobs of the crontab will fail, because the shell \/bin\/sh is missing/g).length, 1)
+  const dry = await cli.run([...args, '--dry-run', '--strict'], withoutShell)
+  assert.equal(dry.code, 0, dry.stderr)
+})
+
+isolatedLinuxTest("a reload warns if the crontab's own SHELL is missing", async (cli) => {
+  const path = join(cli.directory, 'crontab')
+  writeFileSync(path, '* * * * * * echo ran\n')
+  const cron = cli.start(['cron', '--on-failure', 'true', '--file', path])
+  await cron.waitForOutput(/^ran$/m)
+  assert.doesNotMatch(cron.stderr(), /HOLDFAST_NO_/)
+  writeFileSync(path, 'SHELL=/missing/bash\n# holdfast: chdir=/\n@yearly echo ran\n')
+  cron.process.kill('SIGHUP')
+  assert.match(await stderrUntil(cron, /HOLDFAST_NO_SHELL/), /the shell \/missing\/bash is missing/)
+})
+
+isolatedLinuxTest('without /bin/sh, -c exits with 127 and says why, and a standby warns early', async (cli) => {
+  for (const args of [
+    ['run', 'k'],
+    ['cron', 'k', '@yearly'],
+  ]) {
+    const { code, stderr } = await cli.run([...args, '-c', 'true'], withoutShell)
+    assert.equal(code, 127, stderr)
+    assert.match(stderr, /this system has no \/bin\/sh.*give a program after --/)
+  }
+  assert.equal((await cli.run(['acquire', '--ttl', '10m', 'k'])).code, 0)
+  const standby = cli.start(['elect', 'k', '-c', 'true'], withoutShell)
+  assert.match(await stderrUntil(standby, /HOLDFAST_NO_SHELL/), /the command will fail/)
+})
+
+isolatedLinuxTest('on macOS, run does not warn that /proc is missing', async (cli) => {
+  const { code, stderr } = await cli.run(['run', 'k', '--', 'true'], { env: IMITATIONS.macOS })
+  assert.deepEqual([code, stderr], [0, ''])
 })

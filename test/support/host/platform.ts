@@ -8,3 +8,15 @@ const preloading = (file: string) => ({ NODE_OPTIONS: `--import=${new URL(`../im
 
 /** The environment variables that make a Node.js process on Linux, and its descendants, imitate another system. */
 export const IMITATIONS = { macOS: preloading('macos.js'), Windows: preloading('windows.js') }
+
+/** The environment variables that hide `/bin/sh` from a Node.js process. */
+export const WITHOUT_SHELL = preloading('no-shell.js')
+
+const hasFlag = (flag: string) => process.allowedNodeEnvironmentFlags.has(flag)
+
+/** The flags that turn on the permission model of Node.js, and allow only the network. */
+export const RESTRICTED = [
+  '--no-warnings',
+  hasFlag('--permission') ? '--permission' : '--experimental-permission',
+  ...(hasFlag('--allow-net') ? ['--allow-net'] : []),
+]

@@ -1,5 +1,6 @@
 /** The helpers of a process whose commands come and go on different connections. */
 import assert from 'node:assert/strict'
+import { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync, readlinkSync } from 'node:fs'
 import { connect, createServer } from 'node:net'
@@ -8,10 +9,10 @@ import { WatchdogLink } from '../../../src/cli/watchdog/link.js'
 import { systemEnvironment } from '../../../src/runtime/environment.js'
 import { eventually } from '../../support/cli/fixture.js'
 
-const newestChildren = () =>
-  readFileSync(`/proc/self/task/${process.pid}/children`, 'latin1').trim().split(' ').slice(-2)
+const newestChildren = (count: number) =>
+  readFileSync(`/proc/self/task/${process.pid}/children`, 'latin1').trim().split(' ').slice(-count)
 
-test('both helpers have a new connection before its command starts, and give up an abandoned one', async (t) => {
+async function checkConnections(t, helpers: number): Promise<void> {
   const server = createServer((peer) => peer.resume()).listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.after(() => server.close())
@@ -32,12 +33,23 @@ test('both helpers have a new connection before its command starts, and give up 
     peers.push(peer.unref())
     const { fd } = socket._handle
     const links = [await supervise([fd])]
-    const pids = newestChildren()
+    const pids = newestChildren(helpers)
     for (const pid of pids) assert.equal(readlinkSync(`/proc/${pid}/fd/4`), readlinkSync(`/proc/self/fd/${fd}`))
     links.push(await supervise([fd]))
-    assert.deepEqual(newestChildren(), pids)
+    assert.deepEqual(newestChildren(helpers), pids)
     for (const link of links) await link.stop()
     socket.destroy()
   }
   await eventually('the connections have ended', () => peers.every((peer) => peer.readableEnded))
+}
+
+test('both helpers have a new connection before its command starts, and give up an abandoned one', (t) =>
+  checkConnections(t, 2))
+
+test('without /bin/sh, the watchdog alone gets a new connection, and gives up an abandoned one', (t) => {
+  const { spawn } = ChildProcess.prototype
+  t.mock.method(ChildProcess.prototype, 'spawn', function (options) {
+    return spawn.call(this, options.file === '/bin/sh' ? { ...options, file: '/missing/sh' } : options)
+  })
+  return checkConnections(t, 1)
 })
