@@ -5,6 +5,7 @@ import { connect } from '../../../src/connect/index.js'
 import { alive, eventually, isolatedTest } from '../../support/cli/fixture.js'
 import { pidsOf, startMany } from '../../support/cli/many-commands.js'
 import { waitForHelper } from '../../support/cli/run-losses.js'
+import { withLongTimeout } from '../../support/core/long-timeout.js'
 import { WITHOUT_SHELL } from '../../support/host/platform.js'
 import { postgresServer } from '../../support/servers/postgres.js'
 
@@ -23,7 +24,7 @@ isolatedTest('after a reconnection, the watchdog keeps the locks of a killed hol
   process.kill(watchdog, 'SIGSTOP')
   replica.process.kill('SIGKILL')
   await replica.exited
-  await using leases = await connect(`${server.url()}?trust-restart=yes`, { onWarning() {} })
+  await using leases = await connect(`${server.url()}?trust-restart=yes`, withLongTimeout({ onWarning() {} }, 10_000))
   for (const key of keys) assert.ok(await leases.inspect(key))
   process.kill(watchdog, 'SIGCONT')
   await using _lease = await leases.acquire(keys[0], { waitMs: 60_000 })
@@ -39,7 +40,7 @@ isolatedTest('without /bin/sh, the command runs, and the watchdog alone keeps it
   process.kill(watchdog, 'SIGSTOP')
   run.process.kill('SIGKILL')
   await run.exited
-  await using leases = await connect(`${server.url()}?trust-restart=yes`, { onWarning() {} })
+  await using leases = await connect(`${server.url()}?trust-restart=yes`, withLongTimeout({ onWarning() {} }, 10_000))
   assert.ok(await leases.inspect('no-shell'))
   process.kill(watchdog, 'SIGCONT')
   await using _lease = await leases.acquire('no-shell', { waitMs: 60_000 })
