@@ -155,6 +155,7 @@ describe('the site', { skip: IS_SAMPLE && 'the slow tier builds the whole site' 
     ['ERR_LEASE_NOT_READY', 'docs/reference/errors.html#err_lease_not_ready'],
     ['HOLDFAST_LONG_TTL', 'docs/reference/errors.html#holdfast_long_ttl'],
     ['graceful shutdown', 'docs/guides/ttl-and-shutdown.html#graceful-shutdown'],
+    ['PgBouncer', 'docs/stores/postgres.html'],
     ['mutex', 'docs/guides/locks.html'],
     ['timeout', 'docs/guides/locks.html'],
     ['NestJS', 'docs/guides/nestjs.html'],

@@ -17,6 +17,8 @@ export const search = {
       },
       searchOptions: {
         combineWith: 'AND',
+        // Every term must match, so the small words of a question would hide the answer.
+        processTerm: (term) => (/^(?:a|an|the|to|of|in|on|is|do|i|my|how)$/i.test(term) ? null : term.toLowerCase()),
         fuzzy: (term) => (term.startsWith('_') ? false : 0.2),
         // The list of errors comes first for a code. Signatures and past releases come after the manual's own pages.
         boostDocument: (id, term) => {
