@@ -15,6 +15,9 @@ export { keyHash } from './cas/entry.js'
  *
  * These stores do not serve waiters in order. If you limit a call's wait with `waitMs`, allow time for every competing
  * process to go first. Count the time for which each holds the key, but at least a second for each.
+ *
+ * A busy process cannot shut the others out. If it takes and releases a key in a loop for about a second, it lets a
+ * waiting process have the key after its next release.
  */
 export interface CasOptions {
   /**
@@ -23,6 +26,10 @@ export interface CasOptions {
    *
    * The whole margin is this value, plus up to 250 ms, plus the resolution of the server's clock (1 s on Kubernetes and
    * DynamoDB, 1 ms on MongoDB). The store adds it to a lock delay and a minimum hold too.
+   *
+   * To check a server's clock, run `holdfast doctor` with that server's URL. It warns if the clock is far from that of
+   * the machine on which you run the command. Kubernetes and DynamoDB report their time in the HTTP header `Date`, so
+   * also synchronize the clock of any proxy that replaces that header.
    */
   readonly maxClockSkewMs?: number | undefined
   /** Provides timers, write IDs and the clocks that reveal skew. Default: the system environment. */

@@ -12,7 +12,12 @@ const OPTIONS = ['table', 'partitionKey', 'sortKey', 'ttlAttribute', 'maxClockSk
 
 /** The options of `dynamodbStore()`. */
 export interface DynamodbOptions extends CasOptions {
-  /** The name or ARN of an existing table. */
+  /**
+   * The name or ARN of an existing table.
+   *
+   * If the table is global, set the same `region` in every client, wherever that client runs. Otherwise each region can
+   * grant the same key. Do so even for a global table with strong consistency, which has not been tested.
+   */
   readonly table: string
   /** The name of the table's partition key, which must be a string. Default `id`. */
   readonly partitionKey?: string | undefined
@@ -25,6 +30,13 @@ export interface DynamodbOptions extends CasOptions {
    * If the table also has your own data, you can limit the store's role to holdfast's items. Add the condition
    * `dynamodb:LeadingKeys` with `holdfast#*` to the role's policy, and leave out `dynamodb:Scan`. The condition cannot
    * restrict a scan, so that permission would let the role read all your items.
+   *
+   * Run `holdfast doctor` to check the names of both keys. If you swap them by mistake, DynamoDB still accepts the
+   * requests, but the client with the swapped names uses different items. It can then hold the same lease as a
+   * correctly configured client.
+   *
+   * holdfast's items also appear in a secondary index that is built on the table's own key attributes, such as an
+   * inverted index. When you read such an index, skip the items whose keys begin with `holdfast#`.
    */
   readonly sortKey?: string | undefined
   /** The attribute that the table's Time to Live uses. Default `deleteAfter`. */
@@ -34,6 +46,9 @@ export interface DynamodbOptions extends CasOptions {
 /**
  * Creates a store on a DynamoDB table. Experimental: it is tested on dynalite, and has not run on AWS.
  * See `docs/stores/dynamodb.md`.
+ *
+ * A lease on a key that has been used before can cost more than one on a new key, because the store often has to read
+ * the item first. An item above 1 KB, such as one with a job's history, costs one write for each KB.
  *
  * @param client A `DynamoDBClient` from `@aws-sdk/client-dynamodb`. The caller destroys it.
  * @example

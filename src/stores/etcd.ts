@@ -20,6 +20,14 @@ export { type EtcdOptions, etcdTraits } from './etcd/options.js'
  * process dies with 10,000 leases, the last of its keys is free about 10 s later than the TTL alone would suggest.
  * Other processes' leases that expire in those 10 s are freed late too.
  *
+ * After an election or a restart, etcd starts every TTL afresh. If a holder had just died, expect its key to stay
+ * blocked for one more TTL.
+ *
+ * Restoring a snapshot lowers the fencing tokens, because they are based on etcd's revision number. To prevent that,
+ * restore with `--bump-revision N --mark-compacted`, where `N` is more than the number of writes to etcd since the
+ * snapshot. etcd has these flags since 3.4.27 and 3.5.10. Alternatively, give every client a `fenceFloor` above the
+ * highest token issued before the restore.
+ *
  * @throws TypeError if an option is unknown or has the wrong type.
  * @throws RangeError if an option is out of range.
  * @example

@@ -16,6 +16,10 @@ export interface KubernetesOptions extends ClusterOptions, CasOptions {
    * them. Default `false`.
    *
    * It is safe to add this option in a rolling deployment. It has no effect before Kubernetes 1.18.
+   *
+   * A key such as `order-1`, `42` or a UUID is a valid Kubernetes name (lowercase letters, digits, `-` and `.`), so its
+   * Lease has the same name as the key. Any other key, such as `order:1`, gets a Lease whose name contains a hash of
+   * the key. The store deletes those Leases even without this option.
    */
   readonly prunePlainNames?: boolean | undefined
 }

@@ -19,9 +19,17 @@ export interface MongodbOptions extends CasOptions {
   /**
    * The collection that holds the leases. It is created on first use. Default `holdfast_leases`.
    *
-   * If you create it yourself, make it an ordinary collection. It may have a collation, a clustered index, or TTL
+   * A custom role needs `find`, `insert` and `update` on the collection. It also needs `createIndex`, so that the store
+   * can create the TTL index that deletes unused documents.
+   *
+   * If you create the collection, make it an ordinary one. It may have a collation, a clustered index, or TTL
    * indexes of your own. A role without the privilege `createIndex` needs `listIndexes`, and an index that you create
    * with `createIndex({ deleteAfter: 1 }, { expireAfterSeconds: 0 })`.
+   *
+   * If you shard the collection, use the shard key `{ _id: 'hashed' }`. With any other field, two shards can grant the
+   * same key.
+   *
+   * Give all clients the same collection. Two clients with different collections can hold the same key at once.
    */
   readonly collection?: string | undefined
 }
@@ -35,6 +43,12 @@ export interface MongodbOptions extends CasOptions {
  * A free Atlas cluster is throttled above 100 operations a second. Acquiring and releasing a lease takes two to four
  * operations in all, so such a cluster serves at most 25 to 50 leases a second. See
  * https://www.mongodb.com/community/forums/t/mongodb-atlas-free/222467.
+ *
+ * A majority of the replica set must confirm each write. In a set of a primary, a secondary and an arbiter, no lease
+ * can be granted or renewed while the secondary is down. Use three members that hold data.
+ *
+ * Amazon DocumentDB, Azure Cosmos DB, Firestore and FerretDB are not supported. The store warns when it recognizes one
+ * of them, and fails if a feature that it needs is missing.
  *
  * @param database A `Db` from the `mongodb` package, or an open Mongoose connection.
  * @example

@@ -16,6 +16,13 @@ export { type SqliteOptions, sqliteTraits } from './sqlite/options.js'
  * The store leaves the file's other tables and its journal mode unchanged. A user with read-only access can look at the
  * leases, but only while some process with write access has the file open.
  *
+ * A waiter takes over early from a dead holder only on Linux with `/proc`, and only if both are in the same PID and
+ * time namespaces. macOS and Windows always wait for the lease to expire.
+ *
+ * After a reboot, the store cannot tell how old a lease is. A key that was held when the host went down therefore stays
+ * taken for one more TTL, counted from the first attempt to acquire it. A call that does not wait, such as
+ * `tryAcquire()`, finds the key held.
+ *
  * @throws {TypeError} If the argument is invalid or refers to an in-memory database.
  * @example
  * ```ts

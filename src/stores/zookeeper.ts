@@ -16,6 +16,12 @@ export { type ZookeeperOptions, zookeeperTraits } from './zookeeper/options.js'
  * old store's tokens instead, while all processes are stopped. For example, delete the resource's row from the SQL
  * guard's table, or delete the Redis guard's key.
  *
+ * Do the same if you restore the ensemble from a backup or rebuild it, because new tokens can then be lower than old
+ * ones. If you use `rowGuard` and no trigger, set the column `lock_version` back to 0.
+ *
+ * Each store that you open, and each running `holdfast run` command, uses one connection. By default, a server accepts
+ * 60 connections from one address. If a host runs more processes than that, raise the servers' `maxClientCnxns`.
+ *
  * @throws TypeError if an option is unknown or has the wrong type.
  * @throws RangeError if an option is out of range.
  * @example

@@ -17,9 +17,17 @@ export interface EtcdOptions {
   readonly endpoints: string | readonly string[]
   /** Options for `tls.connect`, such as `ca`, `cert`, `key` and `servername`. Requires `https://` endpoints. */
   readonly tls?: ConnectionOptions
-  /** Credentials, if authentication is enabled. The user needs read and write permission on the key prefix. */
+  /**
+   * Credentials, if authentication is enabled. The user needs read and write permission on the key prefix.
+   *
+   * To restrict the user to one of holdfast's namespaces, grant it only `holdfast/NAMESPACE/`.
+   */
   readonly auth?: { readonly username: string; readonly password: string }
-  /** Prefix of all keys, up to 64 bytes. Stores with different prefixes are independent. Default: `'holdfast'`. */
+  /**
+   * Prefix of all keys, up to 64 bytes. Stores with different prefixes are independent. Default: `'holdfast'`.
+   *
+   * Give all clients the same prefix. Two clients with different prefixes can hold the same key at once.
+   */
   readonly prefix?: string
   /** Clock and randomness. Default: the system's. */
   readonly environment?: Environment

@@ -15,9 +15,18 @@ export interface KubeConfigLike {
 }
 
 export interface ClusterOptions {
-  /** The namespace of the Leases. Default: that of the pod, or of the current context. Required with `server`. */
+  /**
+   * The namespace of the Leases. Default: that of the pod, or of the current context. Required with `server`.
+   *
+   * Do not use `kube-system`. The store's Role covers every Lease in its namespace, and the cluster's own components
+   * keep their Leases there.
+   */
   readonly kubernetesNamespace?: string | undefined
-  /** A loaded `KubeConfig`, which provides the server and the credentials. */
+  /**
+   * A loaded `KubeConfig`, which provides the server and the credentials.
+   *
+   * Use version 1 of `@kubernetes/client-node` on Node.js 20, where version 2 does not load.
+   */
   readonly kubeConfig?: KubeConfigLike | undefined
   /** The API server's `https://` URL. The store then uses none of the pod's files by default. */
   readonly server?: string | undefined

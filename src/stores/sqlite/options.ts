@@ -24,6 +24,11 @@ export interface SqliteOptions {
    *
    * If the application also opens this file, pass its database object instead: two copies of SQLite in one process
    * release each other's locks.
+   *
+   * To share leases between several users, make the directory, the file, and its `-wal` and `-shm` files writable for
+   * all of them. Each of those users can then release any lease.
+   *
+   * holdfast detects only some network file systems, and none on macOS.
    */
   readonly path: string
   /** The source of time and randomness. Default: the system's. */

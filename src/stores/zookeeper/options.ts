@@ -18,11 +18,26 @@ export interface ZookeeperOptions {
   readonly servers: string
   /** `true`, or options for `tls.connect`, such as `{ ca }` for a private CA. Default: `false`. */
   readonly tls?: boolean | ConnectionOptions
-  /** Credentials for the `digest` scheme. New znodes admit only this user, so all clients must use the same one. */
+  /**
+   * Credentials for the `digest` scheme. New znodes admit only this user, so all clients must use the same one.
+   *
+   * ZooKeeper does not reject a wrong password, but treats that client as a different user. A client with a mistyped
+   * password can therefore create znodes that lock the others out.
+   *
+   * To prevent that, create the znode `/holdfast` before any client connects, and admit only your application's user to
+   * it. In `zkCli.sh`, run `addauth digest USER:PASSWORD`, and then `create /holdfast NAME auth::cdrwa`, where `NAME`
+   * is any name that is unique to this ensemble. If you use a chroot such as `/app`, create `/app/holdfast` instead.
+   */
   readonly auth?: { readonly password: string } & ({ readonly user: string } | { readonly username: string })
   /**
    * The session timeout in milliseconds, from 100 to 86,400,000. It is the maximum TTL, and the time for which a dead
    * process keeps its keys. By default, servers clamp it to between 2 and 20 ticks (4 to 40 s). Default: 15,000.
+   *
+   * For a longer timeout, raise the servers' `maxSessionTimeout`. `holdfast doctor` shows the timeout that is in
+   * effect.
+   *
+   * Keep the servers' `minSessionTimeout` at or above its default of twice `tickTime`. With a lower one, a session
+   * could expire before its holder expects it to.
    */
   readonly sessionTimeoutMs?: number
   /**
