@@ -55,6 +55,7 @@ export interface LeasesOptions {
   /**
    * How long the key stays locked after a lease is lost, so that in-flight writes can finish at resources that cannot
    * check a fencing token. Releasing a valid lease still frees the key immediately. Default 0.
+   * The delay does not help if the former holder pauses for longer than the delay.
    *
    * If a store limits a lease to 30 s without renewal, the delay counts against that limit. With a longer TTL and a
    * delay of 5 s, the lease is lost after 25 s, and a delay above 20 s causes a `RangeError`.
@@ -62,6 +63,15 @@ export interface LeasesOptions {
   readonly lockDelayMs?: number
   /**
    * The lowest fencing token to grant. Set it when migrating from another store. Default `0n`.
+   *
+   * If the old store goes on issuing tokens during the move, add a margin. Tokens that follow a clock, as on Redis,
+   * PostgreSQL and MySQL, rise by a million each second. For a move that takes at most an hour, acquire any key in the
+   * old store, and set the floor to `lease.fence + 3_600_000_000n`. The tokens of Kubernetes, MongoDB and DynamoDB
+   * follow the server's Unix time in microseconds too.
+   *
+   * Do not choose a higher floor than the move requires. A store that has lost its data starts its tokens again from
+   * its clock or from your floor, whichever is higher. With a floor that is ahead of the clock, the store can therefore
+   * repeat tokens after a restore, a loss of data or a Redis failover.
    *
    * A floor above `Date.now() * 1000` is ahead of the clock. On Kubernetes, MongoDB and DynamoDB, each key's tokens
    * then start at the floor, and rise by 1 with each lease. If no key has had more than a million leases, for example,
@@ -163,9 +173,19 @@ export interface TryAcquireOptions {
   readonly signal?: AbortSignal
   /** Overrides the `label` given to `createLeases`. */
   readonly label?: string
-  /** Whether to renew the lease automatically. If `false`, call `lease.renew()`. Default `true`. */
+  /**
+   * Whether to renew the lease automatically. If `false`, call `lease.renew()`. Default `true`.
+   *
+   * For a lock that expires after an exact time, pass `false`, set `ttlMs` to that time, and do not renew the lease. On
+   * Redis, that works only up to 30 seconds by default.
+   */
   readonly heartbeat?: boolean
-  /** Keeps the key locked for at least this long, even if the holder releases it or dies earlier. Default 0. */
+  /**
+   * Keeps the key locked for at least this long, even if the holder releases it or dies earlier. Default 0.
+   *
+   * Use this for a cooldown: `leases.tryRun(key, { minHoldMs: 60_000 }, sendEmail)` sends at most one email a minute.
+   * Do not use an unreleased lease as a cooldown, because `leases.close()` would wait for it at shutdown.
+   */
   readonly minHoldMs?: number
   /**
    * Ends the lease with reason `max-hold` after this long. Default: no limit. It counts from the grant, as `minHoldMs`

@@ -15,6 +15,9 @@ export interface PostgresOptions extends SessionStoreOptions {
   /**
    * Declares that the connection goes through a pooler in session mode (PgBouncer: `pool_mode = session`). Other modes
    * share a session's locks between clients, which allows two holders. By default, poolers are refused.
+   *
+   * Set it for Supabase's pooler on port 5432 and for RDS Proxy. Set it for Neon's direct endpoint too, because Neon's
+   * proxy looks like a pooler. Session locks do not work on Supabase's port 6543 or Neon's `-pooler` host.
    */
   readonly pooler?: 'session'
   /**

@@ -16,6 +16,9 @@ export interface SessionStoreOptions {
   /**
    * Skips the restart grace period. A holder that has not noticed the restart can then overlap with a new one.
    * Default `false`.
+   *
+   * Leave it off if PostgreSQL can fail over. A promoted standby does not know the old primary's locks, so without the
+   * grace period a key can have two holders for one TTL.
    */
   readonly trustRestart?: boolean
   /**
