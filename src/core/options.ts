@@ -31,6 +31,9 @@ export interface LeasesOptions {
    * The shortest TTL is 50 ms on Redis and SQLite, 1 s on etcd, and 100 ms on the other stores. The longest, including
    * `lockDelayMs`, is the session timeout on ZooKeeper, 24 days on SQLite, Kubernetes, MongoDB and DynamoDB, and 24
    * hours on the other stores. A TTL outside the range causes a `RangeError`.
+   *
+   * Choose at least ten times the duration of a slow renewal (the 99th percentile), and a little over three times the
+   * longest pause of your process, such as a garbage collection. For pauses of 5 s, set 16 s or more.
    */
   readonly ttlMs?: number
   /**
@@ -112,6 +115,9 @@ export interface LeasesOptions {
    * call, and is released when all the calls have ended.
    *
    * The option uses `AsyncLocalStorage`. On Node.js 20 and 22, that slows every promise in the process.
+   *
+   * Calls that share a lease do not exclude each other. If the outer function starts two inner calls with
+   * `Promise.all()`, both run at once. A timer that the outer function has set can cause the same overlap.
    */
   readonly reentrant?: boolean
   /** How many jobs of `schedule()` this instance runs at once. The others wait, and hold no key. Default `Infinity`. */
@@ -178,6 +184,9 @@ export interface TryAcquireOptions {
    *
    * For a lock that expires after an exact time, pass `false`, set `ttlMs` to that time, and do not renew the lease. On
    * Redis, that works only up to 30 seconds by default.
+   *
+   * To detect stuck work whose total length you cannot predict, set it to `false`, and call `lease.renew()` after each
+   * step. The lease then expires if one step takes longer than the TTL.
    */
   readonly heartbeat?: boolean
   /**

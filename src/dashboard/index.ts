@@ -16,6 +16,9 @@ export type { DashboardOptions, NodeRequest, NodeResponse }
  * On PostgreSQL and MySQL, give the dashboard and all your processes the same URL. Compare the URLs yourself, because
  * the dashboard can miss a process that lacks `locks=table`.
  *
+ * Create the handler once, and not for each request, so that all viewers share the data that it has read. It reads the
+ * store only while someone is looking.
+ *
  * @example
  * ```ts
  * import { createServer } from 'node:http'

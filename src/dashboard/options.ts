@@ -15,6 +15,12 @@ export interface DashboardOptions<R = unknown> {
    * A button's query has the job's key as `job`, and an `action` of `trigger`, `pause`, `resume` or `stop`. To let a
    * user stop runs but not withdraw triggers, deny a request whose query has `cancel-triggers`. In TypeScript, annotate
    * the parameter with your framework's request type, so that you can use properties such as `user`.
+   *
+   * The dashboard accepts a POST only from its own page, so it needs no CSRF token, and the buttons send none. If your
+   * middleware requires such a token, exempt the dashboard's route from it.
+   *
+   * While a request from Rerun or Run now is waiting for a replica, the page has a Withdraw triggers button. It cancels
+   * all of the job's waiting requests, and also stops a run that is in progress.
    */
   readonly authorize?: (request: R) => string | false | null | undefined | Promise<string | false | null | undefined>
   /** Names the deployment at the top of each page. */

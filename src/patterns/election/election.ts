@@ -25,7 +25,11 @@ export interface ElectOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
    * During `close()`, this option can shorten the wait, but not extend it.
    */
   readonly drainMs?: number
-  /** Receives the errors of the callback, except those that its signal caused. By default they become a warning. */
+  /**
+   * Receives the errors of the callback, except those that its signal caused. By default they become a warning.
+   *
+   * An error that the signal caused is left out even if the lease was lost. To log lost leases, use `leases.observe()`.
+   */
   readonly onError?: (error: unknown) => void
 }
 
@@ -101,6 +105,9 @@ export class Election implements AsyncDisposable {
   /**
    * Ends the current term, if any: aborts the callback's signal, waits up to `drainMs` for it to return, and releases
    * the lease. The candidate campaigns again after half a second. Called from the callback, it does not wait.
+   *
+   * `isLeader` becomes `false` at once, but holdfast renews the lease during the wait, so that the callback can finish
+   * its writes before the next leader starts. After `drainMs`, holdfast warns and releases the lease anyway.
    */
   async resign(): Promise<void> {
     await this.#term?.resign()
