@@ -66,6 +66,9 @@ export interface MemoryServer {
  * current time in microseconds, so a test should compare them, and not expect particular values.
  *
  * Calls that wait for one key get it in no guaranteed order. To simulate several processes, use {@link memoryServer}.
+ *
+ * Each call creates a separate, empty store, which lasts until the process exits. To make it slow or unreliable, wrap
+ * it with `holdfast/faults`.
  * @example
  * ```ts
  * import { createLeases } from 'holdfast'

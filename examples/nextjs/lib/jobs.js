@@ -13,6 +13,8 @@ export async function startJobs() {
 
   beforeShutdown(async () => {
     // Requests still need the leases, so close() is only for aborting a job that takes too long.
+    // It aborts every lease in the process, including those of requests, and later attempts to take a lock fail.
+    // If you have a leader election, call its stop() here too.
     const timeout = setTimeout(DRAIN_MS, 'timeout', { ref: false })
     const result = await Promise.race([Promise.all(jobs.map((job) => job.stop())), timeout])
     if (result === 'timeout') await leases.close()
@@ -25,7 +27,12 @@ async function report({ signal }, { plannedAt }) {
   console.log(`end ${plannedAt.toISOString()}`)
 }
 
-/** Delays the signal handlers of Next.js, which finish the requests and after() callbacks, and then exit. */
+/**
+ * Delays the signal handlers of Next.js, which finish the requests and after() callbacks, and then exit.
+ *
+ * Do not set the environment variable NEXT_MANUAL_SIG_HANDLE. It turns those handlers off, so the process would not
+ * exit.
+ */
 function beforeShutdown(drain) {
   for (const signal of ['SIGTERM', 'SIGINT']) {
     const handlers = process.listeners(signal)

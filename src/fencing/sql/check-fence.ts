@@ -33,6 +33,7 @@ export interface CheckFenceOptions extends GuardOptions {
  *
  * If `run` executes outside the transaction, a newer holder can write between the check and your writes. That
  * causes the process warning `HOLDFAST_NO_TRANSACTION` on PostgreSQL, and on MySQL if `run` returns mysql2's result.
+ * On SQLite, and on MySQL through Kysely or Prisma, you get no warning, so review your `run` function yourself.
  *
  * If a holder pauses in the middle of a transaction, the next holder's check waits for it. To limit the wait, let the
  * server end idle transactions: set `idle_in_transaction_session_timeout` on PostgreSQL, or `wait_timeout` on MySQL.

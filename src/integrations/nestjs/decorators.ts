@@ -17,7 +17,12 @@ export interface DistributedCronOptions extends Omit<AllowUndefined<ScheduleOpti
    * and call `schedule()` when you need the job.
    */
   readonly disabled?: boolean | undefined
-  /** Has no effect, because runs never overlap. */
+  /**
+   * Has no effect, because runs never overlap.
+   *
+   * With this option, `@Cron` skips a run that is due while the previous one is still working, whereas holdfast starts
+   * that run late. To skip it, set `skipWhileRunning: true`.
+   */
   readonly waitForCompletion?: true | undefined
 }
 

@@ -23,6 +23,9 @@ interface ConfiguredModule {
  * Makes `Leases` injectable in every module, and schedules the methods with `@DistributedCron`. At shutdown, running
  * jobs finish before any provider is destroyed. Import it once.
  *
+ * If you have started a leader election, call its `stop()` in your own `onModuleDestroy()` hook. The module stops only
+ * the schedules of `@DistributedCron` before it waits for the remaining leases.
+ *
  * To test jobs on a clock that you control, get `leases` from `testLeases()`, and call
  * `.overrideProvider(Leases).useValue(leases)` on the result of `Test.createTestingModule()`. `app.close()` does not
  * close an object that you supply in this way, so also call the `close()` that `testLeases()` returns.
