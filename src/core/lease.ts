@@ -168,15 +168,15 @@ export class Lease implements AsyncDisposable {
    * Renews the lease once more and returns a secret token, with which another process can `adopt` it within one TTL.
    * This handle then behaves as if it had been released, but the key stays locked.
    *
-   * You cannot detach a read or write lease, a lease with `minHoldMs`, or on Redis a lease whose TTL is above the
-   * store's `maxTtlMs`. Session locks and ZooKeeper cannot detach any lease, nor can a quorum that includes them. The
-   * memory store needs `detachable: true`. If you cannot detach a lease, you can release it and let the other process
-   * acquire the key, but a third process may then get the key first.
-   *
    * If the token may wait an hour in a queue, acquire the lease with a TTL of an hour. Let the worker shorten it with
    * `adopt(token, { ttlMs: 10_000 })`, so that a worker that crashes blocks the key only briefly. On Redis, a TTL above
-   * 30 s needs a setting such as `max-ttl=1h` in every process, which lengthens the restart grace period to match. On
-   * PostgreSQL and MySQL, `detach()` needs `locks=table`.
+   * 30 s needs a setting such as `max-ttl=1h` in every process, which lengthens the restart grace period to match.
+   *
+   * You cannot detach a read or write lease, a lease with `minHoldMs`, or on Redis a lease whose TTL is above the
+   * store's `maxTtlMs`. Session locks and ZooKeeper cannot detach any lease, nor can a quorum that includes them.
+   * PostgreSQL and MySQL therefore need `locks=table`. The memory store needs `detachable: true`. If you cannot detach
+   * a lease, you can release it and let the other process acquire the key, but a third process may then get the key
+   * first.
    * @throws The same errors as {@link renew}, and `ERR_LEASE_UNSUPPORTED` if the store's leases end with their session.
    */
   detach(): Promise<string> {

@@ -25,15 +25,17 @@ export interface LeasesOptions {
   /** Separates groups of keys: equal keys in different namespaces do not conflict. Default `'default'`. */
   readonly namespace?: string
   /**
-   * How long a lease lasts without renewal. It need not cover the job. On Redis and with SQL session locks, a lease is
-   * lost after at most 30 s without renewal unless the store's `maxTtlMs` is set. Default 10,000.
+   * How long a lease lasts without renewal. It need not cover the job. Default 10,000.
+   *
+   * Choose at least ten times the duration of a slow renewal (the 99th percentile), and a little over three times the
+   * longest pause of your process, such as a garbage collection. For pauses of 5 s, set 16 s or more.
    *
    * The shortest TTL is 50 ms on Redis and SQLite, 1 s on etcd, and 100 ms on the other stores. The longest, including
    * `lockDelayMs`, is the session timeout on ZooKeeper, 24 days on SQLite, Kubernetes, MongoDB and DynamoDB, and 24
    * hours on the other stores. A TTL outside the range causes a `RangeError`.
    *
-   * Choose at least ten times the duration of a slow renewal (the 99th percentile), and a little over three times the
-   * longest pause of your process, such as a garbage collection. For pauses of 5 s, set 16 s or more.
+   * On Redis and with SQL session locks, a lease is lost after at most 30 s without renewal unless the store's
+   * `maxTtlMs` is set.
    */
   readonly ttlMs?: number
   /**
@@ -68,23 +70,23 @@ export interface LeasesOptions {
    * The lowest fencing token to grant. Set it when migrating from another store. Default `0n`.
    *
    * If the old store goes on issuing tokens during the move, add a margin. Tokens that follow a clock, as on Redis,
-   * PostgreSQL and MySQL, rise by a million each second. For a move that takes at most an hour, acquire any key in the
-   * old store, and set the floor to `lease.fence + 3_600_000_000n`. The tokens of Kubernetes, MongoDB and DynamoDB
-   * follow the server's Unix time in microseconds too.
-   *
-   * Do not choose a higher floor than the move requires. A store that has lost its data starts its tokens again from
-   * its clock or from your floor, whichever is higher. With a floor that is ahead of the clock, the store can therefore
-   * repeat tokens after a restore, a loss of data or a Redis failover.
-   *
-   * A floor above `Date.now() * 1000` is ahead of the clock. On Kubernetes, MongoDB and DynamoDB, each key's tokens
-   * then start at the floor, and rise by 1 with each lease. If no key has had more than a million leases, for example,
-   * no token is above the floor plus a million. These stores keep the entry of every such key to remember its last
-   * token, so do not delete one yourself.
+   * PostgreSQL, MySQL, Kubernetes, MongoDB and DynamoDB, are the server's Unix time in microseconds, so they rise by a
+   * million each second. For a move that takes at most an hour, acquire any key in the old store, and set the floor to
+   * `lease.fence + 3_600_000_000n`.
    *
    * If you need a new floor and cannot read the highest token anywhere, make a generous estimate. If you had set a
    * floor, add the number of leases granted since then to it. If PostgreSQL or MySQL has had failovers, take
    * `Date.now() * 1000` and add 2³⁶ (19 hours) for each, and once more for session locks. If both apply, use the higher
    * result.
+   *
+   * Do not choose a higher floor than the move requires. A store that has lost its data starts its tokens again from
+   * its clock or from your floor, whichever is higher. A floor above `Date.now() * 1000` is ahead of the clock. With
+   * such a floor, the store can repeat tokens after a restore, a loss of data or a Redis failover.
+   *
+   * On Kubernetes, MongoDB and DynamoDB, a floor that is ahead of the clock makes each key's tokens start at the floor,
+   * and rise by 1 with each lease. If no key has had more than a million leases, for example, no token is above the
+   * floor plus a million. These stores keep the entry of every such key to remember its last token, so do not delete
+   * one yourself.
    */
   readonly fenceFloor?: bigint
   /**
@@ -114,10 +116,10 @@ export interface LeasesOptions {
    * call, such as `acquire()`, treats the key as held by someone else. The shared lease keeps the options of the outer
    * call, and is released when all the calls have ended.
    *
-   * The option uses `AsyncLocalStorage`. On Node.js 20 and 22, that slows every promise in the process.
-   *
    * Calls that share a lease do not exclude each other. If the outer function starts two inner calls with
    * `Promise.all()`, both run at once. A timer that the outer function has set can cause the same overlap.
+   *
+   * The option uses `AsyncLocalStorage`. On Node.js 20 and 22, that slows every promise in the process.
    */
   readonly reentrant?: boolean
   /** How many jobs of `schedule()` this instance runs at once. The others wait, and hold no key. Default `Infinity`. */
@@ -230,7 +232,7 @@ function checkHeartbeat(name: string, value: unknown): void {
 /** The options of calls that can wait for a key, such as `run()` and `acquire()`. */
 export interface AcquireOptions extends TryAcquireOptions {
   /**
-   * How long to wait for the lease. `0` does not wait for a holder. Default `Infinity`. With `0`, holdfast makes one
+   * How long to wait for the lease. Default `Infinity`. With `0`, holdfast does not wait for a holder. It makes one
    * attempt, or up to three on a quorum whose vote is split.
    *
    * You can start thousands of calls at once, because holdfast queues their requests inside the process. Time in that

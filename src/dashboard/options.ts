@@ -8,16 +8,18 @@ export interface DashboardOptions<R = unknown> {
    * Enables the buttons. It runs on every POST, which is denied unless it returns the operator's name. It does not
    * protect reading: mount the handler behind a login.
    *
-   * Each run that failed or was missed has a Rerun button until a rerun succeeds. While the job is failed or overdue,
-   * the button at the top of the page reruns the oldest of them. If a job missed several times in a row, up to ten of
-   * them have a button. Start any others with `holdfast trigger --planned-at`.
+   * In TypeScript, annotate the parameter with your framework's request type, so that you can use properties such as
+   * `user`.
    *
    * A button's query has the job's key as `job`, and an `action` of `trigger`, `pause`, `resume` or `stop`. To let a
-   * user stop runs but not withdraw triggers, deny a request whose query has `cancel-triggers`. In TypeScript, annotate
-   * the parameter with your framework's request type, so that you can use properties such as `user`.
+   * user stop runs but not withdraw triggers, deny a request whose query has `cancel-triggers`.
    *
    * The dashboard accepts a POST only from its own page, so it needs no CSRF token, and the buttons send none. If your
    * middleware requires such a token, exempt the dashboard's route from it.
+   *
+   * Each run that failed or was missed has a Rerun button until a rerun succeeds. While the job is failed or overdue,
+   * the button at the top of the page reruns the oldest of them. If a job missed several times in a row, up to ten of
+   * them have a button. Start any others with `holdfast trigger --planned-at`.
    *
    * While a request from Rerun or Run now is waiting for a replica, the page has a Withdraw triggers button. It cancels
    * all of the job's waiting requests, and also stops a run that is in progress.

@@ -24,16 +24,16 @@ export interface DynamodbOptions extends CasOptions {
   /**
    * The name of the table's sort key, if it has one. It must be a string.
    *
+   * Run `holdfast doctor` to check the names of both keys. If you swap them by mistake, DynamoDB still accepts the
+   * requests, but the client with the swapped names uses different items. It can then hold the same lease as a
+   * correctly configured client.
+   *
    * With a sort key, the store spreads a namespace over four partition keys, so it can count on at most 4,000 writes a
    * second. If you need more, give holdfast its own table without a sort key.
    *
    * If the table also has your own data, you can limit the store's role to holdfast's items. Add the condition
    * `dynamodb:LeadingKeys` with `holdfast#*` to the role's policy, and leave out `dynamodb:Scan`. The condition cannot
    * restrict a scan, so that permission would let the role read all your items.
-   *
-   * Run `holdfast doctor` to check the names of both keys. If you swap them by mistake, DynamoDB still accepts the
-   * requests, but the client with the swapped names uses different items. It can then hold the same lease as a
-   * correctly configured client.
    *
    * holdfast's items also appear in a secondary index that is built on the table's own key attributes, such as an
    * inverted index. When you read such an index, skip the items whose keys begin with `holdfast#`.

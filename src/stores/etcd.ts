@@ -10,11 +10,11 @@ import { withBoundMethods } from './shared/bound-methods.js'
 export { type EtcdOptions, etcdTraits } from './etcd/options.js'
 
 /**
- * Creates a store that keeps leases in etcd 3.4 or later. It connects on first use and needs no client library.
+ * Creates a store that keeps leases in etcd 3.4 or later. It connects on first use and needs no client library. See
+ * `docs/stores/etcd.md`.
  *
- * etcd rounds TTLs up to whole seconds, with a default minimum of 2. See `docs/stores/etcd.md`.
- *
- * The minimum TTL is 1.5 election timeouts. With a shorter TTL, a dead holder still blocks its key for that minimum.
+ * etcd rounds TTLs up to whole seconds, with a minimum of 1.5 election timeouts, which is 2 s by default. With a
+ * shorter TTL, a dead holder still blocks its key for that minimum.
  *
  * etcd expires at most 1,000 leases a second, so allow extra time for a takeover if one process holds thousands. If a
  * process dies with 10,000 leases, the last of its keys is free about 10 s later than the TTL alone would suggest.

@@ -60,15 +60,15 @@ export interface MemoryServer {
  * Creates a store for tests, which keeps leases in the memory of this process. It does not exclude other processes, so
  * every replica would get every lock and run every job. In an application, use `connect()` from `holdfast/connect`.
  *
- * It is also the reference implementation of `Store`.
+ * Each call creates a separate, empty store, which lasts until the process exits. To simulate several processes, use
+ * {@link memoryServer}. To make the store slow or unreliable, wrap it with `holdfast/faults`.
  *
  * It supports listing, revocation, jobs, `lockDelayMs`, `minHoldMs` and `fenceFloor`. Its fencing tokens start at the
  * current time in microseconds, so a test should compare them, and not expect particular values.
  *
- * Calls that wait for one key get it in no guaranteed order. To simulate several processes, use {@link memoryServer}.
+ * Calls that wait for one key get it in no guaranteed order.
  *
- * Each call creates a separate, empty store, which lasts until the process exits. To make it slow or unreliable, wrap
- * it with `holdfast/faults`.
+ * This store is also the reference implementation of `Store`.
  * @example
  * ```ts
  * import { createLeases } from 'holdfast'

@@ -19,6 +19,8 @@ export interface MongodbOptions extends CasOptions {
   /**
    * The collection that holds the leases. It is created on first use. Default `holdfast_leases`.
    *
+   * Give all clients the same collection. Two clients with different collections can hold the same key at once.
+   *
    * A custom role needs `find`, `insert` and `update` on the collection. It also needs `createIndex`, so that the store
    * can create the TTL index that deletes unused documents.
    *
@@ -28,8 +30,6 @@ export interface MongodbOptions extends CasOptions {
    *
    * If you shard the collection, use the shard key `{ _id: 'hashed' }`. With any other field, two shards can grant the
    * same key.
-   *
-   * Give all clients the same collection. Two clients with different collections can hold the same key at once.
    */
   readonly collection?: string | undefined
 }

@@ -30,17 +30,17 @@ export type { QuorumOptions } from './quorum/options.js'
  * majority of the members has granted it. Members must be independent servers, not replicas of each other. Closing
  * the store closes the members.
  *
- * Mutual exclusion holds while a majority still has the lease. A member can drop it early if its clock jumps, or if
- * it loses its data and skips the restart grace period. See `docs/stores/quorum.md`.
+ * **Members.** The members can be any mixture of Redis, etcd, PostgreSQL and MySQL. For `holdfast run`, a PostgreSQL or
+ * MySQL member needs `locks=table`. A Redis member must report its `run_id` in `INFO`, which Upstash and Dragonfly do
+ * not.
+ *
+ * The TTL should be at least 50 times the round trip to the members. With a round trip of 100 ms, use at least 5 s.
+ *
+ * **Safety.** Mutual exclusion holds while a majority still has the lease. A member can drop it early if its clock
+ * jumps, or if it loses its data and skips the restart grace period. See `docs/stores/quorum.md`.
  *
  * A member skips the grace period if it has `trustRestart`, or is a replica that was just promoted. In either case,
  * keep the members' clocks within milliseconds of each other, or a new holder can get a lower token than the last.
- *
- * The members can be any mixture of Redis, etcd, PostgreSQL and MySQL. For `holdfast run`, a PostgreSQL or MySQL member
- * needs `locks=table`.
- *
- * A Redis member must report its `run_id` in `INFO`, which Upstash and Dragonfly do not. The TTL should be at least 50
- * times the round trip to the members. With a round trip of 100 ms, use at least 5 s.
  *
  * The tokens are ahead of the clock if `fenceFloor` is above the current Unix time in microseconds, if a PostgreSQL or
  * MySQL member has ever failed over to a replica, or if a member uses PostgreSQL's session locks, whose tokens are
@@ -48,21 +48,22 @@ export type { QuorumOptions } from './quorum/options.js'
  * keep their data through a restart, such as durable Redis servers. To replace such a member with an empty server,
  * follow "Restoring a backup" in `docs/stores/changing-stores.md`.
  *
- * Each member can be a separate Redis Cluster, which divides the keys between its masters. Give the masters no
- * replicas, because a promoted replica could lack leases and the records of jobs. Use at least three masters, and set
- * `cluster-require-full-coverage no`, so that a failed master costs its Cluster the vote only for that master's keys.
- * Restart or reshard only one Cluster at a time, and let its grace period end before you go on to the next.
+ * **Competing callers.** If several callers ask for a free key at the same moment, each may get only some of the votes.
+ * The quorum normally picks a winner, but occasionally it refuses them all. A caller that waits simply tries again. So
+ * if one of the callers must get the key, use `run()`, which by default waits without a limit, instead of `tryRun()`.
+ *
+ * Callers that wait for a key queue at one of the members. A call that does not wait, such as `tryRun()`, can overtake
+ * them, and so can other callers while a member is down.
+ *
+ * **Redis Clusters as members.** Each member can be a separate Redis Cluster, which divides the keys between its
+ * masters. Give the masters no replicas, because a promoted replica could lack leases and the records of jobs. Use at
+ * least three masters, and set `cluster-require-full-coverage no`, so that a failed master costs its Cluster the vote
+ * only for that master's keys. Restart or reshard only one Cluster at a time, and let its grace period end before you
+ * go on to the next.
  *
  * A Cluster's grace period starts when a client next uses the quorum, which can be long after the restart or
  * resharding. If only occasional jobs use the quorum, let each wait for a minute, for example with `waitMs: 60_000` in
  * `once()`.
- *
- * If several callers ask for a free key at the same moment, each may get only some of the votes. The quorum normally
- * picks a winner, but occasionally it refuses them all. A caller that waits simply tries again. So if one of the
- * callers must get the key, use `run()`, which by default waits without a limit, instead of `tryRun()`.
- *
- * Callers that wait for a key queue at one of the members. A call that does not wait, such as `tryRun()`, can overtake
- * them, and so can other callers while a member is down.
  *
  * @throws TypeError if the members cannot form a quorum or an option is unknown.
  * @example

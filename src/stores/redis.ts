@@ -31,13 +31,13 @@ export { type RedisSentinelOptions, redisSentinel } from './redis/sentinel/drive
  * `appendonly no`, the store may wrongly trust its data after a restart. Restore the settings, stop all clients, and
  * restart the server. Once it is up, wait for the length of a grace period before you start the clients.
  *
- * If you add the store's ACL rules to a user that has `~*` or `&*`, leave out `~holdfast:*` or `&holdfast:*`
- * respectively, which those patterns already cover. Give even read-only access only to people you trust, because each
- * stored lease contains the secret with which its holder renews and releases it.
+ * **Permissions.** If you add the store's ACL rules to a user that has `~*` or `&*`, leave out `~holdfast:*` or
+ * `&holdfast:*` respectively, which those patterns already cover. Give even read-only access only to people you trust,
+ * because each stored lease contains the secret with which its holder renews and releases it.
  *
- * From a Cluster client, the store copies the list of nodes, the connection settings and the address mapping
- * (`redisOptions` and `natMap` in ioredis, `defaults` and `nodeAddressMap` in node-redis). It does not look up DNS SRV
- * records, so give the client the nodes' own host names and ports.
+ * **Redis Cluster.** From a Cluster client, the store copies the list of nodes, the connection settings and the address
+ * mapping (`redisOptions` and `natMap` in ioredis, `defaults` and `nodeAddressMap` in node-redis). It does not look up
+ * DNS SRV records, so give the client the nodes' own host names and ports.
  *
  * If a Cluster's master fails and has no replica, all keys are unavailable. With `cluster-require-full-coverage no`,
  * only that master's keys are.
