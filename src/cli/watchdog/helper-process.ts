@@ -76,7 +76,7 @@ export class HelperProcess {
     this.#restartTimer?.cancel()
     this.#killRetired()
     this.#stopped ??= this.#exited
-    this.#child.kill('SIGKILL')
+    kill(this.#child)
     return this.#stopped
   }
 
@@ -143,6 +143,11 @@ export class HelperProcess {
   }
 
   #killRetired(): void {
-    for (const child of this.#retired.splice(0)) child.kill('SIGKILL')
+    for (const child of this.#retired.splice(0)) kill(child)
   }
+}
+
+/** Until Node.js has reported that a spawn failed, `kill()` signals process 0, which is this process's whole group. */
+function kill(child: ChildProcess): void {
+  if (child.pid !== undefined) child.kill('SIGKILL')
 }

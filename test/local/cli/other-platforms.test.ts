@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { existsSync, readdirSync, readlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { alive, eventually, isolatedLinuxTest } from '../../support/cli/fixture.js'
+import { alive, eventually, isolatedLinuxTest, MAIN } from '../../support/cli/fixture.js'
 import { IMITATIONS, WITHOUT_SHELL } from '../../support/host/platform.js'
 
 const onWindows = { env: IMITATIONS.Windows }
@@ -103,6 +103,12 @@ isolatedLinuxTest('without /bin/sh, -c exits with 127 and says why, and a standb
   assert.equal((await cli.run(['acquire', '--ttl', '10m', 'k'])).code, 0)
   const standby = cli.start(['elect', 'k', '-c', 'true'], withoutShell)
   assert.match(await stderrUntil(standby, /HOLDFAST_NO_SHELL/), /the command will fail/)
+})
+
+isolatedLinuxTest('without /bin/sh, a command that fails to start at once does not kill the caller', async (cli) => {
+  const args = ['-c', '"$@"; echo "status $?"', 'sh', process.execPath, MAIN, 'run', 'k', '--', '/dev/null/job']
+  const { stdout, stderr } = await cli.spawn('sh', args, withoutShell).ended
+  assert.equal(stdout, 'status 127\n', stderr)
 })
 
 isolatedLinuxTest('on macOS, run does not warn that /proc is missing', async (cli) => {

@@ -46,6 +46,18 @@ async function checkConnections(t, helpers: number): Promise<void> {
 test('both helpers have a new connection before its command starts, and give up an abandoned one', (t) =>
   checkConnections(t, 2))
 
+test('a command waits for a backup that the process limit keeps from starting', async (t) => {
+  const { spawn } = ChildProcess.prototype
+  let refusals = 0
+  t.mock.method(ChildProcess.prototype, 'spawn', function (options) {
+    // The first backup starts. The one that needs the first connection fails twice.
+    if (options.file !== '/bin/sh' || options.stdio.length === 4 || refusals++ >= 2) return spawn.call(this, options)
+    throw Object.assign(new Error('spawn EAGAIN'), { code: 'EAGAIN' })
+  })
+  await checkConnections(t, 2)
+  assert.ok(refusals > 2)
+})
+
 test('without /bin/sh, the watchdog alone gets a new connection, and gives up an abandoned one', (t) => {
   const { spawn } = ChildProcess.prototype
   t.mock.method(ChildProcess.prototype, 'spawn', function (options) {
