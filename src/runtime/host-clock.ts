@@ -54,8 +54,8 @@ export function systemSuspendMeter(libc: Libc | null): SuspendMeter | null {
   if (libc) return new SuspendMeter(libc.boot, monotonic)
   if (process.platform !== 'linux') return null
   try {
-    // Node.js reports the uptime even if this process cannot read /proc, but then perhaps in whole seconds.
-    if (ENGINE === 'node' && readText('/proc/self/stat') !== null)
+    // Node.js reports the uptime even if this process cannot read these files, but then perhaps in whole seconds.
+    if (ENGINE === 'node' && ['/proc/uptime', '/proc/self/stat'].every(readText))
       return isBootClockReliable() ? new SuspendMeter(uptimeMs, monotonic) : null
     return uptimeMs() > 0 ? new SuspendMeter(uptimeMs, monotonic, UPTIME_RESOLUTION_MS) : null
   } catch {
