@@ -77,9 +77,12 @@ function describeObstacle(path: string, code: string): string {
   if (code === 'EROFS') return `${parent} is on a read-only file system, so mount a writable one there`
   if (code !== 'EACCES' && code !== 'EPERM') return 'create it'
   const { uid } = statSync(parent)
-  return uid === process.geteuid?.()
-    ? `this user may not write to ${parent}, so change its permissions`
-    : `${parent} belongs to ${uid === 0 ? 'root' : `user ${uid}`}, so change its owner`
+  const user = process.geteuid?.()
+  if (uid === user) return `this user may not write to ${parent}, so change its permissions`
+  // The owner of `/` or of another user's home must not change.
+  const isInOwnDirectory = statSync(dirname(parent)).uid === user
+  const remedy = isInOwnDirectory ? 'change its owner' : 'ask its owner to create the directory for this user'
+  return `${parent} belongs to ${uid === 0 ? 'root' : `user ${uid}`}, so ${remedy}`
 }
 
 function isDirectory(path: string): boolean {

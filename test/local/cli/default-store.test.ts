@@ -1,7 +1,7 @@
 /** Tests the creation of the default lease file in the user's state directory. */
 import assert from 'node:assert/strict'
 import { chmodSync, chownSync, existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { describe, test } from 'node:test'
 import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
 import { LINUX_ONLY, NOT_ON_WINDOWS } from '../../support/host/platform.js'
@@ -9,7 +9,7 @@ import { LINUX_ONLY, NOT_ON_WINDOWS } from '../../support/host/platform.js'
 const cli = cliFixture()
 const directory = (name: string): string => {
   const path = join(cli.directory, name)
-  mkdirSync(path)
+  mkdirSync(path, { recursive: true })
   return path
 }
 
@@ -55,9 +55,16 @@ describe('if a parent directory forbids creating the directory, the error names 
     )
   })
 
-  test('it belongs to another user', {
-    skip: process.getuid?.() !== 0 && 'only root can change an owner',
-  }, async () => {
+  const AS_ROOT = { skip: process.getuid?.() !== 0 && 'only root can change an owner' }
+
+  test("it is another user's home or the root directory, whose owner must not change", AS_ROOT, async () => {
+    const prepare = (parent: string) => {
+      for (const path of [parent, dirname(parent)]) chownSync(path, 1, 1)
+    }
+    assert.match(await refusal('homes/other', prepare), /PARENT belongs to user 1, so ask its owner to create/)
+  })
+
+  test('it belongs to another user', AS_ROOT, async () => {
     assert.match(
       await refusal('foreign', (parent) => chownSync(parent, 1, 1)),
       /PARENT belongs to user 1, so change its owner/,
