@@ -5,8 +5,8 @@
 import type { CallOptions, Store } from '../store.js'
 
 /**
- * Members that need code of their own to cross threads. Two synchronous ones are left out: only the CLI uses `carrier`,
- * and `explainTimeout` only adds to a message. `connect/thread/connect.ts` derives `plainKeyOf` from the URL.
+ * Members that need code of their own to cross threads. Only the CLI uses `carrier`, so that is left out. The worker
+ * sends the result of `explainTimeout` in advance, and `connect/thread/connect.ts` derives `plainKeyOf` from the URL.
  */
 type Special = 'watch' | 'onWarning' | 'close' | 'carrier' | 'explainTimeout' | 'plainKeyOf'
 

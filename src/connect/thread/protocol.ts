@@ -68,6 +68,7 @@ export type Notice =
   | { readonly type: 'data'; readonly name: keyof Store; readonly value: unknown }
   | { readonly type: 'warning'; readonly warning: LeaseWarning }
   | { readonly type: 'backlog'; readonly hasBacklog: boolean }
+  | { readonly type: 'delay'; readonly explanation: string | undefined }
 
 /** The worker sends these in arrays. */
 export type Report =

@@ -41,6 +41,7 @@ for (const [title, url, announcer, setting] of [
       ["the call's timeout expires", '', { callTimeoutMs: 4_000 }],
       ['the connection times out first', '?connect-timeout=4s&max-ttl=30s', { ttlMs: 30_000, callTimeoutMs: 14_000 }],
       ['the store is given time to wake up', '?connect-timeout=4s', {}],
+      ['the store is on the heartbeat thread', '', { callTimeoutMs: 1_500, heartbeat: 'thread' }],
       ['check() gives up', '', {}, (leases) => leases.check({ timeoutMs: 4_000 })],
     ])
       test(when, async () => {

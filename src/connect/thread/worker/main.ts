@@ -5,6 +5,7 @@ import { nextLoopIteration, systemEnvironment } from '../../../runtime/environme
 import { preloadedContextApi, suppressStoreTraces } from '../../../runtime/untraced.js'
 import type { Store } from '../../../store.js'
 import { DATA_MEMBERS, FORWARDED_METHODS } from '../../../util/store-members.js'
+import { explainTimeout } from '../../../util/timeout-error.js'
 import { openMembers } from '../../open.js'
 import { encodeError } from '../errors.js'
 import type { Question, Report, Request, WorkerData } from '../protocol.js'
@@ -12,6 +13,8 @@ import { pulseIntervalMs, SharedState } from '../shared-state.js'
 import { Calls } from './calls.js'
 import { FollowerClock } from './follower-clock.js'
 import { Keeper } from './keeper.js'
+
+const EXPLAIN_EVERY_MS = 100
 
 const { members, quorum, maxBlockedMs, port, memory } = workerData as WorkerData
 const shared = new SharedState(memory)
@@ -41,6 +44,18 @@ function serve(store: Store): void {
   const keeper = new Keeper(store, { ...environment, clock }, report)
   const calls = new Calls(store, clock, keeper, report)
   const sentData = new Map<keyof Store, unknown>()
+  let unanswered = 0
+  let sentExplanation: string | undefined
+  let isExplaining = false
+
+  /** The application cannot ask at the moment of a timeout, so it is told in advance what is delaying its calls. */
+  function reportDelay(): void {
+    const explanation = explainTimeout(store)
+    if (explanation !== sentExplanation) report({ type: 'delay', explanation })
+    sentExplanation = explanation
+    isExplaining = unanswered > 0 || explanation !== undefined
+    if (isExplaining) clock.timer(EXPLAIN_EVERY_MS, reportDelay)
+  }
 
   /** A store's location can change once it has connected. */
   function reportData(): void {
@@ -69,7 +84,15 @@ function serve(store: Store): void {
   function onRequest(request: Request): void {
     if (!('id' in request)) return keeper.execute(request)
     if (request.type === 'cancel') return calls.cancel(request.id)
-    reply(request.id, answer(request, request.id).finally(reportData))
+    unanswered++
+    if (!isExplaining) clock.timer(EXPLAIN_EVERY_MS, reportDelay)
+    isExplaining = true
+    reply(request.id, answer(request, request.id).finally(onAnswered))
+  }
+
+  function onAnswered(): void {
+    unanswered--
+    reportData()
   }
 
   store.onWarning?.((warning) => report({ type: 'warning', warning }))
