@@ -9,7 +9,7 @@ import { alive, type CliFixture, eventually, isolatedTest, START_MS } from '../.
 import { establishedPostgres } from '../../support/servers/postgres.js'
 import { establishedRedis } from '../../support/servers/redis.js'
 import { withRaw } from '../../support/sqlite/raw.js'
-import { BUN, DENO, LIMITED_DENO, NODE, outputOf, Project, type Runtime } from './project.js'
+import { BUN, DENO, LIMITED_DENO, NODE, Project, type Runtime } from './project.js'
 
 const project = new Project()
 const [redis, postgres] = await Promise.all([establishedRedis(), establishedPostgres()])
@@ -38,9 +38,18 @@ async function startJob(cli: CliFixture, runtime: Runtime, url: string, ttlMs = 
 
 describe('holdfast run', { concurrency: 3 }, () => {
   for (const runtime of [BUN, DENO, LIMITED_DENO]) {
+    /** Returns what follows the warning that only a runtime without access to `/proc` must give. */
+    const afterWarning = (stderr: string): string => {
+      if (runtime !== LIMITED_DENO) return stderr
+      const warning = /^holdfast: warning: .*--allow-all.*\[HOLDFAST_NO_PROC]\n/
+      assert.match(stderr, warning)
+      return stderr.replace(warning, '')
+    }
+
     isolatedTest(`${runtime.name}: passes input, output and the exit code`, async (cli) => {
       const args = ['run', 'nightly', '--wait', '5m', '--']
-      assert.equal(await outputOf(project.holdfast(cli, runtime, [...args, 'cat'], { input: 'text' })), 'text')
+      const { code, stdout, stderr } = await project.holdfast(cli, runtime, [...args, 'cat'], { input: 'text' }).ended
+      assert.deepEqual([code, stdout, afterWarning(stderr)], [0, 'text', ''])
       assert.equal((await project.holdfast(cli, runtime, [...args, 'sh', '-c', 'exit 7']).ended).code, 7)
       assert.equal((await project.holdfast(cli, runtime, [...args, 'no-such-command']).ended).code, 127)
     })
@@ -71,7 +80,10 @@ describe('holdfast run', { concurrency: 3 }, () => {
       process.kill(watchdog, 'SIGKILL')
       holder.process.kill('SIGKILL')
       assert.equal(await successor(), 'dead\n')
-      assert.match((await holder.ended).stderr, /^holdfast: holdfast \(pid \d+\) exited unexpectedly; [^\n]+\n$/)
+      assert.match(
+        afterWarning((await holder.ended).stderr),
+        /^holdfast: holdfast \(pid \d+\) exited unexpectedly; [^\n]+\n$/,
+      )
     })
   }
 
