@@ -1,6 +1,7 @@
 /** Decides how a job is presented. A job about which too little is known is never shown as healthy. */
 import { describeWaitForPlace, explain, explainReplicas, mayBeRunning, UNVERIFIED } from '../display/job-reasons.js'
 import { describeLongRun } from '../display/long-run.js'
+import { hasRerunsLeft } from '../display/undone.js'
 import type { JobStatus } from '../index.js'
 import type { StoreProblem } from '../jobs/store-problems.js'
 
@@ -25,7 +26,17 @@ export interface Health {
   readonly tone: Tone
 }
 
+/** A page assesses each job several times, and computing planned times is slow. */
+const rerunsLeft = new WeakMap<Job, boolean>()
+
 export function assess(job: Job, wall: number): Health {
+  const health = assessState(job, wall)
+  if (health.group === 'problems') return health
+  if (!rerunsLeft.has(job)) rerunsLeft.set(job, hasRerunsLeft(job))
+  return rerunsLeft.get(job) ? { group: 'problems', word: 'work undone', tone: 'warn' } : health
+}
+
+function assessState(job: Job, wall: number): Health {
   const { isMissing, problem, state, replicas, detailsError, runs } = job
   if (job.isUnverified && problem === 'failed') return { group: 'problems', word: 'unknown', tone: 'warn' }
   if (isMissing || problem) return { group: 'problems', word: problem ?? 'missing', tone: 'bad' }

@@ -34,12 +34,23 @@ const isPlanned = (job: JobStatus, time: number): boolean =>
   job.runs.some((run) => spansOf(job, run).some(({ slot }) => slot === time)) ||
   nextAfter(job, time - 1) === time
 
-/**
- * A trigger does not store whether the operator named its time. That of a "Run now" is the moment of the request, which
- * is at most a day before the start. Whoever stops the run of any time that the schedule lacks does not want it.
- */
-const isWanted = (job: JobStatus, { slot, run }: UndoneTime): boolean =>
-  isPlanned(job, +slot) || (run.stoppedBy === undefined && Number(run.startedAt) - +slot > DAY_MS)
+/** A trigger can name any time, including one that was never planned, has yet to come, or succeeded long ago. */
+function isWanted(job: JobStatus, { slot, run }: UndoneTime): boolean {
+  if (entriesOf(job, +slot).some(({ trigger }) => !trigger)) return true
+  const { readAt = +slot, plannedSince = 0, completeSince = 0 } = gapsOf(job) ?? {}
+  if (isPlanned(job, +slot)) return +slot <= readAt && !hasSucceededEarlier(job, +slot)
+  // An earlier schedule may have planned a time whose own entry has left. A "Run now" starts within a day of its time.
+  const mayBePlanned = +slot <= Math.min(plannedSince, completeSince) && Number(run.startedAt) - +slot > DAY_MS
+  return mayBePlanned && run.stoppedBy === undefined
+}
+
+/** The archive has no planned times, so this goes by the runs that began between the time and the next. */
+function hasSucceededEarlier(job: JobStatus, time: number): boolean {
+  const since = job.recent?.slice(job.runs.length).filter(({ at }) => Number(at) >= time) ?? []
+  const next = since.length > 0 ? nextAfter(job, time) : time
+  const own = since.filter(({ at }) => Number(at) < next)
+  return own.length > 0 && own.every(({ outcome }) => outcome === 'succeeded')
+}
 
 /** Returns the times that have an entry of their own, unless they are running or queued again. */
 function listedTimes(job: JobStatus): UndoneTime[] {
@@ -148,6 +159,19 @@ const withEarlier = (job: JobStatus, text: string | undefined): string | undefin
 
 /** Counts the undone times, unless the job's problem already explains the only one. */
 export const countUndone = (job: JobStatus): string | undefined => withEarlier(job, countListed(job))
+
+/**
+ * Returns whether the operator has begun to rerun times, and others remain undone. The schedule's next success ends
+ * this, because the operator may have decided against redoing them.
+ */
+export function hasRerunsLeft(job: JobStatus): boolean {
+  const { runs } = job
+  if (!runs.some(isUndone) && !mayHaveLostTimes(job)) return false
+  const success = runs.findIndex(({ outcome, trigger }) => outcome === 'succeeded' && !trigger)
+  const isRerun = ({ outcome, trigger, slot }: JobRun) =>
+    outcome === 'succeeded' && trigger && isPlanned(job, Number(slot))
+  return runs.slice(0, success < 0 ? undefined : success).some(isRerun) && countUndone(job) !== undefined
+}
 
 /** Like `countUndone`, with the times. */
 export function describeUndone(job: JobStatus): string | undefined {

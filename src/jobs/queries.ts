@@ -96,9 +96,15 @@ async function statusWith(
   return { ...status, ...(replicas && { replicas }), ...(error && { detailsError: error.message }) }
 }
 
-export async function* listJobs(jobs: Jobs, prefix: string, level: DetailLevel): AsyncGenerator<JobStatus, void> {
+/** The jobs for which `needsAll` returns true get all details, whatever the level. */
+export async function* listJobs(
+  jobs: Jobs,
+  prefix: string,
+  level: DetailLevel,
+  needsAll?: (job: JobStatus) => boolean,
+): AsyncGenerator<JobStatus, void> {
   const byKey = await listHistories(jobs, prefix)
-  yield* statusesOf(jobs, [...byKey.keys()], byKey, level)
+  yield* statusesOf(jobs, [...byKey.keys()], byKey, level, needsAll)
 }
 
 /** The stored values of each job's history. */
@@ -121,6 +127,7 @@ export async function* statusesOf(
   wanted: readonly string[],
   byKey: Histories,
   level: DetailLevel,
+  needsAll?: (job: JobStatus) => boolean,
 ): AsyncGenerator<JobStatus, void> {
   const steps = new Steps(undefined, jobs.clock)
   const keys = await steps.sort(wanted, (key) => key)
@@ -133,9 +140,16 @@ export async function* statusesOf(
   }
   const archiveOf = (key: string) =>
     level === 'all' && !byKey.get(key)?.some(isListed) ? NO_ARCHIVE : archiveFor(jobs, key, level)
+  const read = async (key: string) => {
+    const records = recordsOf(key)
+    const status = await statusWith(jobs, key, records, archiveOf(key), replicaList)
+    return status && needsAll?.(status)
+      ? statusWith(jobs, key, records, archiveFor(jobs, key, 'all'), replicaList)
+      : status
+  }
   // A record that cannot be read must hide neither its own job nor the others.
   const statusOf = (key: string) =>
-    statusWith(jobs, key, recordsOf(key), archiveOf(key), replicaList).catch((error: LeaseError) => {
+    read(key).catch((error: LeaseError) => {
       if (error.code !== 'ERR_LEASE_BAD_RECORD') throw error
       return unreadableStatus(key, errorMessage(error))
     })

@@ -28,7 +28,7 @@ import { withLeases } from './common.js'
 
 /** So many histories suggest a key for each order or message. */
 const MANY_JOBS = 10_000
-/** For this many failed jobs, `--check` finds out whether a message is stored. It also limits the reads at once. */
+/** For this many failed jobs, `--check` finds out whether a message is stored. */
 const MAX_DETAILED = 10
 
 /** `holdfast jobs`: lists the jobs that have a history. With `--check`, exits with 1 unless all are in order. */
@@ -45,9 +45,14 @@ export async function jobs(parsed: Parsed): Promise<number> {
   let unverified = new Set<JobStatus>()
   let detailed = new Map<JobStatus, JobStatus>()
   const all = await withLeases(target, async (leases, store) => {
-    const found = await collect(listJobs(leases[JOBS], prefix, metrics ? 'none' : 'replicas'), json ? undefined : store)
-    absent = await addExpected(leases, found, expected)
-    if (isTable) await addEarlierRuns(leases, found)
+    const listing = listJobs(
+      leases[JOBS],
+      prefix,
+      metrics ? 'none' : 'replicas',
+      isTable ? needsEarlierRuns : undefined,
+    )
+    const found = await collect(listing, json ? undefined : store)
+    absent = await addExpected(leases, found, expected, isTable)
     if (isTable) unverified = await checkStore(leases, found)
     if (isCheck) detailed = await readFailures(leases, found)
     return found
@@ -76,11 +81,16 @@ function sayNoJobs(prefix: string, target: Target): void {
 }
 
 /** Adds the expected jobs that the listing lacks, and returns the keys of those that have no history. */
-async function addExpected(leases: Leases, found: JobStatus[], expected: Iterable<string>): Promise<string[]> {
+async function addExpected(
+  leases: Leases,
+  found: JobStatus[],
+  expected: Iterable<string>,
+  details: boolean,
+): Promise<string[]> {
   const absent: string[] = []
   for (const key of expected) {
     if (found.some((job) => job.key === key)) continue
-    const job = await readUnlisted(leases, key)
+    const job = await readUnlisted(leases, key, details)
     if (job) found.push(job)
     else absent.push(key)
   }
@@ -94,29 +104,16 @@ async function checkStore(leases: Leases, all: readonly JobStatus[]): Promise<Se
   return new Set(all.filter((job) => mayBeRunning(job, problems)))
 }
 
-/** Adds `recent` to the jobs whose notes depend on it, so that the table agrees with the dashboard. */
-async function addEarlierRuns(leases: Leases, all: JobStatus[]): Promise<void> {
-  const wall = systemEnvironment().clock.wall()
-  const wanted = [...all.entries()].filter(([, job]) => mayRunLong(job, wall) || mayHaveLostTimes(job))
-  const add = async ([index, job]: [number, JobStatus]) => {
-    const recent = (await readDetails(leases, job))?.recent
-    if (recent) all[index] = { ...job, recent }
-  }
-  while (wanted.length > 0) await Promise.all(wanted.splice(0, MAX_DETAILED).map(add))
-}
+/** Returns whether the job's notes depend on `recent`, without which the table would disagree with the dashboard. */
+const needsEarlierRuns = (job: JobStatus): boolean =>
+  mayRunLong(job, systemEnvironment().clock.wall()) || mayHaveLostTimes(job)
 
-/** Resolves with `undefined` if the details cannot be read, or show a later run. */
-async function readDetails(leases: Leases, { key, runs }: JobStatus): Promise<JobStatus | undefined> {
-  const details = await leases.history(key, { details: true }).catch(() => null)
-  return details && JSON.stringify(details.runs) === JSON.stringify(runs) ? details : undefined
-}
-
-/** Reads the details of some failed jobs. */
+/** Reads the details of some failed jobs. Those that cannot be read, or show a later run, are left out. */
 async function readFailures(leases: Leases, all: readonly JobStatus[]): Promise<Map<JobStatus, JobStatus>> {
   const detailed = new Map<JobStatus, JobStatus>()
   const read = async (job: JobStatus) => {
-    const details = await readDetails(leases, job)
-    if (details) detailed.set(job, details)
+    const details = await leases.history(job.key, { details: true }).catch(() => null)
+    if (details && JSON.stringify(details.runs) === JSON.stringify(job.runs)) detailed.set(job, details)
   }
   const failed = all.filter(({ problem, runs }) => problem && runs.some(lacksMessage))
   await Promise.all(failed.slice(0, MAX_DETAILED).map(read))
@@ -124,8 +121,8 @@ async function readFailures(leases: Leases, all: readonly JobStatus[]): Promise<
 }
 
 /** The job may lie outside the prefix, or be too damaged to be listed. */
-const readUnlisted = (leases: Leases, key: string): Promise<JobStatus | null> =>
-  leases.history(key).catch((error: LeaseError) => {
+const readUnlisted = (leases: Leases, key: string, details: boolean): Promise<JobStatus | null> =>
+  leases.history(key, { details }).catch((error: LeaseError) => {
     if (error.code !== 'ERR_LEASE_BAD_RECORD') throw error
     return unreadableStatus(key, error.message)
   })

@@ -1,11 +1,17 @@
-/** `holdfast ls` on a distant Redis that has many other keys. */
+/** `holdfast ls` and `holdfast jobs` on a distant Redis that has many keys. */
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { after, before, describe, test } from 'node:test'
+import { connect } from '../../../src/connect/index.js'
 import { type TcpProxy, tcpProxy } from '../../../src/verification/faults/index.js'
 import { cliFixture, MAIN } from '../../support/cli/fixture.js'
 import { needsCommands } from '../../support/cli/tmux.js'
+import { shiftedEnvironment } from '../../support/dashboard/shifted.js'
+import { relay } from '../../support/network/relay.js'
 import { BULK_SERVERS, type BulkServer } from '../../support/servers/bulk.js'
 import { portOf, withPort } from '../../support/servers/loopback-url.js'
+import { redisServer } from '../../support/servers/redis.js'
+import { until } from '../../support/waiting/until.js'
 
 const cli = cliFixture()
 const PROGRESS = /listing: \d+ pages read, \d+ found/
@@ -50,4 +56,36 @@ describe('a long listing on a terminal', needsCommands('script'), () => {
     running.process.stdin.write('\x03')
     assert.equal((await running.ended).code, 130)
   })
+})
+
+test('the table of jobs reads the archives that it needs, and no history or list of replicas again', async (t) => {
+  const server = await redisServer()
+  let requests = ''
+  const proxy = await relay(
+    server.port,
+    (chunk, client) => client.write(chunk),
+    (chunk, upstream) => {
+      requests += chunk
+      upstream.write(chunk)
+    },
+  )
+  t.after(() => Promise.all([proxy.close(), server.end()]))
+  const urlOf = (port: number) => `redis://127.0.0.1:${port}?trust-restart=yes`
+  const environment = shiftedEnvironment({ ms: -3_600_000 })
+  await using past = await connect(urlOf(server.port), { environment, ttlMs: 60_000, onWarning() {} })
+  await past.once('done', { slot: 'a' }, () => {})
+  const keys = ['long-1', 'long-2', 'long-3']
+  let started = 0
+  const hang = ({ signal }) => ++started && once(signal, 'abort')
+  const runs = Promise.allSettled(keys.map((key) => past.once(key, { slot: 'a' }, hang)))
+  await until('they run', async () => started === keys.length)
+  const reads = async (...flags: string[]) => {
+    requests = ''
+    assert.equal((await cli.run(['jobs', ...flags, '--store', urlOf(proxy.port)])).code, 0)
+    return ['archive', 'history', 'replica'].map((name) => requests.split(`#holdfast-${name}`).length - 1)
+  }
+  const [, ...others] = await reads('--json')
+  assert.deepEqual(await reads(), [keys.length, ...others])
+  await past.close()
+  await runs
 })

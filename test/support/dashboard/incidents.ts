@@ -7,8 +7,9 @@ import { schedule } from '../../../src/jobs/schedule/index.js'
 import { redisServer } from '../servers/redis.js'
 import { until } from '../waiting/until.js'
 
+const RARE_MONTH = (new Date().getMonth() + 6) % 12
 /** The next time is months away, so only triggers run the job. */
-export const RARELY = { cron: `0 0 1 ${((new Date().getMonth() + 6) % 12) + 1} *`, recordErrors: true, onError() {} }
+export const RARELY = { cron: `0 0 1 ${RARE_MONTH + 1} *`, recordErrors: true, onError() {} }
 
 export async function stageIncidents() {
   const server = await redisServer()
@@ -55,7 +56,7 @@ export async function stageRun(leases, key: string, begin = (_lease) => {}) {
     await finished
   })
   await until('it is registered', async () => !!(await leases.history(key)))
-  const { plannedAt } = await leases.triggerJob(key, { plannedAt: new Date('2020-01-05T01:30:00Z') })
+  const { plannedAt } = await leases.triggerJob(key, { plannedAt: new Date(Date.UTC(2020, RARE_MONTH)) })
   await until('it has begun', async () => hasBegun)
   return {
     plannedAt,

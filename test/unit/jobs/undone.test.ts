@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
 import { formatJobTable } from '../../../src/cli/output/jobs.js'
+import { assess } from '../../../src/dashboard/health.js'
 import { describeDropped } from '../../../src/display/dropped-times.js'
 import { describeLongRun } from '../../../src/display/long-run.js'
 import { missedTimes } from '../../../src/display/missed-times.js'
@@ -30,6 +31,7 @@ async function setUp(options = {}) {
     job: () => fleet.history('job', { details: true }),
     offered: async () => undoneTimes(await self.job()).map(({ slot }) => numberOf(slot)),
     main: async () => numberOf(timeToRerun(await self.job())),
+    needsAttention: async () => assess(await self.job(), fleet.now()).group === 'problems',
     async start(more = {}) {
       replica = fleet.replica({ hasSteadyWall: false })
       const all = { cron: '30 * * * *', catchUpMs: 10 * MINUTE, onError() {}, ...options, ...more }
@@ -83,6 +85,7 @@ for (const [retries, failures, redone] of [
     await it.after(failures - 1)
     assert.equal(EARLIER.test(describeUndone(await it.job())), (retries + 1) * failures > 10)
     assert.deepEqual(await it.pressAll(), redone)
+    assert.equal(await it.needsAttention(), redone.length < failures)
     const note = countUndone(await it.job())
     if (redone.length < failures) assert.match(note, EARLIER)
     else assert.equal(note, undefined)
@@ -218,6 +221,53 @@ test('a time that has succeeded is not offered after a further trigger for it ha
   it.work = () => assert.fail()
   await it.trigger(hour(0))
   assert.deepEqual([await it.offered(), await it.press(0)], [[], 'succeeded'])
+})
+
+for (const cause of ['failed', 'missed'])
+  test(`after a rerun, the other ${cause} times need attention until the schedule succeeds`, async () => {
+    const it = await setUp()
+    it.work = failUnlessTriggered
+    await (cause === 'failed' ? it.after(3) : it.miss(3))
+    it.work = () => {}
+    const seen = []
+    for (const step of [
+      () => it.trigger(),
+      () => it.press(0),
+      () => it.after(4),
+      () => it.trigger(),
+      () => it.press(1),
+    ]) {
+      await step()
+      assert.equal((await it.job()).problem, undefined)
+      seen.push(await it.needsAttention())
+    }
+    assert.deepEqual(seen, [false, true, false, false, true])
+    assert.deepEqual([await it.press(2), await it.press(3), await it.needsAttention()], [undefined, undefined, false])
+  })
+
+for (const [what, time] of [
+  ['was never planned', FIRST - 3 * DAY + MINUTE],
+  ['has yet to come', hour(20)],
+  ['has succeeded and left the list', hour(0)],
+])
+  test(`a failed trigger for a time that ${what} is not offered`, async () => {
+    const it = await setUp()
+    await it.after(time === hour(0) ? 11 : 0)
+    it.work = () => assert.fail()
+    await it.trigger(time)
+    assert.deepEqual([(await it.job()).problem, await it.offered()], ['failed', []])
+  })
+
+test('a failed rerun of a time that has left the list is offered, even after a change of schedule', async () => {
+  const it = await setUp()
+  it.work = () => assert.fail()
+  await it.after(9)
+  await it.trigger(FIRST)
+  assert.equal((await it.offered())[0], 0)
+  await it.miss(9, { cron: '45 0 1 1 *' })
+  await it.miss(30, { cron: '45 0 1 1 *' })
+  await it.trigger(FIRST)
+  assert.equal((await it.offered())[0], 0)
 })
 
 test('a "Run now" that fails, expires or is stopped is no planned time, but a stopped rerun is', async () => {
