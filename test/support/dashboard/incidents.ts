@@ -8,6 +8,8 @@ import { redisServer } from '../servers/redis.js'
 import { until } from '../waiting/until.js'
 
 const RARE_MONTH = (new Date().getMonth() + 6) % 12
+/** A past time of `RARELY`. Only a planned time gets a Rerun. */
+export const PLANNED = new Date(Date.UTC(2020, RARE_MONTH))
 /** The next time is months away, so only triggers run the job. */
 export const RARELY = { cron: `0 0 1 ${RARE_MONTH + 1} *`, recordErrors: true, onError() {} }
 
@@ -56,7 +58,7 @@ export async function stageRun(leases, key: string, begin = (_lease) => {}) {
     await finished
   })
   await until('it is registered', async () => !!(await leases.history(key)))
-  const { plannedAt } = await leases.triggerJob(key, { plannedAt: new Date(Date.UTC(2020, RARE_MONTH)) })
+  const { plannedAt } = await leases.triggerJob(key, { plannedAt: PLANNED })
   await until('it has begun', async () => hasBegun)
   return {
     plannedAt,

@@ -10,7 +10,7 @@ import { MAX_LISTED } from '../../../src/dashboard/snapshots.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { tcpProxy } from '../../../src/verification/faults/tcp-proxy.js'
 import { cliFixture, MAIN } from '../../support/cli/fixture.js'
-import { RARELY } from '../../support/dashboard/incidents.js'
+import { PLANNED, RARELY } from '../../support/dashboard/incidents.js'
 import { establishedPostgres } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
 import { until } from '../../support/waiting/until.js'
@@ -21,7 +21,6 @@ after(() => Promise.all([redis.end(), postgres.end()]))
 const TABLE = `${postgres.url()}?locks=table`
 const redisAt = (port: number) => `redis://127.0.0.1:${port}?trust-restart=yes`
 const open = (url: string, namespace: string) => connect(url, { namespace, ttlMs: 30_000, onWarning() {} })
-const PLANNED = new Date('2026-01-05T01:30:00Z')
 
 const decode = (markup: string) => markup.replace(/&#(\d+);/g, (_, code) => String.fromCharCode(code))
 const textOf = (page: string) => decode(page.replace(/<[^>]*>/g, ' ')).replace(/\s+/g, ' ')
