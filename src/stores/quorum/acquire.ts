@@ -96,10 +96,12 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
   /**
    * Returns whether the arbiter has just notified this waiter, which may then ask all members at once. That is not so
    * if there can be a second queue, or with a minimum hold, whose release notifies before the key is free. A waiter
-   * that got only some of the votes would have to release them, and lose its place.
+   * that got only some of the votes would have to release them, and lose its place. Other callers' minimum holds could
+   * make that happen on every turn, so the process does not risk it twice.
    */
   #takeTurn(): boolean {
-    return this.#state.takeNotification() && this.#isArbiterShared && this.#claim.minHoldMs === 0
+    if (!this.#state.takeNotification() || !this.#isArbiterShared) return false
+    return this.#claim.minHoldMs === 0 && !this.#context.contention.hasLostPlace(this.#claim.key)
   }
 
   get #isBehindOthers(): boolean {
@@ -346,6 +348,7 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       const { pollMs } = this.#context.contention
       return this.#resolve({ ...entry, retryAfterMs: Math.min(entry.retryAfterMs ?? pollMs, pollMs) })
     }
+    if (entry && !outage) this.#context.contention.recordLostPlace(this.#claim.key)
     const shouldRelease = this.#state.mayRelease(this.#attempt)
     const hadClaims = this.#state.claimed !== 0
     if (shouldRelease) {

@@ -19,6 +19,8 @@ export class Contention {
   readonly #overtaken = new Map<string, number>()
   /** The keys for which the latest caller of this process had to queue, each with the time until which that matters. */
   readonly #busy = new Map<string, number>()
+  /** The keys for which a waiter lost its place by asking all members too early, until they are no longer busy. */
+  readonly #lostPlaces = new Set<string>()
   readonly #otherQueues = new Map<string, { member: Member; until: number }>()
 
   /** Registers a local waiter for the key. Returns a function that removes it. */
@@ -50,6 +52,16 @@ export class Contention {
 
   forgetBusy(key: Key): void {
     if (this.#busy.size > 0) this.#busy.delete(keyId(key))
+    if (this.#lostPlaces.size > 0) this.#lostPlaces.delete(keyId(key))
+  }
+
+  recordLostPlace(key: Key): void {
+    if (this.#lostPlaces.size >= MAX_KEYS) this.#lostPlaces.clear()
+    this.#lostPlaces.add(keyId(key))
+  }
+
+  hasLostPlace(key: Key): boolean {
+    return this.#lostPlaces.size > 0 && this.#lostPlaces.has(keyId(key))
   }
 
   get pollMs(): number {

@@ -111,6 +111,42 @@ virtualTest('waiters keep their places while a member is down', async (environme
   assert.ok(longestWait <= 20.6, `a wait of ${longestWait} round trips`)
 })
 
+virtualTest('a waiter is not starved by minimum holds that one member lacks', async (environment) => {
+  const { servers, clients } = await connected(environment, 4)
+  const [waiter, ...others] = clients
+  let forgetful: unknown
+  for (const server of servers) {
+    const { store } = server
+    // The member that is asked to queue a waiter is the arbiter. One of the others forgets each minimum hold.
+    const { acquire, release } = store
+    store.acquire = (claim, call) => {
+      if (claim.queue) forgetful = servers.find((other) => other !== server)
+      return acquire(claim, call)
+    }
+    store.release = (ref, call) => release(ref, server === forgetful ? { signal: call.signal } : call)
+  }
+  let turns = 0
+  const loops = others.map(async (leases) => {
+    while (turns < 30) await leases.run('k', { minHoldMs: 1_000 }, () => turns++)
+  })
+  await sleep(environment.clock, 3_000)
+  const before = turns
+  const passed = await waiter.run('k', () => turns - before)
+  await Promise.all(loops)
+  assert.ok(passed <= 2 * others.length, `${passed} callers went first`)
+})
+
+test('a process forgets a lost place once the key is no longer busy, or after many other keys', () => {
+  const contention = new Contention()
+  const keys = Array.from({ length: 1_026 }, (_, number) => ({ namespace: 'default', name: `${number}` }))
+  for (const key of keys) contention.recordLostPlace(key)
+  contention.forgetBusy(keys[1_024])
+  assert.deepEqual(
+    keys.filter((key) => contention.hasLostPlace(key)),
+    [keys[1_025]],
+  )
+})
+
 /** Returns a process that has just released the key, for which it had to queue. */
 async function afterQueueing(environment: VirtualEnvironment) {
   const { clients, roundTrips } = await connected(environment, 2)
