@@ -119,11 +119,21 @@ function countListed(job: JobStatus): string | undefined {
   return count === 1 && !isExplained ? '1 planned time failed or was missed, and has not succeeded since' : undefined
 }
 
-/** Returns whether undone times may have left the list. If so, the earlier runs in the job's details decide. */
-export function mayHaveLostTimes(job: JobStatus): boolean {
+/** Returns whether undone times may have left the list. */
+function mayHaveLostTimes(job: JobStatus): boolean {
   const { runs } = job
   const isTruncated = gapsOf(job)?.isTruncated ?? runs.length >= MAX_RUNS
   return isScheduled(job) && isTruncated && runs.some((run) => run.trigger || (run === runs.at(-1) && isUndone(run)))
+}
+
+/**
+ * Returns whether the earlier runs in the job's details can change `countUndone`. They cannot for a job that simply
+ * keeps failing, as thousands do after an outage.
+ */
+export function dependsOnEarlierRuns(job: JobStatus): boolean {
+  if (!mayHaveLostTimes(job)) return false
+  const oldest = entriesOf(job, Number(job.runs.at(-1)?.slot))
+  return job.runs.some(({ trigger }) => trigger) || oldest.some(({ outcome }) => outcome === 'succeeded')
 }
 
 /** Returns whether failures reach the end of the list, or reruns have displaced one that is not known to be redone. */

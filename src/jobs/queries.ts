@@ -7,6 +7,7 @@ import { errorMessage } from '../util/error-message.js'
 import { ITEMS_PER_TURN, Steps } from '../util/steps.js'
 import * as check from '../util/validate.js'
 import { type Archive, NO_ARCHIVE } from './archive/format.js'
+import type { Control } from './control/format.js'
 import { currentStatus } from './history/current-status.js'
 import { HISTORY_SUFFIX, historyFilter, isStandIn, ownerOf, tryParse } from './history/format.js'
 import { HistoryRecord } from './history/record.js'
@@ -70,21 +71,20 @@ export async function readStatus(
   signal?: AbortSignal,
 ): Promise<JobStatus | null> {
   jobs.checkCall('history()', key)
-  const records = Promise.all([jobs.peek(key), jobs.peekSlots(key)])
+  const records = Promise.all([Promise.all([jobs.peek(key), jobs.peekSlots(key)]), jobs.controls.peek(key)])
   return jobs.sideRecords.forCaller(
-    statusWith(jobs, key, records, archiveFor(jobs, key, level), replicaListFor(jobs, level), signal),
+    statusWith(jobs, records, archiveFor(jobs, key, level), replicaListFor(jobs, level), signal),
   )
 }
 
 async function statusWith(
   jobs: Jobs,
-  key: string,
-  records: Promise<[HistoryRecord, SlotRecord]>,
+  records: Promise<[[HistoryRecord, SlotRecord], Control]>,
   archived: Promise<Archive | Error> | Archive | undefined,
   replicaList: Promise<ReplicaList | Error> | undefined,
   signal?: AbortSignal,
 ): Promise<JobStatus | null> {
-  const [[record, slots], control, list] = await Promise.all([records, jobs.controls.peek(key), replicaList])
+  const [[[record, slots], control], list] = await Promise.all([records, replicaList])
   const archive = await archived
   const readable = archive instanceof Error ? NO_ARCHIVE : archive
   const status = await currentStatus(jobs, record, slots, control, signal, readable)
@@ -141,11 +141,9 @@ export async function* statusesOf(
   const archiveOf = (key: string) =>
     level === 'all' && !byKey.get(key)?.some(isListed) ? NO_ARCHIVE : archiveFor(jobs, key, level)
   const read = async (key: string) => {
-    const records = recordsOf(key)
-    const status = await statusWith(jobs, key, records, archiveOf(key), replicaList)
-    return status && needsAll?.(status)
-      ? statusWith(jobs, key, records, archiveFor(jobs, key, 'all'), replicaList)
-      : status
+    const records = Promise.all([recordsOf(key), jobs.controls.peek(key)])
+    const status = await statusWith(jobs, records, archiveOf(key), replicaList)
+    return status && needsAll?.(status) ? statusWith(jobs, records, archiveFor(jobs, key, 'all'), replicaList) : status
   }
   // A record that cannot be read must hide neither its own job nor the others.
   const statusOf = (key: string) =>

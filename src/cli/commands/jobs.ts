@@ -1,7 +1,7 @@
 import { isatty } from 'node:tty'
 import { explain, keysToCheck, lacksMessage, mayBeRunning, UNVERIFIED } from '../../display/job-reasons.js'
 import { mayRunLong } from '../../display/long-run.js'
-import { mayHaveLostTimes } from '../../display/undone.js'
+import { dependsOnEarlierRuns } from '../../display/undone.js'
 import type { LeaseError } from '../../errors.js'
 import { healthOf } from '../../jobs/history/events.js'
 import { type JobStatus, unreadableStatus } from '../../jobs/history/status.js'
@@ -106,7 +106,7 @@ async function checkStore(leases: Leases, all: readonly JobStatus[]): Promise<Se
 
 /** Returns whether the job's notes depend on `recent`, without which the table would disagree with the dashboard. */
 const needsEarlierRuns = (job: JobStatus): boolean =>
-  mayRunLong(job, systemEnvironment().clock.wall()) || mayHaveLostTimes(job)
+  mayRunLong(job, systemEnvironment().clock.wall()) || dependsOnEarlierRuns(job)
 
 /** Reads the details of some failed jobs. Those that cannot be read, or show a later run, are left out. */
 async function readFailures(leases: Leases, all: readonly JobStatus[]): Promise<Map<JobStatus, JobStatus>> {

@@ -8,8 +8,17 @@ import { describeDropped } from '../../../src/display/dropped-times.js'
 import { describeLongRun } from '../../../src/display/long-run.js'
 import { missedTimes } from '../../../src/display/missed-times.js'
 import { remedies } from '../../../src/display/remedies.js'
-import { countUndone, describeUndone, timeToRerun, undoneTimes } from '../../../src/display/undone.js'
+import {
+  countUndone,
+  dependsOnEarlierRuns,
+  describeUndone,
+  timeToRerun,
+  undoneTimes,
+} from '../../../src/display/undone.js'
+import { historyRecord } from '../../../src/jobs/history/format.js'
 import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
+import { statusesOf } from '../../../src/jobs/queries.js'
+import { JOBS } from '../../../src/jobs/shared.js'
 import { createFleet, DAY, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const FIRST = Date.parse('2030-01-01T02:30Z')
@@ -98,6 +107,29 @@ test('attempts that a retry has made up for are not reported when they reach the
     await it.after(index)
     assert.deepEqual([countUndone(await it.job()), countUndone(await it.fleet.history())], [undefined, undefined])
   }
+})
+
+test('a listing reads earlier runs only if they can change the note, and reads no record twice', async (t) => {
+  const it = await setUp({ retries: 1 })
+  const jobs = it.leases[JOBS]
+  const spies = [t.mock.method(jobs.archiver, 'peek'), t.mock.method(jobs.controls, 'peek')]
+  const countReads = async () => {
+    for (const { mock } of spies) mock.resetCalls()
+    const histories = new Map([['job', await it.wait(jobs.sideRecords.peek(historyRecord('job')))]])
+    const { value: job } = await it.wait(statusesOf(jobs, ['job'], histories, 'replicas', dependsOnEarlierRuns).next())
+    const [archive, control] = spies.map(({ mock }) => mock.callCount())
+    assert.ok(job)
+    assert.equal(countUndone(job), countUndone(await it.job()))
+    return { archive, control }
+  }
+  it.work = failUnlessTriggered
+  await it.after(6)
+  assert.deepEqual(await countReads(), { archive: 0, control: 1 })
+  it.work = (_lease, { attempt }) => assert.equal(attempt, 2)
+  await it.after(11)
+  assert.deepEqual(await countReads(), { archive: 1, control: 1 })
+  await it.trigger()
+  assert.deepEqual(await countReads(), { archive: 1, control: 1 })
 })
 
 test('each missed time is offered until it has succeeded, in any order', async () => {
