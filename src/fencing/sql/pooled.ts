@@ -1,9 +1,11 @@
 /** The logic shared by the PostgreSQL and MySQL guards. Each write is a transaction on one pooled connection. */
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { systemEnvironment } from '../../runtime/environment.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { errorMessage } from '../../util/error-message.js'
 import { quoteInput } from '../../util/redact.js'
 import * as check from '../../util/validate.js'
+import { within } from '../../util/within.js'
 import {
   checkName,
   type Fenced,
@@ -82,7 +84,7 @@ export interface PoolAdapter<Client> {
   classifyError(error: unknown): 'missing-table' | 'conflict' | null
   /** Returns the SQL that creates the fence table, if that depends on the server. */
   createTable?(session: GuardSession<Client>, tableName: FenceTableName): Promise<string>
-  /** May start further work on the connection. The write does not wait for it, because a pooler can queue it. */
+  /** May start further work on the connection. The write waits for it for up to `AFTER_COMMIT_WAIT_MS`. */
   afterCommit?(session: GuardSession<Client>, tableName: FenceTableName): Promise<void> | undefined
 }
 
@@ -130,7 +132,13 @@ const throwConnectionLost = (cause: Error): never => {
   throw connectionLostError(cause)
 }
 
-/** Never rejects, because the write has already resolved. */
+/**
+ * A write returns its connection before it resolves, so that the caller's next query does not need a second one. The
+ * wait is limited, because a pooler can queue further work behind a transaction that is waiting for the write.
+ */
+const AFTER_COMMIT_WAIT_MS = 500
+
+/** Never rejects, because the write has already been committed. */
 const endAfter = (work: Promise<void>, session: GuardSession<unknown>): Promise<void> =>
   work
     .then(
@@ -213,7 +221,7 @@ export function pooledGuard<Client>(
       )
       throw error
     } finally {
-      if (remaining) void endAfter(remaining, session)
+      if (remaining) await within(systemEnvironment().clock, AFTER_COMMIT_WAIT_MS, endAfter(remaining, session))
       else await session.end(isBroken)
     }
   }

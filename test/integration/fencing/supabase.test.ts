@@ -26,7 +26,7 @@ function openPool(t: TestContext, user = 'postgres') {
   return pool
 }
 
-/** Waits for the check of the grants, which keeps its connection after the write has resolved. */
+/** Waits for the check of the grants, which may keep its connection after the write has resolved. */
 const checksEnd = (pool: pg.Pool) => until('the pool is idle', async () => pool.idleCount === pool.totalCount)
 
 async function advanceAndEnd(options: PostgresGuardOptions, user = 'postgres'): Promise<void> {
@@ -160,6 +160,18 @@ for (const [fault, statement] of [
     await guard.advance(lease(3n))
     assert.equal(checks, 1)
   })
+
+test('the query after the first write reuses its connection', async (t) => {
+  // A stall can outlast the wait for the check of the grants, so one pool in five is enough.
+  const sizes: number[] = []
+  while (sizes.length < 5 && !sizes.includes(1)) {
+    const pool = openPool(t)
+    await postgresGuard(pool, { table: 'reused' }).advance(lease(1n))
+    await pool.query('select 1')
+    sizes.push(pool.totalCount)
+  }
+  assert.equal(sizes.at(-1), 1)
+})
 
 test('a committed write resolves while a pooler has no connection for the check of the grants', async (t) => {
   const warnings = watchWarnings(t)
