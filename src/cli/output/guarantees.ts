@@ -33,7 +33,7 @@ const REVOKE = {
 
 /** Returns one description per guarantee. `supportsRun` is whether `holdfast run` can use the store. */
 export function describeGuarantees(traits: StoreTraits, supportsRun: boolean): string[] {
-  const order = traits.order === 'fifo' ? 'in arrival order' : 'in no particular order'
+  const order = traits.order === 'fifo' ? 'in arrival order' : 'in no guaranteed order'
   const wakeup = traits.wakeup === 'notify' ? 'are notified immediately' : 'poll the store'
   const runMinMs = minRunTtlMs()
   const forRun =
