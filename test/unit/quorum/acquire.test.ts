@@ -655,6 +655,22 @@ describe('a waiter that the arbiter has notified', () => {
     assert.deepEqual(sent(), [...ASK_ALL, 'release a', 'release c'])
   })
 
+  test('its process remembers a place that the waiter had to give up, but no other defeat', async () => {
+    for (const queued of [true, false]) {
+      const { attempt, context, a, b, c } = await notified()
+      await b.grant()
+      await a.refuse({ queued })
+      await c.refuse()
+      assert.equal((await attempt.end()).outcome.kind, 'held')
+      assert.equal(context.contention.hasLostPlace(key), queued)
+    }
+  })
+
+  test('it asks only the arbiter if its process has lost a place', async () => {
+    const { sent } = await notified({}, ({ context }) => context.contention.recordLostPlace(key))
+    assert.deepEqual(sent(), ['acquire a'])
+  })
+
   test('it does not wait for the last member if the arbiter has not kept its place', async () => {
     const { attempt, a, b } = await notified()
     for (const member of [a, b]) await member.refuse()
