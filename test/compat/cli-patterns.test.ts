@@ -8,7 +8,7 @@ import { freePort } from '../../src/verification/torture/servers/ports.js'
 import { until } from '../support/waiting/until.js'
 import { compare, Recorder, sharingOneStore } from './cli-recorder.js'
 import { fieldFacts, metricFacts } from './snapshot.js'
-import { costlyOrders, current, releasesBefore } from './versions.js'
+import { costlyOrders, current } from './versions.js'
 
 /** A long period, so that its end is very unlikely to fall within a test. */
 const ONCE = '--once-per 24d'
@@ -170,10 +170,14 @@ async function tune(cli: Recorder): Promise<void> {
   await cli.expect(1, 'tune --json -- false')
 }
 
+const TORTURE = 'torture --json --launch sqlite --cycles 2 --seed 1 --faults kill-holder --workloads lease'
+
 async function torture(cli: Recorder): Promise<void> {
-  const line = 'torture --json --launch sqlite --cycles 2 --seed 1 --faults kill-holder --workloads lease'
-  if (releasesBefore('tortureHistory').includes(cli.version)) return void (await cli.expect(0, line))
-  await cli.expect(0, `${line} --history history`)
+  await cli.expect(0, TORTURE)
+}
+
+async function tortureHistory(cli: Recorder): Promise<void> {
+  await cli.expect(0, `${TORTURE} --history history`)
   const operations = cli.read('history').trim().split('\n')
   const grant = operations.map((each) => JSON.parse(each)).find(({ f, type }) => f === 'acquire' && type === 'ok')
   cli.facts.push(...fieldFacts('history', grant))
@@ -190,7 +194,8 @@ compare('exit codes, JSON and routes of stop and dashboard', /"stopped".*^holdfa
 compare('exit code and JSON of stop --cancel-triggers', /withdrawn: boolean/, withdrawal, 'withdrawals')
 compare('JSON and table names of schema', /^mysql .*holdfast/m, schema, 'schema')
 compare('exit codes and JSON of tune', /pauses.gcMs: number/, tune, 'tune')
-compare('exit code, JSON and history of torture', /verdict: "pass"/, torture, 'torture')
+compare('exit code and JSON of torture', /verdict: "pass"/, torture, 'torture')
+compare('the history file of torture', /^history\.f: string$/m, tortureHistory, 'tortureHistory')
 
 const RELEASED_TORTURE_VALUES = {
   launch:
