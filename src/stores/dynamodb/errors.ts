@@ -43,6 +43,9 @@ const REFUSALS: readonly Refusal[] = [
 
 export const statusOf = (error: unknown): number | undefined => (error as SdkError)?.$metadata?.httpStatusCode
 
+export const isConnectionClosed = ({ code }: NodeJS.ErrnoException): boolean =>
+  code === 'ECONNRESET' || code === 'EPIPE'
+
 /** Whether the request named other keys, or keys of another type, than the table has. */
 export const isKeyMismatch = (error: unknown): boolean =>
   /^Validation\w*: (?!KMS )(?!.*\bindex key\b).*\bkeys?\b/i.test(errorMessage(error))

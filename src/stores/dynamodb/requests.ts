@@ -6,7 +6,7 @@ import { deferred } from '../../util/async.js'
 import { errorMessage } from '../../util/error-message.js'
 import { StoreWarnings } from '../../util/warnings.js'
 import { closeIdleConnections, poolState } from './connections.js'
-import { explain, type SdkError, statusOf } from './errors.js'
+import { explain, isConnectionClosed, type SdkError, statusOf } from './errors.js'
 
 /** The part of a `DynamoDBClient` that the store uses. */
 export interface DynamodbClientLike {
@@ -105,6 +105,11 @@ export class Requests {
       }
       const onError = async (error: SdkError) => {
         if (!copies.delete(copy)) return
+        // A server closes a burst's idle connections together, and the SDK's retry quota covers only some of them.
+        if (sentCopies === 1 && isConnectionClosed(error)) {
+          closeIdleConnections(this.#client.config)
+          return sendCopy()
+        }
         const region = await this.#describeRegion(statusOf(error) !== undefined)
         reject(explain(error, operation, sentCopies === 1, region))
       }

@@ -340,6 +340,30 @@ test('calls succeed after every socket of the client has fallen silent', async (
   }
 })
 
+test('a burst succeeds if the server closes its idle connections just as they are used', async (t) => {
+  const sockets = []
+  let closing = new Set()
+  const relay = createTcpServer((socket) => {
+    const upstream = createConnection(server.port, '127.0.0.1').on('error', () => {})
+    sockets.push(socket.on('error', () => {}).on('close', () => upstream.destroy()))
+    upstream.pipe(socket).on('data', (bytes) => (closing.has(socket) ? socket.destroy() : upstream.write(bytes)))
+  })
+  await once(relay.listen(0, '127.0.0.1'), 'listening')
+  const proxy = await tcpProxy({ port: relay.address().port, latencyMs: 60 })
+  t.after(() => proxy.close().finally(() => relay.close()))
+  await using leases = await connect(server.url(proxy.port), { ...PATIENT, namespace: t.name, onWarning() {} })
+  const burst = (work) => Promise.all(Array.from({ length: 64 }, (_, number) => work(`key ${number}`)))
+  const held = await burst((key) => leases.acquire(key))
+  for (const work of [
+    async (key) => assert.equal((await leases.inspect(key)).state, 'held'),
+    (key) => held.find((lease) => lease.key === key).release(),
+    async (key) => assert.equal(await leases.inspect(key), null),
+  ]) {
+    closing = new Set(sockets)
+    await burst(work)
+  }
+})
+
 test('a slow request is not repeated while others are answered', async (t) => {
   const client = new DynamoDBClient({ endpoint: server.endpoint() })
   t.after(() => client.destroy())
