@@ -138,8 +138,9 @@ export class PostgresServer extends Server {
     await this.launched?.signal('SIGQUIT')
   }
 
+  /** `pg_promote()` would hold a snapshot, which can block the very replay that it waits for. */
   async promote(): Promise<void> {
-    await this.sql('select pg_promote()')
+    await runTool(...unprivileged(this.program('pg_ctl'), ['promote', '--wait', '-D', this.data]))
   }
 
   /** Stops the server and removes its files. Idempotent. */
