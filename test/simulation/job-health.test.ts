@@ -33,6 +33,10 @@ test('seed 901 has the stated limit of changing an expression, and nothing else'
   assert.deepEqual(await checkJob(901), [])
 })
 
+test('a run that a shutdown has interrupted is reported truthfully', async () => {
+  for (const seed of [424, 614, 674, 677]) assert.deepEqual(await checkJob(seed), [])
+})
+
 test('in 24 random histories, no Rerun is offered for a time that has succeeded, or repeats one', async () => {
   const tally = newPressTally()
   for (let seed = 101; seed <= 124; seed++) assert.deepEqual(await checkPresses(seed, tally), [])

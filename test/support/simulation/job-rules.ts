@@ -228,6 +228,10 @@ function* untruths(world, tally) {
       [/on (replica \d+), failed/, (name) => endedAs(name, 'failed')],
       [/on (replica \d+), lost its lease/, (name) => endedAs(name, 'lost') || isDisturbed(0, at)],
       [
+        /on (replica \d+), was interrupted because its process shut down/,
+        (name) => past.some(({ life, to }) => life.name === name && life.wasClosed && life.to <= Math.min(at, to)),
+      ],
+      [
         /on (replica \d+), did not start, because the store/,
         () => overlaps(outages, 0, at) || between(losses, 0, at) || isDisturbed(0, at),
       ],

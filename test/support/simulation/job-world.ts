@@ -152,6 +152,7 @@ export async function playJob(
   function stop(life, isGraceful = false) {
     if (life.to !== NEVER) return undefined
     life.to = now()
+    life.wasClosed = isGraceful
     if (isGraceful) return void life.replica.leases.close({ drainMs: 5 * SECOND }).catch(() => {})
     for (const run of [...truth.runs, ...truth.triggered])
       if (run.life === life && !run.outcome) Object.assign(run, { outcome: 'died', to: now() })
