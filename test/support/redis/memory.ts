@@ -9,14 +9,11 @@ export interface MemoryUse {
   readonly keys: number
   readonly scripts: number
   readonly scriptBytes: number
-  /** This process's heap. Meaningful only with `--expose-gc`. */
-  readonly heapBytes: number
 }
 
 export interface Growth {
   readonly before: MemoryUse
   readonly after: MemoryUse
-  readonly tookMs: number
 }
 
 const CONCURRENCY = 256
@@ -43,12 +40,10 @@ export async function measureGrowth(server: RedisServer, store: Store, keys: num
   })
   await all(WARM_UP_KEYS)
   const before = await memoryUse(server)
-  const began = performance.now()
   await all(WARM_UP_KEYS + keys)
-  const tookMs = performance.now() - began
   const after = await memoryUse(server)
   await leases.close()
-  return { before, after, tookMs }
+  return { before, after }
 }
 
 async function memoryUse(server: RedisServer): Promise<MemoryUse> {
@@ -64,7 +59,6 @@ async function memoryUse(server: RedisServer): Promise<MemoryUse> {
     keys,
     scripts: field('number_of_cached_scripts'),
     scriptBytes: field('used_memory_scripts_eval'),
-    heapBytes: process.memoryUsage().heapUsed,
   }
 }
 

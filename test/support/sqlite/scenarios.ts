@@ -56,7 +56,7 @@ export async function contendOnNewFile(
   cycles: number,
   mode: 'wal' | 'delete',
   reader: boolean,
-): Promise<number> {
+): Promise<void> {
   return withSandbox(async (directory, actor) => {
     const path = `${directory}/leases.db`
     // A non-empty file keeps its journal mode.
@@ -68,12 +68,9 @@ export async function contendOnNewFile(
     const actors = await Promise.all(Array.from({ length: processes }, () => actor()))
     const stop = reader ? holdSnapshots(path) : async () => {}
     try {
-      const began = hostNow()
       const holds = await Promise.all(actors.map((one) => one.cycles(claim({ ttlMs: 60_000 }), cycles)))
-      const tookMs = hostNow() - began
       assert.equal(holds.flat().length, processes * cycles)
       assertInOrder(holds.flat())
-      return tookMs
     } finally {
       await stop()
     }
