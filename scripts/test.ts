@@ -108,7 +108,7 @@ const seconds = (ms: number) => `${(ms / 1000).toFixed(1).padStart(5)} s`
 async function runAndReport(file: string, seed?: number): Promise<void> {
   const result = await runFile(join('dist/test', file), {
     name: values.name,
-    isLowPriority: isPatient(file) && files.some(hasDeadlines),
+    isLowPriority: isPatient(file) && !files.every(isPatient),
     stalls: seed === undefined ? undefined : drawStalls(seed, file),
   })
   results.push(result)
@@ -128,11 +128,14 @@ async function runQueue(queue: string[]): Promise<void> {
 }
 const runAll = (queue: string[], atOnce: number) => Promise.all(Array.from({ length: atOnce }, () => runQueue(queue)))
 const cores = Math.min(concurrency, availableParallelism())
+const patient = files.filter(isPatient)
+// The main queue leaves less than one core unused.
+const background = runQueue(patient)
 await runAll(
   files.filter((file) => !hasDeadlines(file) && !isPatient(file)),
   concurrency,
 )
-await Promise.all([hasDeadlines, isPatient].map((kind) => runAll(files.filter(kind), cores)))
+await Promise.all([runAll(files.filter(hasDeadlines), cores), runAll(patient, cores - 1), background])
 
 const failures = results.flatMap((result) => result.failures)
 // CI services often show only the end of a log, so the summary repeats the start of each error.

@@ -34,12 +34,12 @@ export const isSlow = matcher([
   /^integration\/(?:postgres\/hosted|quorum\/cli-concurrent|zookeeper\/growth)\./,
   /^integration\/torture\/(?:command|partitions-all)\./,
   /^system\/(?:cli\/(?:completion|interactive|metrics-file)|examples\/(?:github|systemd-cron)|metrics\/docs)\./,
-  /^simulation\/(?:calendar|every-order|handover)\./,
+  /^simulation\/(?:calendar|every-order|handover|job-mutants)\./,
 ])
 
 /** CI runs part of each of these, as `test/support/host/sample.ts` tells them. The slow tier runs them whole. */
 export const isSampled = matcher([
-  /^compat\/(?:cli|cli-patterns|dynamodb|etcd|jobs|kubernetes|mongodb|mysql|postgres|redis|sqlite|zookeeper)\./,
+  /^compat\//,
   /^integration\/all-stores\/check-others\./,
   /^integration\/all-stores\/(?:distant-patterns|docs|heartbeat-thread|jobs|listing|read-write)\./,
   /^integration\/(?:dynamodb|etcd|postgres|redis)\/conformance\./,
@@ -48,8 +48,8 @@ export const isSampled = matcher([
   /^integration\/redis\/plain-key-deploy\./,
   /^integration\/zookeeper\/ensemble\./,
   /^matrix\/mysql\./,
-  /^package\/(?:bundled-application|nestjs|site|tarball)\./,
-  /^simulation\/mutants\./,
+  /^package\/(?:bundled-application|nestjs|nextjs|site|tarball)\./,
+  /^simulation\/(?:job-health|mutants)\./,
   /^system\/platforms\/quick-tests\./,
 ])
 
@@ -69,7 +69,7 @@ export const hasDeadlines = matcher([
   /^matrix\/runtimes\/run\./,
 ])
 
-/** No delay can fail these, so they run at the lowest priority, in the CPU time that the files above leave. */
+/** No delay can fail these, so they start at once, and run at the lowest priority in the CPU time that is left. */
 export const isPatient = matcher([/^simulation\//, /^compat\/declarations\./, /^package\/(?:api-docs|cli-bundle)\./])
 
 /** The runner's `--stalls` selects these. */

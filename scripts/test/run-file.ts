@@ -9,6 +9,8 @@ import { type Stall, stall } from './stalls.js'
 
 /** A file that runs longer has failed. Without a limit, one hung file would hide every result. */
 const TIMEOUT_MS = 900_000
+/** At the lowest priority, a file may get hardly any CPU time until the others have ended. */
+const LOW_PRIORITY_TIMEOUT_MS = 4 * TIMEOUT_MS
 
 export interface FileResult {
   passed: number
@@ -78,7 +80,8 @@ export async function runFile(file: string, options: RunOptions = {}): Promise<F
   subscribe('child_process', onChild)
   let output = ''
   const selection = options.name === undefined ? {} : { testNamePatterns: patternsOf(options.name) }
-  for await (const { type, data } of run({ files: [resolve(file)], timeout: TIMEOUT_MS, ...selection })) {
+  const timeout = isLowPriority ? LOW_PRIORITY_TIMEOUT_MS : TIMEOUT_MS
+  for await (const { type, data } of run({ files: [resolve(file)], timeout, ...selection })) {
     if (type === 'test:stdout' || type === 'test:stderr') output += data.message
     // An error that occurs after its test has ended is reported only as a diagnostic, which names no file.
     if (type === 'test:diagnostic' && (data.file !== undefined || data.message.startsWith('Error: '))) {

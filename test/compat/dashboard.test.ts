@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { MINUTE } from '../support/simulation/fleet.js'
 import { mixedFleet } from './mixed-fleet.js'
 import { assertPreserved } from './snapshot.js'
-import { bothOrders, current, releases, releasesBefore, type Version } from './versions.js'
+import { bothOrders, current, firstReleaseWith, releasesBefore, type Version } from './versions.js'
 
 const ORIGIN = 'http://localhost'
 
@@ -110,6 +110,8 @@ for (const [first, second] of bothOrders('withdrawals')) {
   })
 }
 
+const WITHOUT_RERUNS = firstReleaseWith('dashboard')
+
 test('authorize() judges a rerun as a trigger, and a release without reruns does not run the job instead', async () => {
   const { fleet, mount } = await deployment(current)
   const page = await (await mount(current))('?job=app:idle&confirm=rerun&planned-at=2026-01-01T00:00:00.000Z')
@@ -117,7 +119,7 @@ test('authorize() judges a rerun as a trigger, and a release without reruns does
   const authorize = ({ url }) => new URL(url).searchParams.get('action') !== 'trigger' && 'ana'
   assert.equal((await (await mount(current, { authorize }))(target, 'POST')).status, 403)
   assert.match(await (await (await mount(current))(target, 'POST')).text(), /no longer shows how that time ended/)
-  assert.equal((await (await mount(releases('dashboard')[0]))(target, 'POST')).status, 400)
+  assert.equal((await (await mount(WITHOUT_RERUNS))(target, 'POST')).status, 400)
   await fleet.env.advance(MINUTE)
   assert.deepEqual((await fleet.history('app:idle')).runs, [])
 })

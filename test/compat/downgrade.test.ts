@@ -8,7 +8,9 @@ import { alive, eventually, isolatedLinuxTest } from '../support/cli/fixture.js'
 import { crontabDueNow } from '../support/cli/jobs.js'
 import { FAULTS, pidsOf, STUBBORN } from '../support/cli/many-commands.js'
 import { killHelper } from '../support/cli/run-losses.js'
-import { current, releases } from './versions.js'
+import { current, firstReleaseWith } from './versions.js'
+
+const OLD = firstReleaseWith('crontab')
 
 async function startAndDowngrade(cli) {
   const copy = join(cli.directory, 'package')
@@ -19,7 +21,7 @@ async function startAndDowngrade(cli) {
   const replica = cli.spawn(process.execPath, [join(copy, 'dist/bundle/cli/main.js'), 'cron', '--file=tab'])
   await eventually('all commands run', () => pidsOf(replica).length === 6)
   await delay(1_000)
-  install(releases().find(({ name }) => name === '5a912d3'))
+  install(OLD)
   return replica
 }
 

@@ -5,7 +5,7 @@ import type { Leases, Store } from '../../src/index.js'
 import { assertExclusion, assertTurns, type OpenStore, pairTest } from './pair.js'
 import { runSlot } from './pattern-checks.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
-import { bothOrders, current, releases, type Version } from './versions.js'
+import { bothOrders, current, hasFeature, releases, type Version } from './versions.js'
 
 const customServers = await Promise.all(
   releases().map(async (release) => ({ release, custom: (await release.load('./memory')).memoryServer() })),
@@ -137,7 +137,7 @@ for (const { release, custom } of customServers) {
     await assertTurns([first, second])
     assert.equal((await first.check()).readyInMs, 0)
     await first.runAll(['a', 'b'], async () => assert.equal(await second.tryAcquire('b'), null))
-    if (!releases('once').includes(release)) return
+    if (!hasFeature(release, 'once')) return
     assert.deepEqual([await runSlot(first, 'k', 'a'), await runSlot(second, 'k', 'a')], ['ran', 'done'])
   })
 }

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { createFleet, HOUR, MINUTE } from '../support/simulation/fleet.js'
 import { mixedFleet } from './mixed-fleet.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
-import { bothOrders, current, releases } from './versions.js'
+import { bothOrders, current, hasFeature, releases } from './versions.js'
 
 const HOURLY = { cron: '@hourly', catchUpMs: 10 * MINUTE, onError() {} }
 const fail = () => Promise.reject(new RangeError('the work failed'))
@@ -79,7 +79,7 @@ test('replicas of every version share one job, with its retries', async () => {
   const [replicas, alerts] = [[], []]
   for (const version of versions) {
     await upgrade(version)
-    const hasAlerts = [...releases('alerts'), current].includes(version)
+    const hasAlerts = hasFeature(version, 'alerts')
     const options = { ...HOURLY, retries: 1, ...(hasAlerts && { onAlert: (alert) => void alerts.push(alert) }) }
     const replica = fleet.replica({ hasSteadyWall: false })
     replica.schedule(options, (_lease, { attempt }) => (attempt === 1 ? fail() : replica.sleep(MINUTE)))

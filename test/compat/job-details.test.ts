@@ -49,7 +49,7 @@ for (const old of releasesBefore('stops', 'schedule')) {
   })
 }
 
-for (const old of releases('schedule'))
+for (const old of [...releasesBefore('intervals', 'schedule'), ...releases('intervals')])
   test(`${old.name} reads a job with an interval and skips as healthy, and can share its key`, async () => {
     const { fleet, upgrade } = await mixedFleet(current)
     const modern = fleet.replica({ hasSteadyWall: false })

@@ -4,7 +4,16 @@ import { test } from 'node:test'
 import { createFleet, HOUR, MINUTE } from '../support/simulation/fleet.js'
 import { mixedFleet } from './mixed-fleet.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
-import { costlyOrders, costlyReleases, current, releases, type Version } from './versions.js'
+import {
+  costlyOrders,
+  costlyReleases,
+  current,
+  firstReleaseWith,
+  hasFeature,
+  releases,
+  releasesBefore,
+  type Version,
+} from './versions.js'
 
 for (const release of releases('once')) {
   test(`${release.name} and schedule() run each time once, and no miss is reported`, async () => {
@@ -31,7 +40,7 @@ for (const release of releases('once')) {
     }
     const newRuns = fleet.starts.map(({ plannedAt }) => new Date(plannedAt).getUTCHours())
     assert.deepEqual([oldRuns, newRuns, fleet.warnings], [[2, 4, 5, 6, 8], [1, 3, 7], []])
-    const isRecorded = (hour: number) => releases('history').includes(release) || !oldRuns.includes(hour)
+    const isRecorded = (hour: number) => hasFeature(release, 'history') || !oldRuns.includes(hour)
     const outcomes = [8, 7, 6, 5, 4, 3, 2, 1].map((hour) => (isRecorded(hour) ? 'succeeded' : 'unrecorded'))
     assert.deepEqual(await fleet.outcomes(), outcomes)
   })
@@ -142,7 +151,7 @@ for (const release of releases('schedule')) {
       await fleet.until(Date.UTC(2030, 0, 1, hour, 40))
       const [theirs, ours] = [await fleet.env.runUntil(oldMonitor.history('job')), await fleet.history()]
       const { problem, confirmedAt, ...shared } = ours
-      const expected = releases('jobControl').includes(release) ? ours : shared
+      const expected = hasFeature(release, 'jobControl') ? ours : shared
       assert.deepEqual([theirs, problem], [expected, hour === 5 ? 'failed' : undefined])
       assert.ok(fleet.now() - confirmedAt < 13 * MINUTE)
       // The replica whose clock is ahead runs the next time.
@@ -165,7 +174,7 @@ for (const release of releases('schedule')) {
   })
 }
 
-for (const release of releases('schedule').slice(0, 1)) {
+for (const release of releasesBefore('jobControl', 'schedule')) {
   test(`${release.name} keeps the pauses and triggers that it ignores, and the operator is warned of it`, async () => {
     const { fleet, upgrade } = await mixedFleet(release)
     const options = { cron: '@hourly', catchUpMs: 3 * HOUR }
@@ -239,11 +248,11 @@ test('the fields of a stored history, of its status and of job events', () =>
     'history',
   ))
 
-for (const release of releases('schedule')) {
+for (const release of [firstReleaseWith('schedule'), ...releases('jobControl')]) {
   const fleetOf = async (leases: Version, cron: Version) =>
     createFleet('2030-01-01T00:30Z', { code: { ...(await leases.load('.')), ...(await cron.load('./cron')) } })
 
-  if (releases('jobControl').includes(release)) {
+  if (hasFeature(release, 'jobControl')) {
     test(`schedule() runs, retries and records misses with the Leases of a copy of ${release.name}`, async () => {
       const fleet = await fleetOf(release, current)
       await eventfulNight(fleet)

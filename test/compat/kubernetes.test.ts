@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { kubernetesFixture, PATIENT } from '../support/kubernetes/fixture.js'
 import { until } from '../support/waiting/until.js'
 import { casChecks } from './cas-checks.js'
-import { current, releases } from './versions.js'
+import { current, firstReleaseWith, releases } from './versions.js'
 
 const fixture = await kubernetesFixture()
 const { server } = fixture
@@ -24,7 +24,7 @@ casChecks({
   },
 })
 
-for (const release of releases('kubernetes'))
+for (const release of new Set([firstReleaseWith('kubernetes'), ...releases('kubernetes')]))
   test(`pruning Leases that ${release.name} has written keeps exclusion and the order of tokens`, async (t) => {
     const { options, names } = await fixture.namespace()
     async function open(version, more = {}) {
@@ -44,7 +44,7 @@ for (const release of releases('kubernetes'))
 
     await pruning.run('new', () => {})
     // 0.3.0 does not mark a plain name as its own when it rewrites a Lease.
-    const kept = release === releases('kubernetes')[0] ? ['held', 'mixed', 'new', 'twice'] : ['held', 'new']
+    const kept = release === firstReleaseWith('kubernetes') ? ['held', 'mixed', 'new', 'twice'] : ['held', 'new']
     await until('the Leases are pruned', async () => (await names()).length <= kept.length)
     assert.deepEqual(await names(), kept)
     assert.equal(await pruning.tryAcquire('held'), null)

@@ -44,6 +44,7 @@ export type Pair = Awaited<ReturnType<typeof openPair>>
 
 /** Defines a test for each order. In `title`, FIRST and SECOND stand for the names of the versions. */
 export function pairTest(open: OpenStore, orders: readonly Order[], title: string, run: (pair: Pair) => Promise<void>) {
+  assert.ok(orders.length > 0, `No release is selected for "${title}"`)
   for (const order of orders) {
     const name = title.replaceAll('FIRST', order[0].name).replaceAll('SECOND', order[1].name)
     test(name, async (t) => run(await openPair(t, open, order)))

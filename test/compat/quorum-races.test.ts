@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { sleep } from '../../src/index.js'
 import { connect, Link, SimulatedServer, virtualEnvironment } from '../../src/verification/simulation/index.js'
-import { current, releases } from './versions.js'
+import { current, hasFeature, releases } from './versions.js'
 
 /** Set `RACE_SEEDS` for a longer search after changing the rules for split votes. */
 const SEEDS = Number(process.env.RACE_SEEDS ?? 1)
@@ -19,7 +19,7 @@ const latest = await load(current)
  * While a member is down, releases before 0.3.0 can select another arbiter than later ones, and two of their own
  * clients can both give up a split vote. Simulated servers have no queues, so `redis.test.ts` covers steady load then.
  */
-const hasOwnArbiter = (release, { fault }) => fault !== undefined && !releases('history').includes(release.version)
+const hasOwnArbiter = (release, { fault }) => fault !== undefined && !hasFeature(release.version, 'history')
 
 /** Connects one or two clients of each version, and then lets a member fail. */
 async function deploy(environment, release, setting) {

@@ -9,6 +9,7 @@ export async function assertPreserved(
   feature?: Feature,
   baselines = releases(feature),
 ): Promise<void> {
+  assert.ok(baselines.length > 0, 'No release is selected')
   const [after = [], ...before] = await Promise.all([current, ...baselines].map((version) => snapshot(version)))
   const missing = before.flatMap((facts, index) => {
     assert.match([...new Set(facts)].join('\n'), example)

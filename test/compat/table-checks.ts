@@ -11,7 +11,7 @@ import { assertExclusion, assertTurns, listKeys, type OpenStore, openPair, pairT
 import { runSlot } from './pattern-checks.js'
 import { promotionChecks } from './promotion-checks.js'
 import { storeChecks } from './store-checks.js'
-import { costlyOrders, current, orderName, releases } from './versions.js'
+import { costlyOrders, current, orderName, releases, releasesBefore } from './versions.js'
 
 interface Tables {
   readonly open: OpenStore
@@ -114,12 +114,13 @@ export function tableChecks({ open, port, url, openRestricted, countRows, promot
     })
   }
 
+  const early = releasesBefore('promotions', 'tables')
   test('after a promotion, which the early releases ignore, all versions share one sequence', async (t) => {
     const openHere: OpenStore = (version) => open(version, 'promoted')
     const before = await openPair(t, openHere, [current, current])
     const fence = await before.first.run('k', (lease) => lease.fence)
     await promote()
-    for (const release of releases('tables')) {
+    for (const release of [...early, ...releases('promotions')]) {
       const { first, second } = await openPair(t, openHere, [current, release])
       await first.run('k', (lease) => assert.ok(lease.fence > fence + 2n ** 36n))
       await assertExclusion(first, second)

@@ -44,6 +44,7 @@ const RELEASES = [
     commit: 'fd3303c42f352d38c15dade085ad8f5f945964d1',
     introduced: ['check', 'withdrawals', 'queuedTimes', 'givenUpTimes', 'tokenSkips', 'tortureHistory'],
   },
+  { commit: 'a92f87b650b99d57041e3fab74952efa8369a401', introduced: [] },
 ] as const
 
 export type Feature = (typeof RELEASES)[number]['introduced'][number]
@@ -109,18 +110,48 @@ export class Version {
 
 export const current = new Version('current', ROOT)
 
-const built = RELEASES.map(({ commit }) => new Version(commit.slice(0, 7), buildRelease(commit)))
+const built: Version[] = []
 
-const introductionOf = (feature: Feature = 'leases'): number =>
-  RELEASES.findIndex(({ introduced }) => introduced.some((each) => each === feature))
+/** Builds a release on first use. That blocks the process, so select a particular release outside any test. */
+function releaseAt(index: number): Version {
+  const { commit } = RELEASES[index]
+  built[index] ??= new Version(commit.slice(0, 7), buildRelease(commit))
+  return built[index]
+}
 
-/** Returns the releases that have all the features, oldest first. */
+const EVERY = [...RELEASES.keys()]
+/** CI compares with the oldest and the newest release, so that a further release does not make it longer. */
+const COMPARED = IS_SAMPLE ? [0, RELEASES.length - 1] : EVERY
+for (const index of COMPARED) releaseAt(index)
+
+function introductionOf(feature: Feature = 'leases'): number {
+  const index = RELEASES.findIndex(({ introduced }) => introduced.some((each) => each === feature))
+  if (index < 0) throw new Error(`No release introduced "${feature}"`)
+  return index
+}
+
+function select(indexes: readonly number[]): Version[] {
+  if (indexes.length === 0) throw new Error('No release is selected, so the check would test nothing')
+  return indexes.map(releaseAt)
+}
+
+export const hasFeature = (version: Version, feature: Feature): boolean =>
+  version === current || built.indexOf(version) >= introductionOf(feature)
+
+/** Returns the releases under comparison that have all the features, oldest first. */
 export const releases = (...features: (Feature | undefined)[]): Version[] =>
-  built.slice(Math.max(0, ...features.map(introductionOf)))
+  select(COMPARED.filter((index) => features.every((feature) => index >= introductionOf(feature))))
 
-/** Returns the releases that have `feature`, but not yet `later`. */
+/** Returns every release that has `feature`, but not yet `later`, also in CI. */
 export const releasesBefore = (later: Feature, feature?: Feature): Version[] =>
-  built.slice(introductionOf(feature), introductionOf(later))
+  select(EVERY.slice(introductionOf(feature), introductionOf(later)))
+
+/** Returns the release that introduced the feature, also in CI. */
+export const firstReleaseWith = (feature: Feature): Version => releaseAt(introductionOf(feature))
+
+/** Lets `pick` choose among all releases that have the feature, so that a seed draws the same one in CI as elsewhere. */
+export const drawRelease = (feature: Feature, pick: (indexes: number[]) => number): Version =>
+  releaseAt(pick(EVERY.slice(introductionOf(feature))))
 
 /** The version that acts first, and the one that follows it. */
 export type Order = readonly [Version, Version]

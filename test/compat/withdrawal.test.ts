@@ -6,7 +6,7 @@ import { OPERATOR_API } from '../../src/jobs/operator-api.js'
 import { MINUTE, SECOND } from '../support/simulation/fleet.js'
 import { mixedFleet } from './mixed-fleet.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
-import { bothOrders, current, releases, releasesBefore, type Version } from './versions.js'
+import { bothOrders, current, hasFeature, releases, releasesBefore, type Version } from './versions.js'
 
 const HOURLY = { cron: '@hourly', catchUpMs: MINUTE, onError() {} }
 const TIME = new Date('2030-01-01T01:00Z')
@@ -116,7 +116,7 @@ test('the stored fields of a withdrawal and of a start, and the result of stopJo
     'withdrawals',
   ))
 
-for (const old of releases('jobControl')) {
+for (const old of [...OLD, ...releases('withdrawals')]) {
   test(`a withdrawal outlasts the writes of ${old.name}, which neither runs it nor lists it as missed`, async () => {
     const { fleet, upgrade, add, replicas, alerts, wait, trigger, cancel } = await setUp([current])
     await wait(replicas[0].job.stop())
@@ -157,7 +157,7 @@ for (const old of OLD) {
     await wait(replicas[0].job.stop())
     await add(current)
     // What an earlier version has written could be from 0.4.0, which does not report that it has stopped.
-    await fleet.env.advance(releases('storedJitter').includes(old) ? 5 * SECOND : 61 * MINUTE)
+    await fleet.env.advance(hasFeature(old, 'storedJitter') ? 5 * SECOND : 61 * MINUTE)
     await wait(leases.acquire('job'))
     await trigger()
     const { withdrawn, mayStillRun } = await cancel()

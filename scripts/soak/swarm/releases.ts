@@ -46,12 +46,12 @@ const KNOWN_FAULTS: Readonly<Record<string, Readonly<Record<string, (plan: Worke
 /** One worker always keeps the build under test. */
 export async function drawReleases(random: SeededRandom, plan: Plan, urls: readonly string[]): Promise<Client[]> {
   // The import builds the releases, which a round without them should not need.
-  const { releases } = await import('../../../test/compat/versions.js')
+  const { drawRelease } = await import('../../../test/compat/versions.js')
   const current = random.below(plan.clients.length)
   return Promise.all(
     plan.clients.map(async (client, worker) => {
       const own = { ...plan, ...client }
-      const { name, root } = pick(random.fork(`${worker}`), releases('schedule', 'readWrite', 'severalPermits'))
+      const { name, root } = drawRelease('schedule', (indexes) => pick(random.fork(`${worker}`), indexes))
       const isFaulty = Object.values(KNOWN_FAULTS[name] ?? {}).some((applies) => applies(own))
       if (worker === current || isFaulty || !(await accepts(root, own, urls))) return client
       return { ...client, release: { name, root } }
