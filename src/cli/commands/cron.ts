@@ -4,7 +4,7 @@ import { ScheduleGroup } from '../../jobs/schedule/group.js'
 import { JOBS } from '../../jobs/shared.js'
 import { ENGINE } from '../../runtime/engine.js'
 import { systemEnvironment } from '../../runtime/environment.js'
-import { checkCrontabShells, checkHookShell, checkStoreDefault, listWarnings } from '../cron/cron-warnings.js'
+import { checkCrontabShells, checkHookShell, listWarnings } from '../cron/cron-warnings.js'
 import { loadCrontab } from '../cron/crontab-file.js'
 import { type JobSettings, WHY_MAX_HOLD } from '../cron/crontab-settings.js'
 import { formatDryRun } from '../cron/dry-run.js'
@@ -64,7 +64,6 @@ export const cron = (parsed: Parsed): Promise<number> =>
       if (!source) assertExecutable(parsed.command[0] ?? '')
       else checkCrontabShells(list, session.warn)
       checkHookShell(scripts, session.warn)
-      checkStoreDefault(parsed, session)
       for (const warning of listWarnings(list, wall())) session.warn(warning)
       if (!session.request.quiet) noteStartupJobs(list)
       const group = ScheduleGroup.of(session.leases[JOBS])

@@ -15,7 +15,7 @@ import { print, say } from '../output/output.js'
 import type { Parsed } from '../parser/args.js'
 import { readFlags } from '../parser/flags.js'
 import { PAUSE_FLAGS, RESUME_FLAGS, STOP_FLAGS, TRIGGER_FLAGS } from '../specs/job-control.js'
-import { resolveTarget, suggestCommand, type Target } from '../stores/target.js'
+import { describeStore, resolveTarget, suggestCommand, type Target } from '../stores/target.js'
 import { storeUrlHint } from '../stores/url-hint.js'
 import { parseKey, withLeases } from './common.js'
 
@@ -35,7 +35,7 @@ export async function resume(parsed: Parsed): Promise<number> {
   const key = parseKey(parsed)
   const { json } = readFlags(parsed, RESUME_FLAGS)
   const target = resolveTarget(parsed)
-  const store = `(store: ${target.location})`
+  const store = describeStore(target)
   const { resumed, dropped } = await withJob(target, key, undefined, async (leases) => {
     const resumed = await leases.resumeJob(key)
     // The job is resumed whether or not its history can be read.
@@ -97,7 +97,7 @@ export async function stop(parsed: Parsed): Promise<number> {
     'retry-cancelled': [EXIT.ok, `${name} is not running; cancelled its pending retry`],
     'not-running': [
       withdrawn.length > 0 ? EXIT.ok : EXIT.no,
-      `${name} is not running (store: ${target.location})` +
+      `${name} is not running ${describeStore(target)}` +
         (triggers.length > 0 ? '' : `; to prevent later runs: ${pause}`),
     ],
     unsupported: [
@@ -167,7 +167,7 @@ async function withJob<T>(
     // The lease on the record ended twice during the write, whose effect is unknown.
     if (code === 'ERR_LEASE_LOST') throw new CliError(message, { exitCode: EXIT.unavailable, cause })
     if (code !== 'ERR_LEASE_NO_JOB') throw cause
-    throw new CliError(`${message} (store: ${target.location})${storeUrlHint(key)}`, { exitCode: EXIT.no, cause })
+    throw new CliError(`${message} ${describeStore(target)}${storeUrlHint(key)}`, { exitCode: EXIT.no, cause })
   }
 }
 

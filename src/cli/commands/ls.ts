@@ -11,7 +11,7 @@ import { terminalSize } from '../output/screen.js'
 import { has, type Parsed } from '../parser/args.js'
 import { readFlags } from '../parser/flags.js'
 import { LS_FLAGS } from '../specs/ls.js'
-import { resolveTarget } from '../stores/target.js'
+import { describeTarget, resolveTarget } from '../stores/target.js'
 import { storeUrlHint } from '../stores/url-hint.js'
 import { withLeases } from './common.js'
 import { parseInterval, watch } from './watch.js'
@@ -27,10 +27,9 @@ export async function ls(parsed: Parsed): Promise<number> {
     throw usageError(`--keys cannot be combined with --${json ? 'json' : 'watch'}`)
   const { clock } = systemEnvironment()
   const filter = prefix && ` with prefix ${JSON.stringify(prefix)}`
-  const namespace = JSON.stringify(target.namespace ?? 'default')
   const hint = storeUrlHint(prefix) || (prefix.includes('*') ? '; a prefix is not a pattern, so omit the *' : '')
   const emptyMessage = [
-    `no keys${filter} are held in namespace ${namespace} of ${target.location}${hint}`,
+    `no keys${filter} are held ${describeTarget(target)}${hint}`,
     ...describeLockKind(target.members),
   ].join('. ')
   const data = (holdings: readonly Entry[]) => holdings.map((each) => holdingToJson(each, clock.wall()))

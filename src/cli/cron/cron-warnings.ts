@@ -2,22 +2,12 @@
 import { warnOfAbbreviation } from '../../jobs/run/slot-plan.js'
 import { Calendar } from '../../jobs/schedule/calendar.js'
 import type { LeaseWarning, WarningListener } from '../../store.js'
-import { has, type Parsed } from '../parser/args.js'
 import { checkShell } from '../process/host-warnings.js'
 import { SHELL } from '../process/shell.js'
-import type { CommandSession } from '../run/session.js'
 import type { HookScripts } from './hooks.js'
 import type { Job, JobList } from './job.js'
 
 const warning = (code: string, message: string): LeaseWarning => ({ name: 'HoldfastWarning', code, message })
-
-export function checkStoreDefault(parsed: Parsed, { request, warn }: CommandSession): void {
-  if (has(parsed, 'store') || process.env.HOLDFAST_STORE !== undefined) return
-  const message =
-    `no store is set, so this host uses its own file, ${request.target.location}, and every other host would run ` +
-    'the job too. Pass --store or set HOLDFAST_STORE; for a single host, name that file.'
-  warn(warning('HOLDFAST_DEFAULT_STORE', message))
-}
 
 export function checkHookShell({ onFailure, onSuccess }: HookScripts, warn: WarningListener): void {
   if (onFailure !== undefined) checkShell(SHELL, '--on-failure', warn)

@@ -11,6 +11,7 @@ import { formatDuration } from '../../util/format-duration.js'
 import { CliError, EXIT, exitCodeOf, signalExitCode, signalName } from '../exit.js'
 import { describeHolding } from '../output/holdings.js'
 import { InterruptedError } from '../process/signals.js'
+import { checkStoreDefault, isInCi } from '../stores/default-store.js'
 import { forceRevokeAdvice, revokeAdvice } from '../stores/target.js'
 import { type Grant, releaseUnstarted } from './grant.js'
 import { formatStore, nestedCallHint } from './progress.js'
@@ -79,8 +80,12 @@ export async function acquireForJob(
 }
 
 async function beginSlot(session: CommandSession, lease: Lease, plan: SlotPlan): Promise<Grant> {
+  // cron mails whatever a command prints, so only a key's first slot warns. In CI, the session has warned already.
+  const onNewKey = () => {
+    if (!isInCi()) checkStoreDefault(session.request.target, session.warn)
+  }
   try {
-    const run = await beginHeldSlot(session.leases, lease, plan)
+    const run = await beginHeldSlot(session.leases, lease, plan, onNewKey)
     if (typeof run === 'object') return { lease, run }
     if (run === 'paused') throw new JobPausedError(describePausedJob(session))
     throw new SlotDoneError(describeUsedSlot(session, plan))

@@ -7,6 +7,7 @@ import type { Store, WarningListener } from '../../store.js'
 import { asUsage } from '../exit.js'
 import { detachStderr, say } from '../output/output.js'
 import { Signals } from '../process/signals.js'
+import { checkStoreDefault, isInCi } from '../stores/default-store.js'
 import { openStore } from '../stores/target.js'
 import { checkNames, checkNamespaceFlag, describesWait, printWarning } from '../warnings.js'
 import { Progress } from './progress.js'
@@ -71,6 +72,7 @@ export async function openSession(
   const store = await openStore(target, { trustRestart })
   checkStore(store)
   checkNamespaceFlag(target, store, warn)
+  if (request.isScheduled || isInCi()) checkStoreDefault(target, warn)
   if (trustRestart && !quiet) say(TRUST_RESTART_NOTICE)
   const observe = mergePermits(limit, (event) => {
     const { report, progress } = branches.get(event.key) ?? current

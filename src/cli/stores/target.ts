@@ -26,6 +26,8 @@ export interface Target {
   readonly location: string
   /** The value of `HOLDFAST_STORE` for a child command. It contains passwords, so never print it. */
   readonly url: string
+  /** Whether this is the default lease file, because no store was given. */
+  readonly isDefault: boolean
   readonly namespace: string | undefined
   /** The arguments that select the same target in a suggested command, without credentials. For `commandLine`. */
   readonly args: readonly string[]
@@ -49,7 +51,7 @@ export function resolveTarget(parsed: Parsed): Target {
   const location = locations.length === 1 ? `${locations[0]}` : `the quorum of ${locations.join(', ')}`
   const inherited = members.map((member) => adapterFor(member).format(member))
   if (members.length === 2) inherited.push(ALLOW_FEWER)
-  return { members, location, url: inherited.join(' '), namespace, args }
+  return { members, location, url: inherited.join(' '), isDefault: urls.length === 0, namespace, args }
 }
 
 const namespaceArgs = (namespace: string): string[] =>
@@ -150,9 +152,13 @@ export function maxTtlAdvice({ members }: Target): string {
   return `; to raise the limit, set max-ttl in ${urls}, for example ?max-ttl=${advice.example} (${advice.caveat})`
 }
 
+/** Names the store, for a message that would mislead someone who forgot to select it. */
+export const describeStore = ({ location, isDefault }: Target): string =>
+  `(store: ${location}${isDefault ? ', because neither --store nor HOLDFAST_STORE was given' : ''})`
+
 /** Names the namespace and the store, for a message that says that nothing was found there. */
-export const describeTarget = ({ namespace = DEFAULTS.namespace, location }: Target): string =>
-  `in namespace ${JSON.stringify(namespace)} (store: ${location})`
+export const describeTarget = (target: Target): string =>
+  `in namespace ${JSON.stringify(target.namespace ?? DEFAULTS.namespace)} ${describeStore(target)}`
 
 /** Builds a command line for the same target that the user can paste into a shell. */
 export const suggestCommand = (target: Target, command: string, key: string, ...flags: string[]): string =>

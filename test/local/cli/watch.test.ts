@@ -68,7 +68,7 @@ describe('--json --watch: one line for each change', () => {
 
 test('without --json, prints a timestamp and a table per change, with no escape sequences', async () => {
   const watch = cli.start(['ls', ...FAST])
-  await watch.waitForOutput(/^\d{4}-\d\d-\d\dT[\d:.]+Z\nno keys are held in namespace "default" of .*\n\n$/)
+  await watch.waitForOutput(/^\d{4}-\d\d-\d\dT[\d:.]+Z\nno keys are held in namespace "default" \(store: .*\n\n$/)
   const k = await hold('k')
   await watch.waitForOutput(/\n\d{4}-\d\d-\d\dT[\d:.]+Z\nKEY +FENCE .*\nk +\d+ +held +k .*\n\n$/)
   await release(k)
