@@ -7,7 +7,7 @@ import { deadlineOf } from '../core/deadline.js'
 import { type DetachedLease, decodeToken } from '../core/detach-token.js'
 import { dispatcherFor } from '../core/dispatcher.js'
 import { checkTtl, type RequestedTtl } from '../core/long-ttl.js'
-import { lateResponseError, unavailableError } from '../core/messages.js'
+import { droppedTableHint, lateResponseError, unavailableError } from '../core/messages.js'
 import { DEFAULTS } from '../core/options.js'
 import { callStore } from '../core/store-call.js'
 import { systemEnvironment } from '../runtime/environment.js'
@@ -16,7 +16,7 @@ import { STORES_WITH } from '../util/stores-with.js'
 import { asUsage, CliError, EXIT, usageError } from './exit.js'
 import { print } from './output/output.js'
 import { has, type Parsed } from './parser/args.js'
-import type { Target } from './stores/target.js'
+import { describeStore, type Target } from './stores/target.js'
 
 const CALL_TIMEOUT_MS = 3_000
 
@@ -87,6 +87,7 @@ const request = <T>(store: Store, action: string, send: (call: CallOptions) => P
 export async function reportResult(
   parsed: Parsed,
   target: Target,
+  store: Store,
   { key, fence }: DetachedLease,
   result: Result,
 ): Promise<number> {
@@ -102,8 +103,8 @@ export async function reportResult(
   if (result.kind !== 'lost') return EXIT.ok
   const cause = result.reason === 'revoked' ? 'it was revoked' : 'it expired, was released or is in another store'
   throw new CliError(
-    `the lease on ${JSON.stringify(key.name)} (fence ${fence}) is not held: ${cause} (store: ${target.location}); ` +
-      'stop the work that depends on it',
+    `the lease on ${JSON.stringify(key.name)} (fence ${fence}) is not held: ${cause} ${describeStore(target)}` +
+      `${droppedTableHint(store.name, result.reason)}; stop the work that depends on it`,
     { exitCode: EXIT.lost },
   )
 }

@@ -9,7 +9,7 @@ import { ActiveLease } from './active-lease.js'
 import { Owner } from './attempt.js'
 import { requireAdoption } from './detach.js'
 import { type DetachedLease, decodeToken } from './detach-token.js'
-import { lateResponseError, unavailableError } from './messages.js'
+import { droppedTableHint, lateResponseError, unavailableError } from './messages.js'
 import { type AcquireRequest, describeUnknownOption, type TryAcquireOptions } from './options.js'
 import type { Registry } from './registry.js'
 import type { OptionsResolver } from './resolve-options.js'
@@ -64,7 +64,7 @@ export async function adopt(
   try {
     const outcome = await callStore(dispatcher, { action, timeoutMs, retries: 2, send })
     if (cancellation) throw cancellation.reason
-    if (outcome?.kind === 'lost') throw refusedError(detached, outcome.reason)
+    if (outcome?.kind === 'lost') throw refusedError(store.name, detached, outcome.reason)
     if (outcome?.kind !== 'renewed' || !isValidGrant(outcome) || outcome.fence !== detached.fence)
       throw unavailableError(store, action, invalidResponseError('adopt', outcome))
     const { ttlMs, fence } = outcome
@@ -105,8 +105,14 @@ function resolveRequest(
   return resolver.resolve('try', { ...given, ttlMs })
 }
 
-function refusedError({ key, fence }: DetachedLease, reason: LossReason): LeaseLostError {
+function refusedError(storeName: string, { key, fence }: DetachedLease, reason: LossReason): LeaseLostError {
   const cause = reason === 'revoked' ? 'it was revoked' : 'it was already adopted, has expired or is in another store'
   const message = `could not adopt the lease on ${JSON.stringify(key.name)} (fence ${fence}): ${cause}`
-  return new LeaseLostError(message, { key: key.name, fence, reason, heldForMs: 0, lateByMs: 0 })
+  return new LeaseLostError(message + droppedTableHint(storeName, reason), {
+    key: key.name,
+    fence,
+    reason,
+    heldForMs: 0,
+    lateByMs: 0,
+  })
 }

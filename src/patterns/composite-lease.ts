@@ -188,7 +188,7 @@ export class CompositeLease implements RunnableLease {
   }
 
   missingError(): LeaseLostError {
-    return lostError(this.#lossDetails({ reason: 'missing', lateByMs: 0 }))
+    return lostError(this.#origin.host.storeName, this.#lossDetails({ reason: 'missing', lateByMs: 0 }))
   }
 
   async release(): Promise<ReleaseResult> {
@@ -241,7 +241,7 @@ export class CompositeLease implements RunnableLease {
     this.#stopHolding()
     const { lost } = part
     if (!lost || this.#lost || this.#release) return
-    const error = lostError(this.#lossDetails(lost), lost.cause)
+    const error = lostError(this.#origin.host.storeName, this.#lossDetails(lost), lost.cause)
     this.#lost = error
     for (const each of this.parts) each.end(lost.reason)
     this.#reportLoss(error)

@@ -9,6 +9,6 @@ export async function release(parsed: Parsed): Promise<number> {
   const lease = readToken(parseKey(parsed), target)
   return withLeases(target, async (_leases, store) => {
     assertDetachable(store, lease)
-    return reportResult(parsed, target, lease, await releaseDetached(store, lease))
+    return reportResult(parsed, target, store, lease, await releaseDetached(store, lease))
   })
 }

@@ -21,6 +21,6 @@ export async function renew(parsed: Parsed): Promise<number> {
         `${target.location} renewed the lease for only ${formatDuration(result.ttlMs)}; ` +
           'give the longer --ttl to holdfast acquire',
       )
-    return reportResult(parsed, target, lease, result)
+    return reportResult(parsed, target, store, lease, result)
   })
 }

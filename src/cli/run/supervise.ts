@@ -1,4 +1,5 @@
-import type { ReleaseResult } from '../../core/lease.js'
+import { coreOf, type ReleaseResult } from '../../core/lease.js'
+import type { RunnableLease } from '../../core/run.js'
 import { LeaseLostError } from '../../errors.js'
 import { type Environment, sleep, systemEnvironment, type Timer } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
@@ -277,16 +278,15 @@ function reportLoss(
   survivors: readonly ProcessInfo[],
   outcome: ReleaseResult,
 ): number {
-  const reason: unknown = lease.signal.reason
-  const name = JSON.stringify(lease.key)
+  // The release can be the first call to find that the store no longer has the lease.
+  const isMissing = outcome === 'lost' && !(lease.signal.reason instanceof LeaseLostError)
+  const reason: unknown = isMissing ? (coreOf(lease) as RunnableLease).missingError() : lease.signal.reason
   const what =
     reason instanceof LeaseLostError
       ? reason.message
-      : outcome === 'lost'
-        ? `the lease on ${name} was lost before the command exited`
-        : `the lease on ${name} could not be renewed in time${formatRenewalError(progress)}`
+      : `the lease on ${JSON.stringify(lease.key)} could not be renewed in time${formatRenewalError(progress)}`
   const how = ended?.kind === 'ended' ? `; the command ${ended.description}` : ''
-  report.lost(reason instanceof LeaseLostError ? reason.reason : outcome === 'lost' ? 'missing' : 'expired', what)
+  report.lost(reason instanceof LeaseLostError ? reason.reason : 'expired', what)
   const advice = mode === 'run' ? `; exit ${EXIT.lost}: ${lossAdvice(reason, progress.renewalError)}` : ''
   say(`${what}${how}${advice}`)
   reportSurvivors(survivors, say)

@@ -1,10 +1,13 @@
 /** The logic shared by the PostgreSQL and MySQL guards. Each write is a transaction on one pooled connection. */
+
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { errorMessage } from '../../util/error-message.js'
 import { quoteInput } from '../../util/redact.js'
+import { TableWatch } from '../../util/table-watch.js'
 import * as check from '../../util/validate.js'
+import { emitProcessWarning } from '../../util/warnings.js'
 import { within } from '../../util/within.js'
 import {
   checkName,
@@ -17,7 +20,7 @@ import {
 import { advance } from '../reader.js'
 import { waitToRetry } from '../retry.js'
 import { raiseFence } from './check-fence.js'
-import { createTable, FENCE_TABLE, type FenceTableName } from './fence-table.js'
+import { createTable, FENCE_TABLE, type FenceTableName, qualifiedName } from './fence-table.js'
 import type { SqlDialect, Statement } from './statement.js'
 
 /** The options that the SQL guards share. */
@@ -147,6 +150,20 @@ const endAfter = (work: Promise<void>, session: GuardSession<unknown>): Promise<
     )
     .catch(() => {})
 
+/** The fence tables of each pool. A program may create a guard for each write. */
+const watches = new WeakMap<object, Map<string, TableWatch>>()
+
+function watchOf({ dialect, pool, classifyError }: PoolAdapter<unknown>, tableName: FenceTableName): TableWatch {
+  const sql = qualifiedName(dialect, tableName)
+  const known = watches.get(pool)?.get(sql)
+  if (known) return known
+  const isMissing = (error: unknown) => classifyError(error) === 'missing-table'
+  const watch = new TableWatch([{ sql, name: tableName.table, contents: 'guard' }], isMissing)
+  watch.warnings.subscribe(emitProcessWarning)
+  watches.set(pool, (watches.get(pool) ?? new Map()).set(sql, watch))
+  return watch
+}
+
 const ATTEMPTS = 5
 const ROLLBACK = { sql: 'ROLLBACK', params: [] }
 
@@ -179,10 +196,12 @@ export function pooledGuard<Client>(
 
   /** Begins a transaction and checks the token in it, creating the fence table if necessary. */
   async function begin(session: GuardSession<Client>, presented: PresentedFence): Promise<void> {
+    const watch = watchOf(adapter, tableName)
+    const run = (statement: Statement) => watch.observe(caller, statement.sql, Promise.resolve(session.run(statement)))
     for (let attempt = 1; ; attempt++) {
       try {
         await session.begin()
-        await raiseFence(dialect, (statement) => session.run(statement), tableName, presented)
+        await raiseFence(dialect, run, tableName, presented)
         return
       } catch (error) {
         const reason = adapter.classifyError(error)

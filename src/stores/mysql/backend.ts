@@ -4,11 +4,13 @@ import { assertCommitsFinish } from '../sql-session/stuck-commits.js'
 import { type MysqlConnect, open } from './driver.js'
 import { describeError, errnoOf, isReadOnlyError, isServerLimit } from './errors.js'
 import { ensureFenceTable, isFenceTableUnavailable } from './fences.js'
+import { TABLE } from './keys.js'
 import { findSessionMismatches } from './other-clients.js'
 import { combine, lockOperations, MAX_CHECKS, readHolderId } from './queries.js'
 import { isLockConflict, sessionRecords } from './records.js'
 import { IS_COMMITTING, REPLICA_WATCH } from './replication.js'
 import { inspectServer } from './server-info.js'
+import { watchTables } from './table-watch.js'
 
 export const mysqlBackend = (connect: MysqlConnect, settings: SessionSettings): Backend => ({
   name: 'mysql',
@@ -19,6 +21,7 @@ export const mysqlBackend = (connect: MysqlConnect, settings: SessionSettings): 
   open: (events) => open(connect, events),
   isServerError: (error) => errnoOf(error) !== null,
   describeError,
+  tables: watchTables({ [TABLE]: 'tokens' }),
   isFenceTableUnavailable,
   isLockConflict,
   isServerLimit,

@@ -13,6 +13,7 @@ import { sessionRecords, sessionRunner } from './records.js'
 import { MARK_APPLY_SESSION, STANDBY_WATCH } from './replication.js'
 import { inspectServer, type PostgresServerInfo, prepareToGrant, SERVER_TIME } from './server-info.js'
 import { encodeName, setName } from './session-name.js'
+import { watchTables } from './table-watch.js'
 import { turnOperation } from './turns.js'
 
 export const postgresBackend = (connect: Connect, settings: Settings): Backend => ({
@@ -24,6 +25,7 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
   isServerError: (error) => sqlStateOf(error) !== null,
   describeError: (error) =>
     isPreparedStatementError(error) ? describeSharedSession(describeError(error)) : describeError(error),
+  tables: watchTables(settings.schema, { fences: 'tokens' }),
   isFenceTableUnavailable,
   isLockConflict: isLockTimeout,
   endsSession: (error) => [SQLSTATE.readOnlyTransaction, SQLSTATE.idleSessionTimeout].includes(sqlStateOf(error) ?? ''),

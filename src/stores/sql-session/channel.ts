@@ -210,7 +210,9 @@ export class Channel implements Executor {
     if (this.#inFlight.push(sent) === 1) this.#watchOldest()
     this.#connection.keepProcessAlive(this.isAwaited)
     const statement = first.expression ? this.#dialect.combine(parts.map((part) => part.statement)) : first
-    untraced(() => this.#connection.query(statement)).then(
+    const reply = untraced(() => this.#connection.query(statement))
+    void this.#dialect.tables?.observe(this.#connection.location, statement.text, reply)
+    reply.then(
       (result) => {
         if (!this.#onReply(sent)) return
         if (!first.expression) return parts[0]?.resolve(result)

@@ -1,4 +1,5 @@
 /** The interface through which a session uses `pg` or `mysql2`. */
+import type { TableWatch } from '../../util/table-watch.js'
 
 export interface Statement {
   readonly text: string
@@ -75,6 +76,8 @@ export interface DriverConnection {
 
 /** The database-specific statements and error handling that a session needs. */
 export interface Dialect {
+  /** Observes the statements of every session. */
+  readonly tables?: TableWatch
   /** Returns whether the server rejected a statement, as opposed to a connection or driver failure. */
   isServerError(error: unknown): boolean
   /** Returns a human-readable message that omits the statement's values. */

@@ -94,6 +94,7 @@ export class SessionStore implements Store {
   constructor({ backend, traits, location, clock, lockOf, createQueue, createAdmin }: SessionStoreParts) {
     const { warn, subscribe } = new StoreWarnings()
     this.onWarning = subscribe
+    backend.tables?.warnings.subscribe(({ code, message }) => warn(code, message, message))
     this.#warn = warn
     this.#records = new SessionRecords(backend, clock, warn)
     this.#limits = new ServerLimits(clock, backend, warn)

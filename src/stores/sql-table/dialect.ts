@@ -13,6 +13,7 @@ import type {
   RenewOutcome,
   Store,
 } from '../../store.js'
+import type { TableWatch } from '../../util/table-watch.js'
 import { keyId } from '../shared/key-id.js'
 import type { Mismatch, Usage } from '../shared/other-clients.js'
 import type { GrantRecords } from '../shared/read-ahead.js'
@@ -113,6 +114,8 @@ export interface TableBackend<Reply = unknown> {
   knownLock?(key: Key): Error | undefined
   /** Names the backend's own work, if that is what calls are waiting for. */
   explainTimeout?(): string | undefined
+  /** Observes the statements of every dialect. */
+  readonly tables?: TableWatch
   /** Subscribes to the warnings of the backend's own checks. The store reports each code once. */
   readonly onWarning?: Store['onWarning']
 }

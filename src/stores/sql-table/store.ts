@@ -112,6 +112,7 @@ export class TableStore implements Store {
     this.traits = tableTraits(settings.maxTtlMs)
     this.tuning = { ...connectTuning(settings.connectTimeoutMs), handsOver: true }
     this.onWarning = subscribe
+    backend.tables?.warnings.subscribe(({ code, message }) => warn(code, message, message))
     backend.onWarning?.(({ code, message }) => warn(code, message))
     this.#backend = backend
     this.#clock = clock

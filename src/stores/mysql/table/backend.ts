@@ -2,6 +2,7 @@ import type { TableClient } from '../../sql-table/client.js'
 import type { TableBackend } from '../../sql-table/dialect.js'
 import type { TableSettings } from '../../sql-table/options.js'
 import { isServerLimit } from '../errors.js'
+import { watchTables } from '../table-watch.js'
 import type { TableReply } from './client.js'
 import { MysqlTableDialect, type RunningAcquisitions } from './dialect.js'
 import { type KnownServer, TableExecutor } from './executor.js'
@@ -10,6 +11,7 @@ import { isLockWait } from './lock-waits.js'
 import { LockedGaps } from './locked-gaps.js'
 import { PromotionWatch } from './promotions.js'
 import { TableServerInspector } from './server-info.js'
+import { LEASES, PRUNED } from './statements.js'
 
 export function mysqlTableBackend(
   client: TableClient<TableReply>,
@@ -23,6 +25,7 @@ export function mysqlTableBackend(
   const inspector = new TableServerInspector(isDedicated, environment.clock)
   const promotionWatch = new PromotionWatch(location, environment.clock)
   const shared = { environment, lastPoll, promotionWatch, running, isDedicated, gaps, inspector }
+  const tables = watchTables({ [LEASES]: 'leases', [PRUNED]: 'tokens' })
   return {
     name: 'mysql-table',
     location,
@@ -30,7 +33,12 @@ export function mysqlTableBackend(
     transactionView: 'in information_schema.innodb_trx or with SHOW PROCESSLIST',
     lockHint: 'mysqldump locks every table unless it is run with --single-transaction',
     dialect: (query, connection) =>
-      new MysqlTableDialect(new TableExecutor(query, location, environment.clock, server), shared, connection),
+      new MysqlTableDialect(
+        new TableExecutor(tables.wrap(location, query), location, environment.clock, server),
+        shared,
+        connection,
+      ),
+    tables,
     isServerLimit,
     isConnectionLimit: isServerLimit,
     isLockWait,

@@ -2,6 +2,7 @@ import type { TableClient } from '../../sql-table/client.js'
 import type { TableBackend } from '../../sql-table/dialect.js'
 import type { TableSettings } from '../../sql-table/options.js'
 import { codeOf, isServerLimit, SQLSTATE } from '../errors.js'
+import { watchTables } from '../table-watch.js'
 import { PostgresTableDialect } from './dialect.js'
 import { TableExecutor } from './executor.js'
 import type { TableReply } from './pool.js'
@@ -15,13 +16,19 @@ export function postgresTableBackend(
   { location = client.location, environment }: TableSettings,
 ): TableBackend<TableReply> {
   const shared = { schema, sql: tableStatements(schema), inspector: new ServerInspector(schema), reuse: new KeyReuse() }
+  const tables = watchTables(schema, { leases: 'leases', lease_fences: 'tokens' })
   return {
     name: 'postgres-table',
     location,
     client,
     transactionView: 'in pg_stat_activity',
     dialect: (query, connection) =>
-      new PostgresTableDialect(new TableExecutor(query, location, environment), shared, !!connection),
+      new PostgresTableDialect(
+        new TableExecutor(tables.wrap(location, query), location, environment),
+        shared,
+        !!connection,
+      ),
+    tables,
     isServerLimit,
     isConnectionLimit: (error) => codeOf(error) === SQLSTATE.tooManyConnections,
     isLockWait: (error) => codeOf(error) === SQLSTATE.lockNotAvailable,
