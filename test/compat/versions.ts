@@ -149,7 +149,7 @@ export const releasesBefore = (later: Feature, feature?: Feature): Version[] =>
 /** Returns the release that introduced the feature, also in CI. */
 export const firstReleaseWith = (feature: Feature): Version => releaseAt(introductionOf(feature))
 
-/** Lets `pick` choose among all releases that have the feature, so that a seed draws the same one in CI as elsewhere. */
+/** Lets `pick` choose among all releases that have the feature, so that a seed draws the same one in CI too. */
 export const drawRelease = (feature: Feature, pick: (indexes: number[]) => number): Version =>
   releaseAt(pick(EVERY.slice(introductionOf(feature))))
 
