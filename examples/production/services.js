@@ -5,6 +5,7 @@ import { openTelemetry } from 'holdfast/opentelemetry'
 import { postgresTableStore } from 'holdfast/postgres'
 import pg from 'pg'
 import pino from 'pino'
+import { register } from 'prom-client'
 
 export function setting(name) {
   if (!process.env[name]) throw new Error(`set the environment variable ${name}`)
@@ -24,5 +25,5 @@ pool.on('error', ({ message }) => logger.warn(`lost an idle connection: ${messag
 export const leases = createLeases(postgresTableStore(pool), {
   onWarning: ({ code, message }) => logger.warn({ code }, message),
 })
-prometheus(leases)
+prometheus(leases, register)
 openTelemetry(leases) // Does nothing until an OpenTelemetry SDK is registered.

@@ -1,10 +1,11 @@
 /** Structural types for `prom-client`. It is an optional peer dependency, so the declarations must not import it. */
 import { LeaseError } from '../../errors.js'
 import { loadOptionalModule } from '../../runtime/optional-module.js'
+import type { Warn } from '../../util/warnings.js'
 import requirePromClient from './require-prom-client.cjs'
 import type { Metric } from './table.js'
 
-/** A `prom-client` registry. */
+/** A registry of `@prometheus-io/client` or `prom-client`. */
 export interface PrometheusRegistry {
   getSingleMetric(name: string): unknown
   registerMetric(metric: never): void
@@ -36,18 +37,40 @@ export interface PromClient {
   readonly Histogram: new (settings: Settings) => Histogram
 }
 
-/** Loads prom-client synchronously. The application gets the same copy from `import` and from `require`. */
-export function loadPromClient(): PromClient {
-  const message = 'prometheus() needs prom-client: npm install prom-client'
-  let client: unknown
-  try {
-    // An ESM bundle that leaves prom-client external may have no `require`.
-    client = (requirePromClient as () => unknown)() ?? loadOptionalModule('prom-client')
-  } catch (cause) {
-    throw new LeaseError('ERR_LEASE_UNSUPPORTED', message, { cause })
+const OLD_NAME = 'prom-client'
+const NEW_NAME = '@prometheus-io/client'
+
+/**
+ * Loads the client that `register` belongs to, and otherwise prefers the old name. The application gets the same copy
+ * from `import` and from `require`.
+ */
+export function loadPromClient(register: PrometheusRegistry | undefined, warn: Warn | undefined): PromClient {
+  const required = requirePromClient as (name: string) => unknown
+  let failure: ErrorOptions | undefined
+  const load = (name: string): PromClient | undefined => {
+    try {
+      // An ESM bundle that leaves the client external may have no `require`.
+      return (required(name) ?? loadOptionalModule(name)) as PromClient | undefined
+    } catch (cause) {
+      failure ??= { cause }
+      return undefined
+    }
   }
-  if (client === undefined) throw new LeaseError('ERR_LEASE_UNSUPPORTED', message)
-  return client as PromClient
+  const old = load(OLD_NAME)
+  if (old && register instanceof old.Registry) return old
+  const renamed = load(NEW_NAME)
+  if (renamed && register instanceof renamed.Registry) return renamed
+  const client = old ?? renamed
+  if (!client) {
+    const message = `prometheus() needs a client: npm install ${NEW_NAME}, or on Node.js 20, npm install ${OLD_NAME}`
+    throw new LeaseError('ERR_LEASE_UNSUPPORTED', message, failure)
+  }
+  if (register || !renamed || renamed === old || (!old && required(NEW_NAME))) return client
+  const situation = old
+    ? `Both ${OLD_NAME} and ${NEW_NAME} are installed, and holdfast reports to the global registry of ${OLD_NAME}`
+    : `holdfast has loaded ${NEW_NAME} from outside the bundle, so it may have another global registry than your code`
+  warn?.('HOLDFAST_AMBIGUOUS_REGISTRY', `${situation}. Pass the registry that you serve: prometheus(leases, register).`)
+  return client
 }
 
 /** Version 13 made collection asynchronous, and added the `collect` callback that sets the gauges. */

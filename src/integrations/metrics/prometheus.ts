@@ -18,10 +18,10 @@ export interface PrometheusOptions {
 const metricsByRegistry = new WeakMap<PrometheusRegistry, RegistryMetrics>()
 
 /**
- * Reports lease metrics to a `prom-client` registry, by default the global one. If several `Leases` share a registry,
- * their values are summed. Registering the same instance twice has no effect.
+ * Reports lease metrics to a registry of `@prometheus-io/client` or `prom-client`, by default the global one. If several
+ * `Leases` share a registry, their values are summed. Registering the same instance twice has no effect.
  * @returns A function that stops reporting. Recorded values are kept.
- * @throws {LeaseError} `ERR_LEASE_UNSUPPORTED` if prom-client is not installed or the metric names are already in use.
+ * @throws {LeaseError} `ERR_LEASE_UNSUPPORTED` if neither is installed, or the metric names are already in use.
  * @example
  * ```ts
  * import { prometheus } from 'holdfast/metrics'
@@ -38,7 +38,7 @@ export function prometheus(
 ): () => void {
   const { keyLabel } = options
   validateArguments(leases, register, keyLabel)
-  const client = loadPromClient()
+  const client = loadPromClient(register, jobsOf(leases)?.host.settings.warn)
   if (ignoresCollect(client))
     jobsOf(leases)?.host.settings.warn(
       'HOLDFAST_OLD_PROM_CLIENT',
