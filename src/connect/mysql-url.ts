@@ -19,6 +19,7 @@ import {
   translate,
   writeParameters,
 } from './parameters.js'
+import { rejectMisplacedSocket } from './socket-advice.js'
 import { SQL_ALIASES, SQL_PARAMETERS, type SqlParameters, validateLockKind } from './sql-parameters.js'
 import { type Credentials, formatCredentials, formatHosts, formatQuery, invalidUrl, splitUrl } from './url-parts.js'
 
@@ -92,6 +93,8 @@ const ALIASES: Aliases = {
   tls: mapped({ true: VERIFY, yes: VERIFY, 'skip-verify': ENCRYPT, false: DISABLED }),
   'tls-verify': refused('use ssl=verify or ssl=encrypt'),
   sslcert: refused("use ssl-ca for the server's authority, or ssl-cert for a client certificate"),
+  ssl_verify_cert: refused('use ssl=verify'),
+  ssl_verify_identity: refused('use ssl=verify'),
   ssl_ca: renamed('ssl-ca'),
   socketPath: renamed('socket'),
   unix_socket: renamed('socket'),
@@ -100,6 +103,7 @@ const ALIASES: Aliases = {
 }
 
 export function parseMysqlUrl(url: string): MysqlDescription {
+  rejectMisplacedSocket(url, (socket) => ({ socket }))
   const { endpoints, credentials, path, parameters: given } = splitUrl(url, 3_306)
   if (endpoints.length > 1)
     throw invalidUrl(url, 'only one host is allowed; specify the primary, or a name that resolves to it')
@@ -108,10 +112,10 @@ export function parseMysqlUrl(url: string): MysqlDescription {
   validateLockKind(url, query)
   const transport = readTransport(url, query)
   if (endpoints.length === 0 && transport.socket === undefined)
-    throw invalidUrl(url, 'missing host; for a Unix socket, use mysql:///database?socket=/run/mysqld/mysqld.sock')
+    throw invalidUrl(url, 'missing host; for a Unix socket, add the parameter socket=/run/mysqld/mysqld.sock')
   if (path === '' && parameters.fencing === undefined) {
-    const alternative = parameters.locks === 'table' ? '' : ', or disable fencing with ?fencing=none'
-    throw invalidUrl(url, `missing database for the fencing tokens; use mysql://host/database${alternative}`)
+    const alternative = parameters.locks === 'table' ? '' : ', or disable fencing with the parameter fencing=none'
+    throw invalidUrl(url, `missing database for the fencing tokens; write /NAME after the host${alternative}`)
   }
   return { kind: 'mysql', endpoints, credentials, database: path, parameters, transport }
 }

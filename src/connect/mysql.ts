@@ -28,6 +28,9 @@ async function open(description: MysqlDescription, trustRestart: boolean, warn: 
 export const mysqlAdapter: StoreAdapter<MysqlDescription> = {
   schemes: { mysql: parseMysqlUrl, mariadb: parseMysqlUrl },
   parameters: SQL_PARAMETERS,
+  mistakes: [
+    [/^(?:mysql:\/\/|(?!sqlite:))[^/]*@tcp\(/i, 'write mysql://user:password@host:port/database, without tcp( and )'],
+  ],
   restartGrace: true,
   usesDriver: true,
   forceRevokeOnly: ({ parameters }) => parameters.locks !== 'table',

@@ -172,6 +172,9 @@ export function writeParameters<Options>(options: Options, table: ParameterTable
 function unknownParameter(url: string, name: string, known: readonly string[]): Error {
   if (['user', 'username', 'password', 'auth'].includes(name)) return misplacedCredentials(url)
   const near = nearest(toParameterName(shorten(name)), known)
-  const hint = near === null ? '' : `; did you mean ${near}?`
+  const hint =
+    near === null
+      ? '; replace it with a valid one that has the same purpose, or else remove it'
+      : `; did you mean ${near}?`
   return invalidUrl(url, `unknown parameter ${quoteInput(name)}${hint} (valid parameters: ${known.join(', ')})`)
 }

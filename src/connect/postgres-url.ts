@@ -16,6 +16,7 @@ import {
 } from './parameters.js'
 import { resolvePath } from './paths.js'
 import { TLS_FILES, translateSsl } from './postgres-tls.js'
+import { rejectMisplacedSocket } from './socket-advice.js'
 import { SQL_ALIASES, SQL_PARAMETERS, type SqlParameters, validateLockKind } from './sql-parameters.js'
 import { type Credentials, formatQuery, invalidUrl, splitUrl } from './url-parts.js'
 
@@ -42,7 +43,10 @@ export const PARAMETERS: ParameterTable<PostgresParameters> = {
     name: 'pooler',
     parse(url, text) {
       if (text === 'session') return text
-      throw invalidUrl(url, `pooler must be session, but got ${JSON.stringify(text)}; for other modes use locks=table`)
+      throw invalidUrl(
+        url,
+        `pooler must be session, but got ${JSON.stringify(text)}; for other modes, replace it with locks=table in every process`,
+      )
     },
     format: String,
   },
@@ -69,6 +73,7 @@ const DRIVER_PARAMETERS = [
   'idle_in_transaction_session_timeout',
 ]
 
+const SOCKET = refused("rename it to host, and give only the socket's directory, without /.s.PGSQL.5432")
 const ALIASES: Aliases = {
   ...SQL_ALIASES,
   ...ignored(`search_path currentSchema supa workaround prepare max idle_timeout query_timeout pool_max_conns
@@ -77,15 +82,23 @@ const ALIASES: Aliases = {
   target_session_attrs: mapped({ any: {}, 'read-write': {}, primary: {} }),
   gssencmode: mapped({ disable: {}, prefer: {} }),
   sslaccept: refused('use sslmode=verify-full for strict, or sslmode=no-verify for accept_invalid_certs'),
-  tls: refused('use sslmode=verify-full'),
+  tls: refused('use sslmode=verify-full for TLS, or sslmode=disable for none'),
+  'ssl-mode': refused('use sslmode=verify-full for TLS, or sslmode=disable for none'),
+  ca: refused('rename it to sslrootcert'),
+  socket: SOCKET,
+  unix_sock: SOCKET,
+  dbname: refused('remove it, and write /NAME after the host'),
+  service: refused("remove it, and write the service's settings as postgres://user:password@host/database"),
   'tls-verify': refused('use sslmode=verify-full or sslmode=no-verify'),
   sslrootcert: (_, text) => (text === 'system' ? { sslmode: 'verify-full' } : { sslrootcert: text }),
   host: (_, text) => ({ host: /^(?:\.\.?|~)\//.test(text) ? resolvePath(text) : text }),
 }
 
 export function parsePostgresUrl(url: string): PostgresDescription {
-  if (/^\w+:\/\/(?:[^@/]*@)?%2F/i.test(url))
-    throw invalidUrl(url, 'specify a Unix socket with the host parameter: postgres:///database?host=/run/postgresql')
+  rejectMisplacedSocket(url, (path, givenPort) => {
+    const [host, port = givenPort] = path.split('/.s.PGSQL.')
+    return { host, port }
+  })
   const { endpoints, credentials, path, parameters: given } = splitUrl(url, 5_432)
   if (endpoints.length > 1)
     throw invalidUrl(url, 'only one host is allowed; specify the primary, or a name that resolves to it')

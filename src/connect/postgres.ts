@@ -48,7 +48,10 @@ async function open(description: PostgresDescription, trustRestart: boolean, war
 export const postgresAdapter: StoreAdapter<PostgresDescription> = {
   schemes: { postgres: parsePostgresUrl, postgresql: parsePostgresUrl },
   parameters: PARAMETERS,
-  mistakes: [[/^prisma/i, "use the database's direct postgres:// or mysql:// URL"]],
+  mistakes: [
+    [/^(?:pg|pgsql|psql):/i, 'for PostgreSQL write postgres://user:password@host/database'],
+    [/^prisma/i, "use the database's direct postgres:// or mysql:// URL"],
+  ],
   restartGrace: true,
   usesDriver: true,
   maxTtl: RESTART_GRACE_MAX_TTL,

@@ -121,8 +121,13 @@ const ALIASES: Aliases = {
   ssl_ca_certs: renamed('ca'),
   ssl_cert_reqs: mapped({ required: VERIFY, cert_required: VERIFY, none: NO_VERIFY, cert_none: NO_VERIFY }),
   connectTimeout: connectTimeoutIn('ms'),
+  ssl_certfile: refused('rename it to cert'),
+  ssl_keyfile: refused('rename it to key'),
   keyPrefix: refused('use prefix, with the same value in every process'),
 }
+
+const schemeOf = (kind: AnyRedis['kind'], tls: boolean): string =>
+  kind.replace('redis', tls ? 'rediss' : 'redis').replace('-', '+')
 
 /** Parses `redis://user:password@host:6379/0`. */
 export function parseRedisUrl(url: string, tls: boolean): RedisDescription {
@@ -130,11 +135,12 @@ export function parseRedisUrl(url: string, tls: boolean): RedisDescription {
   if (parts.endpoints.length > 1)
     throw invalidUrl(
       url,
-      'only one host is allowed; for several, use redis+sentinel://h1,h2/master or redis+cluster://h1,h2',
+      `only one host is allowed; for several, use ${schemeOf('redis-sentinel', tls)}://h1,h2/master ` +
+        `or ${schemeOf('redis-cluster', tls)}://h1,h2`,
     )
   if (/^\d{0,6}$/.test(parts.path)) return describe('redis', url, parts, tls, parts.path)
   if (parts.endpoints.length === 0) return parseSocketUrl(url, tls)
-  throw invalidUrl(url, 'the path must be a database number, as in redis://host/0')
+  throw invalidUrl(url, `the path must be a database number, as in ${schemeOf('redis', tls)}://host/0`)
 }
 
 /** Parses `redis+unix://user:password@/run/redis.sock?db=0`. */
@@ -153,7 +159,8 @@ export function parseSentinelUrl(url: string, tls: boolean): SentinelDescription
   if (master === undefined)
     throw invalidUrl(
       url,
-      'the path must be the master name and an optional database number, as in redis+sentinel://h1,h2/mymaster/0',
+      'the path must be the master name and an optional database number, ' +
+        `as in ${schemeOf('redis-sentinel', tls)}://h1,h2/mymaster/0`,
     )
   return { ...describe('redis-sentinel', url, parts, tls, database), master }
 }
@@ -179,17 +186,18 @@ function describe<Kind extends AnyRedis['kind']>(
   const parameters = readParameters<RedisParameters>(url, query, PARAMETERS, ['database', 'tls'])
   const tls = flag('tls').parse(url, query.get('tls') ?? String(hasTlsScheme))
   if (hasTlsScheme && !tls) throw invalidUrl(url, 'the scheme enables TLS, but a parameter disables it; remove it')
-  if (!tls) rejectTlsParameters(url, query, 'rediss')
+  if (!tls) rejectTlsParameters(url, query, schemeOf(kind, true))
   validateTls(url, parameters)
   const { socket, sentinelUser, sentinelPasswordFile, serverName } = parameters
-  if (serverName !== undefined && !tls) throw invalidUrl(url, 'tls-server-name requires TLS; use rediss://')
+  if (serverName !== undefined && !tls)
+    throw invalidUrl(url, `tls-server-name requires TLS; use ${schemeOf(kind, true)}://`)
   if (serverName !== undefined && (isIP(serverName) !== 0 || !/^[\w.-]+$/.test(serverName)))
     throw invalidUrl(url, 'tls-server-name must be a host name without a port, not an IP address')
   if (socket && (kind !== 'redis' || tls))
     throw invalidUrl(url, 'a Unix socket cannot be used with TLS, Sentinel or Cluster; specify a host')
   if (!socket && endpoints.length === 0) throw invalidUrl(url, 'missing host')
   if ((sentinelUser || sentinelPasswordFile) && kind !== 'redis-sentinel')
-    throw invalidUrl(url, 'Sentinel credentials require a redis+sentinel:// URL')
+    throw invalidUrl(url, `Sentinel credentials require a ${schemeOf('redis-sentinel', tls)}:// URL`)
   if (sentinelUser && !sentinelPasswordFile)
     throw invalidUrl(url, 'sentinel-user requires sentinel-password-file=/path')
   const database = DATABASE.parse(url, query.get('database') ?? (pathDatabase || '0'))
@@ -204,6 +212,5 @@ export function formatRedisUrl(description: AnyRedis, mask?: string): string {
   const query = formatQuery(writeParameters(parameters, PARAMETERS))
   const master = description.kind === 'redis-sentinel' ? `/${encodeURIComponent(description.master)}` : ''
   const path = database === 0 ? master : `${master}/${database}`
-  const scheme = `redis${tls ? 's' : ''}${description.kind.slice('redis'.length).replace('-', '+')}`
-  return `${scheme}://${formatCredentials(credentials, mask)}${formatHosts(endpoints)}${path}${query}`
+  return `${schemeOf(description.kind, tls)}://${formatCredentials(credentials, mask)}${formatHosts(endpoints)}${path}${query}`
 }

@@ -15,7 +15,11 @@ function parseSqliteUrl(url: string): SqliteDescription {
   if (text.startsWith('//') && !text.startsWith('///')) {
     throw invalidUrl(url, 'a SQLite URL has no host; use sqlite:relative/path or sqlite:/absolute/path')
   }
-  if (text.includes('?')) throw invalidUrl(url, 'a SQLite URL takes no parameters; encode ? in a path as %3F')
+  if (text.includes('?'))
+    throw invalidUrl(
+      url,
+      'a SQLite URL takes no parameters; remove the ? and what follows it. Only if the ? is part of the file name, write it as %3F',
+    )
   const path = decode(url, text.replace(/^\/{3}/, '/'))
   if (path === '') throw invalidUrl(url, 'missing file name; use sqlite:path')
   if (path.startsWith(':memory')) {

@@ -19,6 +19,8 @@ export interface UrlParts {
 export const invalidUrl = (url: string, reason: string, options?: ErrorOptions): Error =>
   new InputError(`invalid store URL ${shorten(redactUrl(url))}: ${reason}`, options)
 
+export const UNEXPANDED = 'it seems to contain a variable that was not expanded; write its value instead'
+
 // An unencoded @ after the hosts is rejected. It suggests a password with an unencoded /, in which case the apparent
 // host is part of the credentials.
 const AUTHORITY = /^[a-z+]+:\/\/(?:([^@/?#]*)@)?([^@/?#]*)(?:\/([^@?#]*))?(?:\?([^@#]*))?$/i
@@ -28,6 +30,8 @@ const HOST = /^(?:\[([0-9a-f:.]+)\]|([a-z0-9_](?:[a-z0-9_.-]*[a-z0-9_])?))(?::(\
 export function splitUrl(url: string, defaultPort: number): UrlParts {
   const match = AUTHORITY.exec(url)
   if (!match) {
+    const scheme = /^([a-z+]+):(?!\/\/)/i.exec(url)?.[1]
+    if (scheme) throw invalidUrl(url, `expected scheme://host:port/…; begin with ${scheme}:// and the host`)
     const hint = 'in a user name, password or parameter, write @ as %40, / as %2F, : as %3A, ? as %3F, # as %23'
     throw invalidUrl(url, `expected scheme://host:port/…; ${hint}`)
   }
@@ -62,6 +66,7 @@ function parseQuery(url: string, query: string): ReadonlyMap<string, string> {
 function parseAddress(url: string, text: string, defaultPort: number): Address {
   const match = HOST.exec(text)
   const host = match?.[1] ?? match?.[2]
+  if (/^\$|\$[{(]/.test(text)) throw invalidUrl(url, UNEXPANDED)
   if (!match || host === undefined)
     throw invalidUrl(url, 'each address must be host or host:port; separate addresses with commas')
   const port = match[3] === undefined ? defaultPort : Number(match[3])

@@ -83,6 +83,7 @@ export const zookeeperAdapter: StoreAdapter<ZookeeperDescription> = {
   schemes: { zookeeper: parseZookeeperUrl },
   parameters: PARAMETERS,
   endsWithName: /^zookeeper:\/\/[^/?]*\/[^?]*$/i,
+  mistakes: [[/^zk:/i, 'for ZooKeeper write zookeeper://']],
   restartGrace: false,
   longestSessionMs: 40_000,
   maxTtl: { example: '30s', caveat: "a key stays locked for that long if its holder's host fails" },

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from '../../../src/connect/index.js'
+import { parseStoreUrl } from '../../../src/connect/store-url.js'
 import { ROOT, run } from '../../support/host/packaging.js'
 import { makeCertificates } from '../../support/servers/certificates.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
@@ -15,10 +16,16 @@ const { caFile, certFile, keyFile } = makeCertificates(directory)
 chownSync(keyFile, statSync(directory).uid, statSync(directory).gid)
 const socket = join(directory, 'redis.sock')
 const hba = join(directory, 'hba.conf')
-writeFileSync(hba, 'host all bound 127.0.0.1/32 scram-sha-256\nhost all all 127.0.0.1/32 trust\n')
+writeFileSync(hba, 'host all bound 127.0.0.1/32 scram-sha-256\nhost all all 127.0.0.1/32 trust\nlocal all all trust\n')
 const [redis, postgres, mysql] = await Promise.all([
   redisServer({ tls: true, password: 'secret', args: ['--unixsocket', socket] }),
-  postgresServer(['ssl=on', `ssl_cert_file=${certFile}`, `ssl_key_file=${keyFile}`, `hba_file=${hba}`]),
+  postgresServer([
+    'ssl=on',
+    `ssl_cert_file=${certFile}`,
+    `ssl_key_file=${keyFile}`,
+    `hba_file=${hba}`,
+    `unix_socket_directories=${directory}`,
+  ]),
   mariadbServer([`ssl-cert=${certFile}`, `ssl-key=${keyFile}`]),
 ])
 after(async () => {
@@ -68,6 +75,18 @@ for (const locks of ['session', 'table']) {
     await use(`mysql://root@/test?socketPath=${await mysql.sql('SELECT @@socket')}&locks=${locks}&${TRUST}`)
   })
 }
+
+test('the advice on a socket in the path reaches the server', async () => {
+  for (const address of [
+    `postgres://postgres@/${directory}/.s.PGSQL.${postgres.port}/postgres`,
+    `mysql://root@/${await mysql.sql('SELECT @@socket')}/test`,
+  ]) {
+    const url = `${address}?locks=table&${TRUST}`
+    const refusal = await (async () => parseStoreUrl(url))().catch(String)
+    const [, from = '', to = ''] = /replace "(.*)" with "(.*)"/.exec(String(refusal)) ?? assert.fail(url)
+    await use(url.replace(from, to))
+  }
+})
 
 test('table stores join a quorum, and close() closes their pools', { timeout: 60_000 }, async () => {
   await use(postgresTable)

@@ -259,7 +259,10 @@ describe('rejects invalid URLs with exit code 64 and hides the password', () => 
     ['postgres://u:secret@h/db?maxttl=5m', /unknown parameter "maxttl"; did you mean max-ttl\?/],
     ['postgres://h/db?password=secret', /user and password before the host: postgres:/],
     ['redis://h?password=secret', /user and password before the host/],
-    ['redis://:secret@h?ttl=5m', /"ttl" \(valid parameters: max-ttl, prefix, allow-eviction, wait-replicas, /],
+    [
+      'redis://:secret@h?ttl=5m',
+      /"ttl"; .*remove it \(valid parameters: max-ttl, prefix, allow-eviction, wait-replicas, /,
+    ],
     ['redis://:secret@h?maxttl=5m', /unknown parameter "maxttl"; did you mean max-ttl\?/],
     ['redis://:secret@h?constructor=5m', /unknown parameter "constructor"/],
     [
@@ -290,7 +293,7 @@ describe('rejects invalid URLs with exit code 64 and hides the password', () => 
     ['redis+sentinel://:secret@h/m?sentinel-user=x', /requires sentinel-password-file=/],
     ['redis+sentinel://:secret@h/m?sentinel-password-file=', /must be the path of a file/],
     ['redis+sentinel://:secret@h/m?sentinel-password=secret', /did you mean sentinel-password-file\?/],
-    ['redis+sentinel://:secret@h/m?ca=/x', /ca requires TLS; use rediss:/],
+    ['redis+sentinel://:secret@h/m?ca=/x', /ca requires TLS; use rediss\+sentinel:/],
     ['redis+cluster://:secret@h/1', /path is not allowed/],
     ['redis+cluster://:secret@h1,secret:pw@h2', /write @ as %40/],
     ['redis+cluster://:secret@h?sentinel-user=x', /Sentinel credentials require/],
