@@ -4,7 +4,7 @@ import { ScheduleGroup } from '../../jobs/schedule/group.js'
 import { JOBS } from '../../jobs/shared.js'
 import { ENGINE } from '../../runtime/engine.js'
 import { systemEnvironment } from '../../runtime/environment.js'
-import { checkCrontabShells, checkHookShell, listWarnings } from '../cron/cron-warnings.js'
+import { burstWarnings, checkCrontabShells, checkHookShell, listWarnings } from '../cron/cron-warnings.js'
 import { loadCrontab } from '../cron/crontab-file.js'
 import { type JobSettings, WHY_MAX_HOLD } from '../cron/crontab-settings.js'
 import { formatDryRun } from '../cron/dry-run.js'
@@ -96,7 +96,7 @@ export const cron = (parsed: Parsed): Promise<number> =>
 async function dryRun(list: JobList, defaults: JobSettings, isStrict: boolean): Promise<number> {
   const wallMs = systemEnvironment().clock.wall()
   const warnings = listWarnings(list, wallMs, true)
-  for (const warning of warnings) printWarning(warning)
+  for (const warning of [...warnings, ...burstWarnings(list)]) printWarning(warning)
   noteStartupJobs(list)
   await print(formatDryRun([...(list.startupJobs ?? []), ...list.jobs], wallMs, defaults))
   if (!isStrict || warnings.length === 0) return EXIT.ok

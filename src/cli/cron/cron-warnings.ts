@@ -1,6 +1,7 @@
 /** Warns about the defaults that surprise someone who moves a job from a crontab. */
 import { warnOfAbbreviation } from '../../jobs/run/slot-plan.js'
 import { Calendar } from '../../jobs/schedule/calendar.js'
+import { describeBurst } from '../../jobs/schedule/expression.js'
 import type { LeaseWarning, WarningListener } from '../../store.js'
 import { checkShell } from '../process/host-warnings.js'
 import { SHELL } from '../process/shell.js'
@@ -31,6 +32,10 @@ export function listWarnings({ jobs, warnings }: JobList, wallMs: number, isDryR
   }
   return all
 }
+
+/** These do not count for `--strict`, because a deployment that checks a working schedule must keep passing. */
+export const burstWarnings = ({ jobs }: JobList): LeaseWarning[] =>
+  jobs.flatMap(({ cron }) => describeBurst(cron) ?? []).map((message) => warning('HOLDFAST_CRON_AMBIGUOUS', message))
 
 function zoneWarning(jobs: readonly Job[], wallMs: number): LeaseWarning[] {
   const zoneOf = ({ cron, timeZone }: Job) => Calendar.of(cron, timeZone, wallMs).ignoredHostZone(wallMs)

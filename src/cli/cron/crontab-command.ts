@@ -49,9 +49,14 @@ export function commandWarnings(command: string, { leftovers, capturesOutput }: 
     )
   if (/^-[nqs]\s/.test(script)) warnings.push('options before the command, as in cronie, make it fail. Remove them')
   if (input !== '' && /\/dev\/stdin|\/fd\/0/.test(script))
-    warnings.push('the input after % is a socket, which Linux cannot open by a path. Put "cat |" before the command')
+    warnings.push(
+      'the input after % is a socket, which Linux cannot open by a path. Put "cat |" before the program that reads it',
+    )
   if (!capturesOutput && /\/dev\/std(?:out|err)\b|\/(?:dev|self)\/fd\/[12]\b/.test(script))
-    warnings.push("this reopens holdfast's output, which can fail or truncate a log. Use >&1 or >&2")
+    warnings.push(
+      "this reopens holdfast's output, which can fail or truncate a log. " +
+        'Redirect with >&1 or >&2 instead. If a program needs the path, pass --prefix-output',
+    )
   if (leftovers !== 'leave' && /(?:^|[\s;&|(/])(?:setsid|start-stop-daemon|daemonize)\s/.test(unquoted))
     warnings.push('a daemon is ended with the run that started it, unless the job has leftovers=leave')
   if (leftovers !== 'leave') warnings.push(...backgroundWarnings(unquoted, shell))
@@ -63,16 +68,18 @@ export function commandWarnings(command: string, { leftovers, capturesOutput }: 
 function backgroundWarnings(unquoted: string, shell: string): string[] {
   const code = unquoted.replace(/\s#.*/s, '').replace(/\(\([^()]*\)\)|&&|[<>|]&/g, '_')
   const warnings: string[] = []
-  if (code.includes('&>') && !/(?:bash|zsh)$/.test(shell))
+  const redirections = [...new Set(code.match(/&>>?/g))].map((each) => `${each.slice(1)}FILE 2>&1 for ${each}FILE`)
+  if (redirections.length > 0 && !/(?:bash|zsh)$/.test(shell))
     warnings.push(
       'in a shell such as dash, &> starts the command in the background, so the run succeeds even if it fails. ' +
-        'Write >FILE 2>&1',
+        `Write ${redirections.join(', and ')}`,
     )
   // With an argument, `wait` returns the exit code of the work.
   if (/&(?!>)/.test(code.replace(/^.*\bwait\s+["$_-]/s, '')))
     warnings.push(
       'the exit code of a command before & is lost, so the run succeeds even if it fails. ' +
-        'Remove or quote the &, or set leftovers=leave',
+        'Remove a final &, write && for one between commands, and quote one in an argument. ' +
+        'If the process should outlive the run, set leftovers=leave',
     )
   return warnings
 }

@@ -1,4 +1,6 @@
 /** Rewrites five time fields that Debian's cron reads differently from `schedule()`. */
+import { adviceOnLongStep } from '../../jobs/schedule/expression-advice.js'
+
 const RANGES = [
   { first: 0, size: 60 },
   { first: 0, size: 24 },
@@ -11,14 +13,18 @@ export function followDebian(given: readonly string[], warn: (message: string) =
   const fields = RANGES.map(({ first, size }, index) =>
     (given[index] ?? '').replace(/(?<=^|,)(?:\*|(\w+)-\w+)\/(\d+)/g, (step, start = first, length) => {
       if (Number(length) <= size) return step
-      warn(`the step in "${step}" is longer than its field, so it matches only ${start}, as in cron`)
+      const advice = adviceOnLongStep(given, index)
+      warn(`the step in "${step}" is longer than its field, so it matches only ${start}, as in cron. ${advice}`)
       // A star in the minute or hour decides what happens when the clocks change.
       return index < 2 && step.startsWith('*') ? `*/${size}` : String(start)
     }),
   )
   const days = [given[2] ?? '', given[4] ?? '']
   if (days.some((field) => field.startsWith('*')) && !days.some((field) => /^(?:[*?]$|\+)/.test(field))) {
-    warn("a day must match both day fields, as in Debian's cron, because one begins with a star")
+    warn(
+      "a day must match both day fields, as in Debian's cron, because one begins with a star. " +
+        `If you mean that, write +${fields[4]} for the day of the week`,
+    )
     fields[4] = `+${fields[4]}`
   }
   return fields.join(' ')

@@ -2,6 +2,7 @@
 import { dateFormatOf } from '../../jobs/run/slot-plan.js'
 import { Calendar, NoSuchDateError } from '../../jobs/schedule/calendar.js'
 import { isInterval, otherMeaning } from '../../jobs/schedule/expression.js'
+import { NO_RANDOM_VALUES } from '../../jobs/schedule/expression-advice.js'
 import { errorMessage } from '../../util/error-message.js'
 import * as check from '../../util/validate.js'
 import { UsageErrors } from '../exit.js'
@@ -71,7 +72,7 @@ const MAIL = 'holdfast sends no mail. Output goes to its own stdout and stderr; 
 const VARIABLE_WARNINGS = new Map([
   ['MAILTO', `${MAIL} --on-failure 'mail -s "$HOLDFAST_KEY $HOLDFAST_OUTCOME" "$MAILTO"'`],
   ['LOGNAME', 'LOGNAME cannot be changed, as in cron. Set it in the command'],
-  ['RANDOM_DELAY', 'RANDOM_DELAY delays nothing here. Pass --jitter'],
+  ['RANDOM_DELAY', 'RANDOM_DELAY delays nothing here. Pass its minutes to --jitter, as in --jitter 10m, and remove it'],
   ['HOLDFAST_STORE', "HOLDFAST_STORE here applies only to the commands. Choose the schedule's store with --store"],
 ])
 
@@ -99,6 +100,11 @@ export function parseCrontab(text: string, options: CrontabOptions): Crontab {
 }
 
 const isJob = (text: string): boolean => text !== '' && !text.startsWith('#') && !VARIABLE.test(text)
+
+function adviceOnLine(text: string): string {
+  if (/^(?:[\d*]\S*\s+){0,4}[HR][\s/(]/.test(text)) return NO_RANDOM_VALUES
+  return 'expected five time fields and a command, as in "30 2 * * * backup", or NAME=value'
+}
 
 class Parser {
   readonly #options: CrontabOptions
@@ -166,7 +172,8 @@ class Parser {
     const command = this.#skipUser(rest, line, year !== '')
     const { script, input } = splitInput(command)
     if (script.trim() === '') throw new Error('the command is missing')
-    if (cron === undefined) return this.#warnOfLine(line, 'the job is left out, because its month has no such day')
+    if (cron === undefined)
+      return this.#warnOfLine(line, 'the job is left out, because its month has no such day. For the last day, write L')
     const isStartup = cron === AT_STARTUP
     this.#checkCommand(command, isStartup, settings, line)
     // The year is part of the keys that 0.4.0 stored.
@@ -193,11 +200,12 @@ class Parser {
       'unnamed',
       line,
       `a job without a name gets its key from its command, here ${JSON.stringify(key)}, so editing the command ` +
-        'starts a new job. To keep the key, put a comment such as "# name: backup" before the line',
+        `starts a new job. To keep the key, put the comment "# name: ${key}" before the line`,
     )
     if (!twin) return
-    const risk = 'so removing or reordering these lines changes their keys, and a time can then run twice. Name them'
-    this.#warn(`twin ${twin.line}`, line, `line ${twin.line} has the same command, ${risk}`)
+    const risk = 'so removing or reordering these lines changes their keys, and a time can then run twice'
+    const remedy = `Put "# name: ${twin.key}" before line ${twin.line}, and "# name: ${key}" before line ${line}`
+    this.#warn(`twin ${twin.line}`, line, `line ${twin.line} has the same command, ${risk}. ${remedy}`)
   }
 
   #checkCommand(command: string, isStartup: boolean, settings: JobSettings | undefined, line: number): void {
@@ -220,13 +228,21 @@ class Parser {
     const isNickname = /^@\S*\s*$/.test(first)
     const fields = words.slice(0, isNickname ? 1 : this.#countFields(words))
     if (!isNickname && (fields.length < 5 || !fields.every((field) => TIME_FIELD.test(field))))
-      throw new Error('expected five time fields and a command, as in "30 2 * * * backup", or NAME=value')
+      throw new Error(adviceOnLine(text))
     const rest = fields.reduce((rest, field) => rest.slice(field.length).trimStart(), text)
     const year = (fields.length === 6 && /^\*[ \t]+(?=[^%\s])/.exec(rest)?.[0]) || ''
     if (fields.length === 6 && year === '')
-      this.#warn('seconds', line, 'six time fields begin with the seconds here, but end with the year in supercronic')
+      this.#warn(
+        'seconds',
+        line,
+        'six time fields begin with the seconds here, but end with the year in supercronic. ' +
+          'If the sixth is the year, remove it. If the first is the seconds, name the job with its present key, and add * as a seventh',
+      )
     if (fields.length === 6 && /^\d{4}[\d,/-]*\s/.test(rest))
-      this.#warnOfLine(line, 'a seventh field can only be *, so this year is taken for the program')
+      this.#warnOfLine(
+        line,
+        'a seventh field can only be *, so this year is taken for the program. Write *, and let the command check the year',
+      )
     return { cron: first === AT_STARTUP ? first : this.#toCron(fields, line), year, rest: rest.slice(year.length) }
   }
 

@@ -101,7 +101,11 @@ export const CRON_PROCESS_FLAGS = {
   },
   prefixesOutput: { name: 'prefix-output', help: "write the commands' output as whole lines that begin with [KEY]" },
   isDryRun: { name: 'dry-run', help: "print each job's key, zone, next three times and settings, without a store" },
-  isStrict: { name: 'strict', needs: ['dry-run'], help: 'with --dry-run: exit with 1 if there is a warning' },
+  isStrict: {
+    name: 'strict',
+    needs: ['dry-run'],
+    help: 'with --dry-run: exit with 1 if there is a warning, other than that of a star that repeats a job',
+  },
   maxRunningJobs: {
     name: 'max-running',
     value: 'N',

@@ -54,7 +54,9 @@ export class Calendar {
     this.cron = interval?.cron ?? expression
     this.#rule = interval?.everyMs ?? newCroner(expression, this.timeZone)
     if (this.next(wallMs) === Number.MAX_SAFE_INTEGER)
-      throw new NoSuchDateError(`the cron expression "${this.cron}" never matches: its month has no such day of month`)
+      throw new NoSuchDateError(
+        `the cron expression "${this.cron}" never matches: its month has no such day of month. For the last day, write L`,
+      )
   }
 
   /** Returns the first planned time after `time`. */

@@ -2,13 +2,12 @@
 import { Cron, CronPattern } from 'croner'
 import { displayText } from '../../util/display-text.js'
 import { formatExactDuration, readDuration } from '../../util/duration-syntax.js'
-import { errorMessage } from '../../util/error-message.js'
 import { quoteInput } from '../../util/redact.js'
 import { DAY_MS, MAX_RETAIN_MS } from '../slot-record.js'
+import { adviceOnEventBridge, adviceOnInvalid, fromPeriod, fromQuartz, isFromEventBridge } from './expression-advice.js'
 
 export const CRONER_OPTIONS = { mode: '5-or-6-parts', fixedTimeRule: 'no-wildcard' } as const
 
-const FIELD_NAMES: Record<string, string> = { day: 'day of month', dayOfWeek: 'day of week' }
 /** The last value of each field from the seconds to the month. Schedulers disagree on where a week ends. */
 const LAST_VALUES = [59, 59, 23, 31, 12]
 const UNIT_MS: Record<string, number> = { s: 1_000, m: 60_000, h: 3_600_000, d: DAY_MS }
@@ -21,16 +20,6 @@ const FULL_NAMES = new RegExp(
 )
 /** A step from one value, such as `0/15`. */
 const OPEN_STEP = /(?<=^|,)(\d+|[a-z]{3})(?=\/)/gi
-
-const FORMS =
-  'write five fields, as in "30 2 * * *", six with seconds first, a nickname such as @daily, ' +
-  'or an interval such as "@every 45m"'
-const ALTERNATE_WEEKS =
-  'For every second week, schedule the job weekly, as in "0 9 * * MON", and let it return early in the weeks between'
-/** Croner's own advice for `MON/2` leads to `MON-MON/2`, which is valid and runs every week. */
-const WEEKDAY_STEP =
-  'a step in the day of week field counts days within one week, and needs a range. ' +
-  `List the days instead, as in MON,WED,FRI. ${ALTERNATE_WEEKS}`
 
 /** Separates a leading `CRON_TZ=` or `TZ=` from the expression, whose white space is normalized. */
 export function splitZone(text: string): { cron: string; zone: string | undefined } {
@@ -47,41 +36,27 @@ function fieldsOf(cron: string): string[] {
 
 /** @throws {RangeError} if the expression is invalid. */
 export function toCronerPattern(cron: string): string {
-  const invalid = (reason: string) =>
-    new RangeError(`the cron expression ${quoteInput(cron)} is invalid: ${displayText(reason)}`)
-  const advice = adviceOnForeignForm(cron.toLowerCase())
-  if (advice) throw invalid(advice)
+  const { pattern, wrongField } = translate(cron)
+  if (pattern !== undefined) return pattern
+  const advice = displayText(adviceOnInvalid(cron, wrongField, isValid))
+  throw new RangeError(`the cron expression ${quoteInput(cron)} is invalid: ${advice}`)
+}
+
+const isValid = (cron: string): boolean =>
+  (isInterval(cron) ? parseInterval(cron) : translate(cron).pattern) !== undefined
+
+function translate(cron: string): { pattern?: string; wrongField?: string | undefined } {
   const given = fieldsOf(cron)
   // Croner would take text with a colon for a single date.
-  if (cron.includes(':') || (cron.startsWith('@') ? cron.includes(' ') : given.length !== 6)) throw invalid(FORMS)
+  if (cron.includes(':') || (cron.startsWith('@') ? cron.includes(' ') : given.length !== 6)) return {}
   const fields = given.map((field, index) => {
     const short = field.replace(FULL_NAMES, (name) => name.slice(0, 3))
     return index in LAST_VALUES ? short.replace(OPEN_STEP, `$1-${LAST_VALUES[index]}`) : short
   })
   const pattern = fields.join(' ') || cron
   const result = Cron.validate(pattern, CRONER_OPTIONS)
-  if (result.valid) return hasFixedTimes(given) ? withListedTimes(fields) : pattern
-  if (cron.startsWith('@')) throw invalid(FORMS)
-  if (result.field === 'dayOfWeek' && fields[5]?.match(OPEN_STEP)) throw invalid(WEEKDAY_STEP)
-  const reason = errorMessage(result.message).replace(/^CronPattern: /, '')
-  const field = result.field ? `check the ${FIELD_NAMES[result.field] ?? result.field} field (${reason})` : reason
-  throw invalid(isFromEventBridge(given) ? `${field}. ${EVENT_BRIDGE}` : field)
-}
-
-/** Says what to write instead of a form that only another scheduler accepts. */
-function adviceOnForeignForm(cron: string): string | undefined {
-  if (cron === '@reboot') return 'it names no time. To keep one process running among several hosts, use elect'
-  if (/^(?:@?(?:biweekly|fortnightly)|every (?:second|other) (?:week|[a-z]{3,6}day))\b/.test(cron))
-    return `cron cannot count weeks. ${ALTERNATE_WEEKS}`
-  const [, count, unit] = /^rate ?\(([1-9]\d*) (minute|hour|day)s?\)$/.exec(cron) ?? []
-  if (/^rate ?\(/.test(cron)) return `write an interval as "@every ${count ?? 5}${unit?.[0] ?? 'm'}"`
-  if (cron.startsWith('cron(')) return `write it without "cron(" and ")". ${EVENT_BRIDGE}`
-  if (/^(?:\S+ ){6}(?:\*|\d{4})[\d,/-]*$/.test(cron))
-    return (
-      'a seventh field for the year, as in Quartz, is not supported. Remove it, and the job runs in every year. ' +
-      'Write names for weekdays, such as FRI, because Quartz numbers them differently'
-    )
-  return undefined
+  if (!result.valid) return { wrongField: result.field }
+  return { pattern: hasFixedTimes(given) ? withListedTimes(fields) : pattern }
 }
 
 export const isInterval = (cron: string): boolean => /^@every/i.test(cron)
@@ -92,6 +67,18 @@ export const isInterval = (cron: string): boolean => /^@every/i.test(cron)
  * @throws {RangeError} if it is invalid.
  */
 export function readInterval(given: string): { cron: string; everyMs: number } {
+  const interval = parseInterval(given)
+  if (interval) return interval
+  const rewritten = fromPeriod(given)
+  const advice =
+    rewritten && isValid(rewritten)
+      ? `write "${rewritten}"`
+      : 'write a duration with the units s, m, h, d or w, as in "@every 45m" or "@every 1h30m". ' +
+        `It must be whole seconds, from 1 second to ${MAX_INTERVAL_DAYS} days`
+  throw new RangeError(`the interval ${quoteInput(given)} is invalid: ${advice}`)
+}
+
+function parseInterval(given: string): { cron: string; everyMs: number } | undefined {
   const length = /^@every (.*)/i.exec(given)?.[1] ?? ''
   const parts = /^(?:\d+[smhd])+$/.test(length) ? [...length.matchAll(/(\d+)([smhd])/g)] : undefined
   const everyMs =
@@ -100,10 +87,7 @@ export function readInterval(given: string): { cron: string; everyMs: number } {
     0
   if (everyMs > 0 && everyMs % 1_000 === 0 && everyMs <= MAX_INTERVAL_DAYS * DAY_MS)
     return { cron: parts ? given : `@every ${formatExactDuration(everyMs)}`, everyMs }
-  throw new RangeError(
-    `the interval ${quoteInput(given)} is invalid: write a duration with the units s, m, h, d or w, ` +
-      `as in "@every 45m" or "@every 1h30m". It must be whole seconds, from 1 second to ${MAX_INTERVAL_DAYS} days`,
-  )
+  return undefined
 }
 
 /**
@@ -120,12 +104,24 @@ function withListedTimes(fields: readonly string[]): string {
   return [...lists, ...fields.slice(3)].join(' ')
 }
 
-const EVENT_BRIDGE =
-  'Six fields begin with the seconds here, but end with the year in Amazon EventBridge. ' +
-  'To convert from there, remove the last field, and write * for ? and names for weekdays'
-
-/** EventBridge requires `?` in one of its two day fields, which are the hour and the month here. */
-const isFromEventBridge = ([, , hour, , month]: readonly string[]): boolean => hour === '?' || month === '?'
+/** Returns a warning if a star repeats the job throughout a single minute or hour, as in `* 13 * * *`. */
+export function describeBurst(cron: string): string | undefined {
+  const fields = fieldsOf(cron)
+  const first = /^\d+$/.test(fields[0] ?? '') ? 1 : 0
+  const end = fields.findIndex((field, index) => index >= first && field !== '*')
+  if (end <= first || end > 2) return undefined
+  const period = end === 1 ? 'minute' : 'hour'
+  const matches = new CronPattern(toCronerPattern(cron))[period]
+  // Consecutive values, as in `* 9-17 * * *`, are a window in which the job is meant to repeat.
+  if (matches.some((isSet, value) => isSet && matches.at(value - 1))) return undefined
+  const withStarsAs = (text: string) => [...fields].fill(text, first, end).slice(-cron.split(' ').length).join(' ')
+  // Unlike 0-59, a starred step also keeps the times on the days when the clocks change.
+  return (
+    `The cron expression "${cron}" runs ${60 ** (end - first)} times in each ${period} that it matches, because * ` +
+    `means every ${first === 0 ? 'second' : 'minute'}. To run once in that ${period}, write "${withStarsAs('0')}". ` +
+    `To keep all of the runs, write "${withStarsAs('*/1')}".`
+  )
+}
 
 const REQUIRE_BOTH = 'To require both, put + before the day of the week, as in +MON'
 
@@ -134,9 +130,14 @@ export function otherMeaning(cron: string, isFromCrontab = false): string | unde
   const fields = fieldsOf(cron)
   const [, , , day = '*', , weekday = '*'] = fields
   const hasSeconds = cron.split(' ').length === 6
-  if (hasSeconds && isFromEventBridge(fields)) return EVENT_BRIDGE
+  if (isFromEventBridge(cron)) return adviceOnEventBridge(cron, isValid)
   if (hasSeconds && day === '?' && /(?:^|[,-])\d/.test(weekday))
-    return 'Weekdays count from Monday as 1 here, but from Sunday as 1 in Quartz. Write names, such as FRI'
+    return (
+      'Weekdays count from Monday as 1 here, but from Sunday as 1 in Quartz. ' +
+      // Quartz has no day 0.
+      (/(?:^|[,-])0/.test(weekday) ? '' : `To convert from there, write "${fromQuartz(cron)}". `) +
+      `To keep the present days, write "${fields.with(3, '*').join(' ')}"`
+    )
   const days = [day, weekday]
   if (days.some(isUnrestrictedOrRequired)) return undefined
   if (days.some((field) => field.startsWith('*/')))

@@ -4,6 +4,7 @@ import { warnOfShortTtl } from '../../core/ttl-monitor.js'
 import { onAbort } from '../../util/cancellation.js'
 import type { Registration } from '../history/format.js'
 import { warnOfAbbreviation } from '../run/slot-plan.js'
+import { describeBurst } from './expression.js'
 import type { Schedule } from './schedule.js'
 
 /** `counts` has the number of schedules that the `Leases` instance has for each key. */
@@ -12,6 +13,8 @@ export function warnOfMistakes(schedule: Schedule, counts: Map<string, number>, 
   const { warn } = jobs.host.settings
   const ambiguity = calendar.describeAmbiguity(jobs.clock.wall(), isCrontab)
   if (ambiguity) warn('HOLDFAST_CRON_AMBIGUOUS', ambiguity, calendar.cron)
+  const burst = describeBurst(calendar.cron)
+  if (burst) warn('HOLDFAST_CRON_AMBIGUOUS', burst, `burst ${calendar.cron}`)
   warnOfAbbreviation(calendar.timeZone, warn)
   const zone = calendar.ignoredHostZone(jobs.clock.wall())
   if (zone)

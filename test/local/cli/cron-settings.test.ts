@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { execSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, renameSync, rmdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { alive, eventually, isolatedTest } from '../../support/cli/fixture.js'
@@ -236,6 +237,32 @@ isolatedTest('a dry run and a start warn alike of days and zones, and @reboot pa
   }
   const once = await cli.run(['run', '--once-per=1d', '--time-zone=BST', 'c', '--', 'true'])
   assert.match(once.stderr, /Asia\/Dhaka.*TIME_ZONE_AMBIGUOUS/)
+})
+
+isolatedTest('the warning of a repeating star leaves --strict and other warnings alone', async (cli) => {
+  writeFileSync(join(cli.directory, 'tab'), '# name: a\n* 13 * * * true\n')
+  for (const [args, code, warnings] of [
+    [['--file=tab'], 0, 1],
+    [['a', '* */5 * * * *'], 0, 1],
+    [['a', '* 13 1-7 * 1'], 1, 2],
+  ] as const) {
+    const dry = await cli.run(['cron', '--dry-run', '--strict', '--time-zone=UTC', ...args])
+    assert.match(dry.stderr, /runs 60 times/)
+    assert.deepEqual([dry.code, dry.stderr.match(/warning: /g)?.length], [code, warnings])
+  }
+  await cli.start(['cron', '--file=tab']).waitForOutput(/runs 60 times/)
+})
+
+isolatedTest('the advice on &>> appends, and that on &> overwrites', async (cli) => {
+  const command = 'echo new &>>appended; echo new &>replaced'
+  writeFileSync(join(cli.directory, 'tab'), `# name: a\n@daily ${command}\n`)
+  const { stderr } = await cli.run(['cron', '--dry-run', '--file=tab'])
+  const advised = command.replace(/(&>+)(\w+)/g, (_, operator, file) => {
+    const advice = new RegExp(`(\\S+ \\S+) for ${operator}FILE`).exec(stderr)?.[1] ?? assert.fail(stderr)
+    return advice.replace('FILE', file)
+  })
+  const script = `echo old >appended; echo old >replaced; ${advised}; cat appended replaced`
+  assert.equal(execSync(script, { cwd: cli.directory, encoding: 'utf8' }), 'old\nnew\nnew\n')
 })
 
 isolatedTest('the prefix of the output has no control characters', async (cli) => {

@@ -228,7 +228,7 @@ test('a valid day of the week in the sixth field is read or refused, and never t
         try {
           jobs = jobsOf(`${cron} ${user}report`, user !== '')
         } catch ({ message }) {
-          assert.match(message, /Write names|Write the day's number/, cron)
+          assert.match(message, /To keep the present days|Write the day's number/, cron)
           continue
         }
         assert.deepEqual([jobs[0].cron, jobs[0].script], [cron, 'report'])
@@ -253,8 +253,8 @@ test('a day or a duration that holdfast cannot read is not taken for the program
 
 test('the correction that a refusal suggests is accepted', () => {
   for (const [wrong, advice, ...corrected] of [
-    ['0 15 10 ? * 6#3', /Write names/, '0 15 10 ? * FRI#3'],
-    ['0 15 10 ? * 6L', /Write names/, '0 15 10 ? * FRIL'],
+    ['0 15 10 ? * 6#3', /write "0 15 10 \? \* FRI#3"/, '0 15 10 ? * FRI#3'],
+    ['0 15 10 ? * 6L', /write "0 15 10 \? \* FRI#L"/, '0 15 10 ? * FRIL'],
     ['0 0 9 ? * 2', /Write names/, '0 0 9 ? * MON'],
     ['0 0 9 * * MON', /day's number/, '0 0 9 * * 1'],
     ['0 0 9 1-7 * Monday', /day's number/, '0 0 9 1-7 * 1'],
@@ -583,5 +583,27 @@ test('a long line of output is divided between characters', () => {
     const lines = new LinePrefixer('> ')
     const output = `${lines.push(bytes.subarray(0, cut))}${lines.push(bytes.subarray(cut))}`
     assert.ok(/^> (.+)\n> (.+)\n$/.exec(output)?.slice(1).join('') === text, `cut at ${cut}`)
+  }
+})
+
+test('the names that a warning suggests keep the keys', () => {
+  for (const lines of [['@daily report'], ['@daily report', '@hourly report']]) {
+    const before = parse(lines.join('\n'))
+    const names = before.warnings.at(-1).match(/# name: [^"]+/g)
+    const after = parse(lines.flatMap((line, index) => [names[index], line]).join('\n'))
+    assert.deepEqual([after.entries.map(({ key }) => key), after.warnings], [before.entries.map(({ key }) => key), []])
+  }
+})
+
+test('the times that a warning suggests end that warning', () => {
+  for (const [times, part, advice, meant] of [
+    ['*/90 * * * *', /.+/, /write "(.+)" instead/, '@every 90m'],
+    ['0 3 */2 * 1', /1$/, /write (\S+) for the day of the week/, '0 3 */2 * +1'],
+    ['0 3 30 2 *', /30/, /write (\w+)/, '0 3 L 2 *'],
+    ['5 0 3 * * *', /$/, /add( \S+) as a seventh/, '5 0 3 * * *'],
+  ] as const) {
+    const [warning] = parse(`# name: a\n${times} true`).warnings
+    const { entries, warnings } = parse(`# name: a\n${times.replace(part, advice.exec(warning)[1])} true`)
+    assert.deepEqual([entries[0].cron, warnings], [meant, []])
   }
 })

@@ -97,7 +97,7 @@ test('explains what it refuses', () => {
     ['@reboot', undefined, /use elect/],
     ['0 2 ? * MON *', undefined, /EventBridge/],
     ['cron(0 2 * * ? *)', undefined, /without "cron\(" and "\)".*EventBridge/],
-    ['0 15 10 ? * 6 *', undefined, /year, as in Quartz.*Remove it.*names for weekdays/],
+    ['0 15 10 ? * 6 *', undefined, /year, as in Quartz.*Remove it.*"0 15 10 \? \* FRI"/],
     ['0 15 10 * * ? 2030-2032', undefined, /year, as in Quartz/],
     ['30 2 * * * root backup.sh', undefined, /write five fields/],
     // Schedulers disagree on whether this includes Sunday.
@@ -106,7 +106,7 @@ test('explains what it refuses', () => {
     ['0 9 * * 8', undefined, /check the day of week field/],
     ['every second Monday at 09:00', undefined, /cannot count weeks.*schedule the job weekly/],
     ['@biweekly', undefined, /cannot count weeks/],
-    ['every second', undefined, /write five fields/],
+    ['every second', undefined, /write "(?:\* ){5}\*"/],
     ['70/15 * * * *', undefined, /minute field/],
   ] as const)
     assert.throws(() => new Calendar(cron, zone, 0), { name: 'RangeError', message })
@@ -138,12 +138,12 @@ test('an interval has the multiples of its length, like the slots of once(), in 
 })
 
 test('an invalid interval, or that of another scheduler, gets advice', () => {
-  for (const rest of ['', '5m', ' 5', ' 5ms', ' 1.5s', ' 0s', ' -1m', ' 1M', ' 262w', ' 1mo', ' 1831d', ' 5m * *'])
+  for (const rest of ['', '5m', ' 5', ' 5ms', ' 1.5s', ' 0s', ' -1m', ' 1M', ' 262w', ' 5mo', ' 1831d', ' 5m * *'])
     assert.throws(() => new Calendar(`@every${rest}`, undefined, 0), { name: 'RangeError', message: /"@every 45m"/ })
   for (const [given, advice] of [
     ['rate(7 minutes)', '@every 7m'],
     ['Rate(1 day)', '@every 1d'],
-    ['rate(1 month)', '@every 5m'],
+    ['rate(1 month)', '@monthly'],
   ])
     assert.throws(() => new Calendar(given, undefined, 0), { name: 'RangeError', message: new RegExp(`"${advice}"$`) })
   assert.throws(() => new Calendar('@every 5m', 'Mars/Olympus', 0), /IANA/)
