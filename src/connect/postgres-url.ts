@@ -45,7 +45,8 @@ export const PARAMETERS: ParameterTable<PostgresParameters> = {
       if (text === 'session') return text
       throw invalidUrl(
         url,
-        `pooler must be session, but got ${JSON.stringify(text)}; for other modes, replace it with locks=table in every process`,
+        `pooler must be session, but got ${JSON.stringify(text)}; ` +
+          'for other modes, replace it with locks=table in every process',
       )
     },
     format: String,

@@ -212,5 +212,6 @@ export function formatRedisUrl(description: AnyRedis, mask?: string): string {
   const query = formatQuery(writeParameters(parameters, PARAMETERS))
   const master = description.kind === 'redis-sentinel' ? `/${encodeURIComponent(description.master)}` : ''
   const path = database === 0 ? master : `${master}/${database}`
-  return `${schemeOf(description.kind, tls)}://${formatCredentials(credentials, mask)}${formatHosts(endpoints)}${path}${query}`
+  const scheme = schemeOf(description.kind, tls)
+  return `${scheme}://${formatCredentials(credentials, mask)}${formatHosts(endpoints)}${path}${query}`
 }

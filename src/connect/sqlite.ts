@@ -18,7 +18,8 @@ function parseSqliteUrl(url: string): SqliteDescription {
   if (text.includes('?'))
     throw invalidUrl(
       url,
-      'a SQLite URL takes no parameters; remove the ? and what follows it. Only if the ? is part of the file name, write it as %3F',
+      'a SQLite URL takes no parameters; remove the ? and what follows it. ' +
+        'Only if the ? is part of the file name, write it as %3F',
     )
   const path = decode(url, text.replace(/^\/{3}/, '/'))
   if (path === '') throw invalidUrl(url, 'missing file name; use sqlite:path')

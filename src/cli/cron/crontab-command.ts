@@ -48,7 +48,7 @@ export function commandWarnings(command: string, { leftovers, capturesOutput }: 
       'the command ends at the first %, as in cron. For a percent sign, write \\%; for input, put a blank before it',
     )
   if (/^-[nqs]\s/.test(script)) warnings.push('options before the command, as in cronie, make it fail. Remove them')
-  if (input !== '' && /\/dev\/stdin|\/fd\/0/.test(script))
+  if (input !== '' && /\/dev\/stdin|\/fd\/0/.test(script.replace(/\bcat\s*\|[^;&|]+/g, '')))
     warnings.push(
       'the input after % is a socket, which Linux cannot open by a path. Put "cat |" before the program that reads it',
     )

@@ -236,12 +236,14 @@ class Parser {
         'seconds',
         line,
         'six time fields begin with the seconds here, but end with the year in supercronic. ' +
-          'If the sixth is the year, remove it. If the first is the seconds, name the job with its present key, and add * as a seventh',
+          'If the sixth is the year, remove it. ' +
+          'If the first is the seconds, name the job with its present key, and add * as a seventh',
       )
     if (fields.length === 6 && /^\d{4}[\d,/-]*\s/.test(rest))
       this.#warnOfLine(
         line,
-        'a seventh field can only be *, so this year is taken for the program. Write *, and let the command check the year',
+        'a seventh field can only be *, so this year is taken for the program. ' +
+          'Write *, and let the command check the year',
       )
     return { cron: first === AT_STARTUP ? first : this.#toCron(fields, line), year, rest: rest.slice(year.length) }
   }

@@ -18,8 +18,8 @@ export interface PrometheusOptions {
 const metricsByRegistry = new WeakMap<PrometheusRegistry, RegistryMetrics>()
 
 /**
- * Reports lease metrics to a registry of `@prometheus-io/client` or `prom-client`, by default the global one. If several
- * `Leases` share a registry, their values are summed. Registering the same instance twice has no effect.
+ * Reports lease metrics to a registry of `@prometheus-io/client` or `prom-client`, by default the global one. If
+ * several `Leases` share a registry, their values are summed. Registering the same instance twice has no effect.
  * @returns A function that stops reporting. Recorded values are kept.
  * @throws {LeaseError} `ERR_LEASE_UNSUPPORTED` if neither is installed, or the metric names are already in use.
  * @example

@@ -55,7 +55,8 @@ export class Calendar {
     this.#rule = interval?.everyMs ?? newCroner(expression, this.timeZone)
     if (this.next(wallMs) === Number.MAX_SAFE_INTEGER)
       throw new NoSuchDateError(
-        `the cron expression "${this.cron}" never matches: its month has no such day of month. For the last day, write L`,
+        `the cron expression "${this.cron}" never matches: its month has no such day of month. ` +
+          'For the last day, write L',
       )
   }
 

@@ -255,7 +255,7 @@ test('the correction that a refusal suggests is accepted', () => {
   for (const [wrong, advice, ...corrected] of [
     ['0 15 10 ? * 6#3', /write "0 15 10 \? \* FRI#3"/, '0 15 10 ? * FRI#3'],
     ['0 15 10 ? * 6L', /write "0 15 10 \? \* FRI#L"/, '0 15 10 ? * FRIL'],
-    ['0 0 9 ? * 2', /Write names/, '0 0 9 ? * MON'],
+    ['0 0 9 ? * 2', /write "0 0 9 \? \* MON"/, '0 0 9 ? * MON'],
     ['0 0 9 * * MON', /day's number/, '0 0 9 * * 1'],
     ['0 0 9 1-7 * Monday', /day's number/, '0 0 9 1-7 * 1'],
     ['0 0 9 * * FRIL', /day's number/, '0 0 9 * * 5L'],
@@ -606,4 +606,12 @@ test('the times that a warning suggests end that warning', () => {
     const { entries, warnings } = parse(`# name: a\n${times.replace(part, advice.exec(warning)[1])} true`)
     assert.deepEqual([entries[0].cron, warnings], [meant, []])
   }
+})
+
+test('a pipe ends the warning about /dev/stdin only before the program that reads it', () => {
+  const commands = ['cd /a && cat | load /dev/stdin', 'cat | cd /a && load /dev/stdin', 'a || load /dev/stdin']
+  assert.deepEqual(
+    commands.map((command) => parse(`# name: a\n@daily ${command} %text`).warnings.length),
+    [0, 1, 1],
+  )
 })
