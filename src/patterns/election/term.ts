@@ -128,6 +128,7 @@ export class Term {
     )
     // Unlike a plain release, a loss applies the lock delay.
     this.#lease.end('closed')
+    void this.#lease.abandon()
     this.#drained.resolve()
   }
 }

@@ -267,6 +267,7 @@ describe('a loss', () => {
     assert.deepEqual(timers.at(-1), { ms: 1790, prompt: true })
     await advanceTo(2800)
     assert.deepEqual(sent('release'), [1000 + 1000 + 300 + 500])
+    assert.equal('isAfterLoss' in releases[0].options, false, 'the work may still be running')
     await releases[0].reply(RELEASED)
     assert.equal(clock.pendingTimers, 0)
   })
