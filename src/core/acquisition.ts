@@ -71,6 +71,8 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
   /** Whether that token is in the store's wait queue. */
   #hasQueueEntry = false
   #attempt: Attempt | undefined
+  /** Whether this call is counted in `LocalKey.asking`. */
+  #isAsking = false
   #lease: ActiveLease | undefined
 
   // An uncontended call needs none of the following, unless it has a signal.
@@ -79,6 +81,8 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
   #heardWhenQueued: Heard | undefined
   /** Enforces `waitMs` until a request is sent, or ends the state `pausing`. */
   #timer: Timer | undefined
+  /** Present if `waitMs` ended while another call's attempt was in flight, whose result this call then awaits. */
+  #following: { readonly position: ListNode<LocalWaiter>; readonly limit: Timer } | undefined
   /** Ends the state `deferring`. */
   #deferralTimer: Timer | undefined
   /** Present while a release by this instance should start the next attempt. */
@@ -132,7 +136,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
    */
   #limitUnsentWait(): void {
     const { waitMs } = this.request
-    if (waitMs === 0 || waitMs === Number.POSITIVE_INFINITY) return
+    if (waitMs === 0 || waitMs === Number.POSITIVE_INFINITY || this.#following) return
     const { clock, responses } = this.registry.dispatcher
     this.#heardWhenQueued ??= { responses, lastFailure: this.localKey.lastFailure }
     const before = this.#heardWhenQueued
@@ -146,13 +150,29 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     // While the store wakes up, its connection timeout applies instead.
     if (waking) return void waking.then(() => this.#isUnsent && this.#limitUnsentWait())
     const isInDispatcher = this.#state === 'attempting'
-    if (isInDispatcher) this.attempts--
-    const { lastFailure, holder } = this.localKey
+    const { lastFailure, holder, asking } = this.localKey
     // If this call never got to send its request, it does not report an older refusal. That holder may be gone.
     const isOldRefusal = lastFailure?.kind === 'held' && lastFailure === before.lastFailure
-    const isStale = isOldRefusal && isInDispatcher && this.attempts === 0 && !holder?.isHeld
+    const isStale = isOldRefusal && isInDispatcher && this.attempts === 1 && !holder?.isHeld
     if (lastFailure && !isStale) return this.fail(lastFailure)
-    this.#refuse({ isBusy: false, toError: () => unsentError(this, responses !== before.responses) })
+    if (asking > 0) return this.#follow()
+    this.#failUnsent(responses !== before.responses)
+  }
+
+  /**
+   * Waits for the result of an attempt in flight, for as long as the call would wait for one of its own. The call stays
+   * in its queue, so it can still ask for itself if that attempt is cancelled.
+   */
+  #follow(): void {
+    const { callTimeoutMs, environment } = this.options
+    // After a blocked event loop, the attempt gets up to half a timeout to complete.
+    const limitMs = Math.max(this.endsAt + callTimeoutMs - this.now(), callTimeoutMs / 2)
+    const limit = environment.clock.timer(limitMs, () => this.#failUnsent(false), { afterIo: true })
+    this.#following = { position: this.localKey.follow(this), limit }
+  }
+
+  #failUnsent(isResponding: boolean): void {
+    this.#refuse({ isBusy: false, toError: () => unsentError(this, isResponding) })
   }
 
   get #isUnsent(): boolean {
@@ -219,9 +239,16 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
 
   onAttemptSent(sentAt: number): number {
     this.#timer?.cancel()
+    this.#following?.position.remove()
+    this.#setAsking(true)
     this.attemptedAt = sentAt
     this.#missedHandovers = this.localKey.missedHandovers
     return attemptLimitMs(this, sentAt)
+  }
+
+  #setAsking(isAsking: boolean): void {
+    this.localKey.asking += Number(isAsking) - Number(this.#isAsking)
+    this.#isAsking = isAsking
   }
 
   onAttemptEnded(result: AttemptResult): void {
@@ -256,7 +283,8 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
   // 5. Waiting
 
   #retryOrFail(failure: Failure): void {
-    this.localKey.lastFailure = failure
+    this.#setAsking(false)
+    this.localKey.onFailure(failure)
     this.#warnings.onAttemptFailed(failure)
     if (failure.kind === 'unavailable' && !isRetryable(this, failure.error)) {
       this.localKey.failQueued(failure)
@@ -319,6 +347,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     this.#trace?.end(this.attempts)
     this.#lease = new ActiveLease(this, owner, grant)
     this.#resolve(this.#lease)
+    this.localKey.onGrant(this.request.label)
     this.registry.fenceMonitor.onGrant(this.key.name, grant, this.options)
   }
 
@@ -339,6 +368,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
   #refuse(refusal: Refusal): void {
     if (!this.#enter('done')) return
     this.#cleanUp()
+    if (this.#attempt?.wasSent === false) this.attempts--
     this.#attempt?.cancel()
     if (this.#owner && !this.#owner.retired) retire(this, this.#owner, this.#hasQueueEntry)
     this.registry.unreference(this.localKey)
@@ -353,6 +383,9 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     this.#leaveSuccessors()
     this.#warningsIfAny?.stop()
     this.#timer?.cancel()
+    this.#following?.position.remove()
+    this.#following?.limit.cancel()
+    this.#setAsking(false)
     const wasStillQueued = this.#queuePosition?.remove()
     if (this.request.waitMs > 0 && !wasStillQueued) this.localKey.leave()
   }

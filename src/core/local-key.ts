@@ -27,6 +27,9 @@ export class LocalKey {
   lastFailure: Failure | undefined
   /** Counts the releases that found no idle successor. A refusal that was in flight during one is out of date. */
   missedHandovers = 0
+  /** The number of calls that have sent an attempt, and have not yet reported its result here. */
+  asking = 0
+  #followers: LinkedList<LocalWaiter> | undefined
   #successors: LinkedList<Successor> | undefined
   #vacancies: number
   #queue: LinkedList<LocalWaiter> | undefined
@@ -68,6 +71,27 @@ export class LocalKey {
     if (successor?.isIdle) return successor
     this.missedHandovers++
     return undefined
+  }
+
+  /** Makes the next result of any attempt end the wait. */
+  follow(waiter: LocalWaiter): ListNode<LocalWaiter> {
+    this.#followers ??= new LinkedList()
+    return this.#followers.push(waiter)
+  }
+
+  onFailure(failure: Failure): void {
+    this.lastFailure = failure
+    this.#failFollowers(failure)
+  }
+
+  /** A grant shows that any outage is over, and that the key is held by the call with this label. */
+  onGrant(holder: string): void {
+    if (this.lastFailure?.kind !== 'held') this.lastFailure = undefined
+    if (this.#followers) this.#failFollowers({ kind: 'held', queued: false, holder })
+  }
+
+  #failFollowers(failure: Failure): void {
+    while (this.#followers?.size) this.#followers.shift()?.fail(failure)
   }
 
   /** Ends every queued wait with a failure that each waiter would otherwise have to discover in turn. */

@@ -152,6 +152,18 @@ test('callers that are admitted just as their wait ends are told that the key is
   assert.ok(calls.every(({ error }) => error.holder !== undefined))
 })
 
+for (const maxWaitersPerKey of [1, 64]) {
+  test(`waits that end before the first reply are told who holds the key, with ${maxWaitersPerKey} admitted`, async () => {
+    const { env, leases } = slowServer({ maxWaitersPerKey })
+    for (const key of ['a', 'b']) void leases.acquire(key)
+    const first = settling(leases.acquire('key', { label: 'first' }))
+    const calls = times(200, () => settling(leases.acquire('key', { waitMs: 1 })))
+    await env.advance(20)
+    assert.deepEqual([first.state, codesOf(calls)], ['resolved', ['ERR_LEASE_HELD']])
+    assert.ok(calls.every(({ error }) => error.holder === 'first'))
+  })
+}
+
 test('local waiters are served in order, each with its own grant and a bounded number of calls', async () => {
   const { env, server, leases, warnings } = slowServer()
   const fences = await env.runUntil(Promise.all(times(500, () => leases.run('key', ({ fence }) => fence))))
