@@ -1,6 +1,8 @@
 /** Creates `mysql2` connections and pools from a URL. */
 import type { EventEmitter } from 'node:events'
 import { connect, type Socket } from 'node:net'
+import { inRootContext } from '../runtime/async-context.js'
+import { systemEnvironment, type Timer } from '../runtime/environment.js'
 import { registeredModules } from '../runtime/optional-module.js'
 import { hasRequestTimers } from '../runtime/request-clock.js'
 import type { MysqlConnect, MysqlConnectionLike } from '../stores/mysql.js'
@@ -21,6 +23,7 @@ type Connection = MysqlConnectionLike &
     connect(callback: Callback): void
     query(text: string, callback: Callback): void
   }
+type PoolConnection = Connection & { _removeFromPool(): void; _realEnd(callback: () => void): void }
 type AuthPlugin = (context: object) => (data: Buffer) => Buffer | null
 
 /** These plugins send the password itself, encrypted with the server's RSA key or by TLS. */
@@ -36,6 +39,10 @@ interface Mysql {
   createPool(config: object): EventEmitter & { promise(): Pool; getConnection(callback: Callback): void }
   readonly authPlugins: Record<(typeof PASSWORD_PLUGINS)[number], (options: object) => AuthPlugin>
 }
+
+/** An open connection keeps a serverless database from pausing. */
+const IDLE_TIMEOUT_MS = 180_000
+const LOGOUT_TIMEOUT_MS = 5_000
 
 const LOOPBACK = /^(?:localhost|127(?:\.\d+){3}|::1)$/i
 
@@ -158,6 +165,25 @@ export function createConnect(
   }
 }
 
+/** mysql2's own `idleTimeout` would keep the process running. */
+function closeIdleConnections(pool: EventEmitter): void {
+  const { clock } = systemEnvironment()
+  const timers = new WeakMap<Connection, Timer>()
+  const cancel = (connection: Connection) => timers.get(connection)?.cancel()
+  const schedule = (connection: Connection, ms: number, action: () => void) =>
+    inRootContext(() => timers.set(connection, clock.timer(ms, action)))
+  // The server would log destroy() as an aborted connection, and in older drivers end() only returns it to the pool.
+  const logOut = (connection: PoolConnection) => {
+    connection._removeFromPool()
+    connection._realEnd(() => {})
+    schedule(connection, LOGOUT_TIMEOUT_MS, () => connection.stream.destroy())
+  }
+  pool
+    .on('connection', (connection: Connection) => connection.stream.once('close', () => cancel(connection)))
+    .on('acquire', cancel)
+    .on('release', (connection: PoolConnection) => schedule(connection, IDLE_TIMEOUT_MS, () => logOut(connection)))
+}
+
 export function createPool(description: MysqlDescription, warn: Warn): { pool: Pool; close(): Promise<void> } {
   const { mysql, config, tls } = configure(description, warn)
   const { maxConnections, connectTimeoutMs } = poolLimits(description.parameters)
@@ -177,6 +203,7 @@ export function createPool(description: MysqlDescription, warn: Warn): { pool: P
     .on('connection', (connection: Connection) => connection.query('SET autocommit = 1', () => {}))
     .on('acquire', (connection: Connection) => connection.stream.ref())
     .on('release', (connection: Connection) => connection.stream.unref())
+  closeIdleConnections(core)
   if (tls) {
     const borrow = core.getConnection.bind(core)
     core.getConnection = (done) =>
