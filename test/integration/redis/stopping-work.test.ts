@@ -1,4 +1,4 @@
-/** The server executes a holder's renewal, but the replies are lost. The key passes on early only if the work has ended. */
+/** The server executes a renewal, but its replies are lost. The key passes on early only if the work has ended. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { describe, type TestContext, test } from 'node:test'

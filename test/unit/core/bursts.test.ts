@@ -153,7 +153,7 @@ test('callers that are admitted just as their wait ends are told that the key is
 })
 
 for (const maxWaitersPerKey of [1, 64]) {
-  test(`waits that end before the first reply are told who holds the key, with ${maxWaitersPerKey} admitted`, async () => {
+  test(`waits that end before the first reply name the holder, with ${maxWaitersPerKey} admitted`, async () => {
     const { env, leases } = slowServer({ maxWaitersPerKey })
     for (const key of ['a', 'b']) void leases.acquire(key)
     const first = settling(leases.acquire('key', { label: 'first' }))
