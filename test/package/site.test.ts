@@ -157,6 +157,8 @@ describe('the site', { skip: IS_SAMPLE && 'the slow tier builds the whole site' 
     ['graceful shutdown', 'docs/guides/ttl-and-shutdown.html#graceful-shutdown'],
     ['PgBouncer', 'docs/stores/postgres.html'],
     ['mutex', 'docs/guides/locks.html'],
+    ['try lock', 'docs/guides/locks.html#a-mutex-across-processes'],
+    ['Drift detected', 'docs/guides/orms.html#prisma'],
     ['timeout', 'docs/guides/locks.html'],
     ['NestJS', 'docs/guides/nestjs.html'],
   ]) {

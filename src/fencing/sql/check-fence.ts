@@ -33,10 +33,17 @@ export interface CheckFenceOptions extends GuardOptions {
  *
  * If `run` executes outside the transaction, a newer holder can write between the check and your writes. That
  * causes the process warning `HOLDFAST_NO_TRANSACTION` on PostgreSQL, and on MySQL if `run` returns mysql2's result.
- * On SQLite, and on MySQL through Kysely or Prisma, you get no warning, so review your `run` function yourself.
+ * On SQLite, and on MySQL through Kysely, Prisma, TypeORM, Sequelize or MikroORM, you get no warning, so review your
+ * `run` function yourself.
  *
- * If a holder pauses in the middle of a transaction, the next holder's check waits for it. To limit the wait, let the
- * server end idle transactions: set `idle_in_transaction_session_timeout` on PostgreSQL, or `wait_timeout` on MySQL.
+ * If a holder pauses in the middle of a transaction, the next holder's check waits for it. To limit the wait on
+ * PostgreSQL, run `SET LOCAL idle_in_transaction_session_timeout = '10s'` before the check. The server then closes the
+ * connection of a transaction that is idle for that long, even a healthy one that is waiting for another service.
+ *
+ * With that timeout, a `pg` pool needs `pool.on('connect', (client) => client.on('error', () => {}))` as well as its
+ * own `error` listener, also under Drizzle or Kysely. Otherwise the closed connection crashes the process.
+ *
+ * On MySQL, set the session's `wait_timeout`, which also closes connections that are idle outside a transaction.
  * SQLite has no such timeout, so there the next holder is blocked until the paused process resumes or is killed.
  *
  * @throws {StaleFenceError} If a higher token has been recorded. Roll the transaction back.

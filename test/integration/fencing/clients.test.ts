@@ -1,4 +1,4 @@
-/** `checkFence` and `rowGuard` with the clients and query builders listed in docs/guides/fencing.md. */
+/** `checkFence` and `rowGuard` with drivers and query builders. `matrix/orms` covers the other ORMs. */
 import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'
 import { after, before, describe, test } from 'node:test'

@@ -1,11 +1,12 @@
-/** The guide's Drizzle example is in a table, and needs `skipLibCheck`, so the documentation tests do not cover it. */
+/** The guide's Drizzle example needs `skipLibCheck`, so the documentation tests do not cover it. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
+import { example } from '../../support/repository/manual.js'
 
 const root = fileURLToPath(new URL('../../../..', import.meta.url))
 
@@ -13,16 +14,13 @@ test("the guide's run function for Drizzle passes the type check", (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-'))
   t.after(() => rmSync(directory, { recursive: true }))
   symlinkSync(join(root, 'node_modules'), join(directory, 'node_modules'))
-  const [, example] =
-    /^\| Drizzle \| `(.*)` \|$/m.exec(readFileSync(join(root, 'docs/guides/fencing.md'), 'utf8')) ?? []
-  assert.ok(example)
   writeFileSync(
     join(directory, 'example.mts'),
-    `import { sql } from 'drizzle-orm'
-    import type { NodePgDatabase } from 'drizzle-orm/node-postgres'
-    import type { Run } from ${JSON.stringify(join(root, 'dist/src/fencing/index.js'))}
-    declare const tx: NodePgDatabase
-    export const run: Run = ${example}`,
+    `import type { NodePgDatabase } from 'drizzle-orm/node-postgres'
+    import { checkFence, type Fenced } from ${JSON.stringify(join(root, 'dist/src/fencing/index.js'))}
+    declare const db: NodePgDatabase
+    declare const lease: Fenced
+    ${example('guides/orms', 'Drizzle', 'ts')}`,
   )
   const tsc = join(root, 'node_modules/typescript/bin/tsc')
   const args = [tsc, '--noEmit', '--strict', '--skipLibCheck', '--module', 'nodenext', 'example.mts']

@@ -9,6 +9,8 @@ export interface ChildOptions {
   /** A command that runs Node.js, such as `['unshare', '--pid', '--fork', '--mount-proc']`. */
   readonly through?: readonly string[]
   readonly env?: Readonly<Record<string, string>>
+  /** The Node.js program. Default: that of this process. */
+  readonly node?: string
 }
 
 /** Runs a compiled module in a child process that prints one line of JSON for each event. */
@@ -19,8 +21,8 @@ export class JsonChild<Event> {
   #stderr = ''
   #isClosed = false
 
-  constructor(module: URL, args: readonly string[], { through = [], env }: ChildOptions = {}) {
-    const [command, ...rest] = [...through, process.execPath, fileURLToPath(module), ...args]
+  constructor(module: URL, args: readonly string[], { through = [], env, node }: ChildOptions = {}) {
+    const [command, ...rest] = [...through, node ?? process.execPath, fileURLToPath(module), ...args]
     this.process = spawn(command, rest, { env: { ...process.env, ...env } })
     this.process.stdin.on('error', () => {})
     this.process.stderr.on('data', (chunk) => {

@@ -1,0 +1,57 @@
+/** An application on the ORM that its argument names. It answers each line of JSON on stdin with the event `done`. */
+import { writeSync } from 'node:fs'
+import { createInterface } from 'node:readline'
+import { type CheckFenceOptions, checkFence, type Fenced } from '../../../src/fencing/index.js'
+import { StaleFenceError } from '../../../src/index.js'
+import { ORMS, type Orm } from '../orms/clients.js'
+import { edited, example, runExample } from '../repository/manual.js'
+
+export interface Request {
+  readonly action: 'write' | 'update' | 'migrate'
+  readonly url: string
+  /** The token of a write. */
+  readonly fence?: number
+  /** Statements to run in the write's transaction, before the check. */
+  readonly statements?: readonly string[]
+  /** Stops the process after the check. */
+  readonly pause?: boolean
+  /** The members of an object literal, as the manual gives them. */
+  readonly settings?: string
+  readonly columns?: string
+  readonly directory?: string
+}
+
+const [name] = process.argv.slice(2)
+const report = (event: object) => writeSync(1, `${JSON.stringify(event)}\n`)
+const parse = (members = ''): object => new Function(`return {${members}}`)()
+process.on('warning', ({ name, message }) => name === 'HoldfastWarning' && report({ event: 'warning', message }))
+
+function write({ scope }: Orm, { url, fence, statements, pause }: Request): Promise<void> {
+  const code = edited(example('guides/orms', name.split(' ')[0], 'ts'), /'postgres'/, `'${url.split(':')[0]}'`)
+  return runExample(code, {
+    ...scope,
+    lease: { key: 'billing', fence: BigInt(fence) },
+    async checkFence(lease: Fenced, options: CheckFenceOptions) {
+      for (const sql of statements) await options.run({ sql, strings: [sql], params: [] })
+      await checkFence(lease, options)
+      if (!pause) return
+      report({ event: 'checked' })
+      process.kill(process.pid, 'SIGSTOP')
+    },
+  })
+}
+
+const opened = new Map<string, Orm>()
+for await (const line of createInterface({ input: process.stdin })) {
+  const request: Request = JSON.parse(line)
+  const { action, url, settings, columns, directory } = request
+  if (!opened.has(url))
+    opened.set(url, await ORMS[name]({ url, directory, settings: parse(settings), columns: parse(columns) }))
+  const orm = opened.get(url)
+  const outcome = await (action === 'write' ? write(orm, request) : orm[action]()).then(
+    () => 'ok',
+    (error) => (error instanceof StaleFenceError ? 'stale' : `failed: ${error.stack}`),
+  )
+  report({ event: 'done', outcome })
+}
+process.exit()

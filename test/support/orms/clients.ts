@@ -1,0 +1,102 @@
+/** Opens each ORM of `docs/guides/orms.md`. They are loaded untyped, so that the build does not depend on them. */
+import { createRequire } from 'node:module'
+import { join } from 'node:path'
+import { ROOT } from '../host/packaging.js'
+import { prismaClient } from '../host/sql-clients.js'
+import { example, runExample } from '../repository/manual.js'
+
+export interface Setup {
+  readonly url: string
+  /** Additions to the ORM's configuration. */
+  readonly settings?: { readonly migrations?: object }
+  /** Additions to the properties of the entity `Invoice`. */
+  readonly columns?: object
+  /** The directory for generated migrations. */
+  readonly directory?: string
+}
+
+export interface Orm {
+  /** The variables of the guide's fenced write. */
+  readonly scope: Record<string, unknown>
+  /** Makes the database match the entities. */
+  update?(): Promise<unknown>
+  /** Generates a migration from the entities, and applies it. */
+  migrate?(): Promise<unknown>
+}
+
+const load = createRequire(join(ROOT, 'tools/orms/package.json'))
+const loadPrevious = createRequire(join(ROOT, 'tools/orms/previous/package.json'))
+const isPostgres = (url: string): boolean => url.startsWith('postgres:')
+
+/** A `pg` pool gets the listeners of the fencing guide. */
+async function openPool(url: string): Promise<object> {
+  if (!isPostgres(url)) return load('mysql2').createPool(url)
+  const pool = new (load('pg').Pool)({ connectionString: url })
+  const listeners = example('guides/fencing', 'Your own transactions', 'ts').match(/^pool\.on\(.*/gm) ?? []
+  return runExample(listeners.join('\n'), { pool }, 'pool')
+}
+
+async function mikroOrm(from: NodeJS.Require, { url, settings, columns, directory }: Setup): Promise<Orm> {
+  const { MikroORM, EntitySchema } = from(isPostgres(url) ? '@mikro-orm/postgresql' : '@mikro-orm/mariadb')
+  const id = { type: 'integer', primary: true, autoincrement: false, unsigned: false }
+  const properties = { id, note: { type: 'text', nullable: true }, ...columns }
+  const orm = await MikroORM.init({
+    clientUrl: url,
+    entities: [new EntitySchema({ name: 'Invoice', tableName: 'invoices', properties })],
+    extensions: [from('@mikro-orm/migrations').Migrator],
+    ...settings,
+    migrations: { path: directory, emit: 'cjs', silent: true, ...settings?.migrations },
+  })
+  return {
+    scope: { orm },
+    update: () => orm.schema.update(),
+    async migrate() {
+      // Applying a migration refreshes the snapshot from the database, so the second can drop what the first kept.
+      for (const name of ['first', 'second']) {
+        await orm.migrator.create(undefined, false, false, name)
+        await orm.migrator.up()
+      }
+    },
+  }
+}
+
+export const ORMS: Record<string, (setup: Setup) => Promise<Orm>> = {
+  Prisma: async ({ url }) => ({ scope: { prisma: prismaClient(url) } }),
+  async Drizzle({ url }) {
+    const { drizzle } = load(isPostgres(url) ? 'drizzle-orm/node-postgres' : 'drizzle-orm/mysql2')
+    return { scope: { db: drizzle(await openPool(url)), sql: load('drizzle-orm').sql } }
+  },
+  'MikroORM 7': (setup) => mikroOrm(load, setup),
+  'MikroORM 6': (setup) => mikroOrm(loadPrevious, setup),
+  async TypeORM({ url, columns: more }) {
+    const { DataSource, EntitySchema } = load('typeorm')
+    const columns = { id: { type: 'int', primary: true }, note: { type: 'text', nullable: true }, ...more }
+    const entities = [new EntitySchema({ name: 'Invoice', tableName: 'invoices', columns })]
+    const dataSource = new DataSource({ type: isPostgres(url) ? 'postgres' : 'mariadb', url, entities })
+    await dataSource.initialize()
+    return {
+      scope: { dataSource },
+      update: () => dataSource.synchronize(),
+      async migrate() {
+        // `migration:generate` writes these statements to a file.
+        const { upQueries } = await dataSource.driver.createSchemaBuilder().log()
+        for (const { query, parameters } of upQueries) await dataSource.query(query, parameters)
+      },
+    }
+  },
+  async Sequelize({ url, columns }) {
+    const sequelize = new (load('sequelize').Sequelize)(url, { logging: false })
+    const attributes = { id: { type: 'INTEGER', primaryKey: true }, note: { type: 'TEXT' }, ...columns }
+    sequelize.define('Invoice', attributes, { tableName: 'invoices', timestamps: false })
+    return { scope: { sequelize }, update: () => sequelize.sync({ alter: true }) }
+  },
+  async Kysely({ url }) {
+    // MikroORM 7 brings another version of Kysely into tools/orms.
+    const { Kysely, CompiledQuery, PostgresDialect, MysqlDialect } = createRequire(import.meta.url)('kysely')
+    const dialect = new (isPostgres(url) ? PostgresDialect : MysqlDialect)({ pool: await openPool(url) })
+    return { scope: { db: new Kysely({ dialect }), CompiledQuery } }
+  },
+  Knex: async ({ url }) => ({
+    scope: { knex: load('knex')({ client: isPostgres(url) ? 'pg' : 'mysql2', connection: url, log: { warn() {} } }) },
+  }),
+}
