@@ -19,7 +19,7 @@ export const isSlow = matcher([
   /^local\/(?:cases\/leak|conformance\/writing-a-store)\./,
   /^package\/(?:frameworks|install|sqlite-driver)\./,
   /^matrix\/mysql-table-/,
-  /^matrix\/orms\./,
+  /^(?:matrix\/orms|integration\/postgres\/guides)\./,
   /^matrix\/(?:pglite|runtimes\/workers)\./,
   /^compat\/quorum-races\./,
   /^integration\/.*\/torture-service\./,

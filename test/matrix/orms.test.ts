@@ -50,7 +50,8 @@ async function createDatabase(dialect: Dialect, statements = [...TABLES[dialect]
     isPostgres ? postgres.sql(all.join(';\n'), { database }) : mariadb.sql(`USE ${database}`, ...all)
   await (isPostgres ? postgres : mariadb).sql(`CREATE DATABASE ${database}`)
   await sql(...statements)
-  const ours = `table_name LIKE 'holdfast%' ${isPostgres ? "OR table_schema = 'holdfast'" : 'AND table_schema = schema()'}`
+  const inSchema = isPostgres ? "OR table_schema = 'holdfast'" : 'AND table_schema = schema()'
+  const ours = `table_name LIKE 'holdfast%' ${inSchema}`
   return {
     url: isPostgres ? postgres.url('postgres', database) : `mysql://root@127.0.0.1:${mariadb.port}/${database}`,
     sql,
@@ -111,18 +112,19 @@ for (const name of Object.keys(ORMS))
         )
       })
 
-    test(`${name}: a stopped holder survives the idle timeout, and its write does not`, async () => {
-      const { url, sql } = await createDatabase('postgres')
-      const [timeout] = example('guides/fencing', 'Your own transactions', 'ts').match(/SET LOCAL [^"]+/)
-      const statements = [edited(timeout, /10s/, '2s'), insert(2)]
-      const outcome = ask({ action: 'write', url, fence: 1, statements, pause: true })
-      await child.waitFor('checked')
-      await sql("SET lock_timeout = '60s'; LOCK holdfast_fences")
-      child.resume()
-      assert.match(await outcome, /^failed/)
-      assert.equal(await ask({ action: 'write', url, fence: 2, statements: [insert(3)] }), 'ok')
-      assert.deepEqual(await sql('SELECT id FROM invoices ORDER BY id'), ['1', '3'])
-    })
+    for (const pause of ['commits', 'waits'] as const)
+      test(`${name}: a holder that resumes after the idle timeout and ${pause} loses only its write`, async () => {
+        const { url, sql } = await createDatabase('postgres')
+        const [timeout] = example('guides/fencing', 'Your own transactions', 'ts').match(/SET LOCAL [^"]+/)
+        const statements = [edited(timeout, /10s/, '2s'), insert(2)]
+        const outcome = ask({ action: 'write', url, fence: 1, statements, pause })
+        await child.waitFor('checked', child.events.length)
+        await sql("SET lock_timeout = '60s'; LOCK holdfast_fences")
+        child.resume()
+        assert.match(await outcome, /^failed/)
+        assert.equal(await ask({ action: 'write', url, fence: 2, statements: [insert(3)] }), 'ok')
+        assert.deepEqual(await sql('SELECT id FROM invoices ORDER BY id'), ['1', '3'])
+      })
 
     const { actions = [], settings } = SCHEMA_TOOLS[name] ?? {}
     for (const dialect of DIALECTS)
@@ -192,7 +194,7 @@ describe('Prisma Migrate', () => {
       const migrate = () => prismaProject(directory, url, declared)('migrate', 'dev', '--name', 'invoices')
       // The WebAssembly engine fails after it has applied a pending migration, so the next one needs another command.
       assert.match(await migrate(), /0_fences/)
-      assert.match(await migrate(), /in sync/)
+      assert.match(await migrate(), /(?:now|Already) in sync/)
       assert.deepEqual(await ourTables(), declared ? ['holdfast_fences'] : [])
     }
   })

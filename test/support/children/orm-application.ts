@@ -1,6 +1,7 @@
 /** An application on the ORM that its argument names. It answers each line of JSON on stdin with the event `done`. */
 import { writeSync } from 'node:fs'
 import { createInterface } from 'node:readline'
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import { type CheckFenceOptions, checkFence, type Fenced } from '../../../src/fencing/index.js'
 import { StaleFenceError } from '../../../src/index.js'
 import { ORMS, type Orm } from '../orms/clients.js'
@@ -13,17 +14,20 @@ export interface Request {
   readonly fence?: number
   /** Statements to run in the write's transaction, before the check. */
   readonly statements?: readonly string[]
-  /** Stops the process after the check. */
-  readonly pause?: boolean
+  /** Stops the process after the check. When it resumes, it commits at once or waits first. */
+  readonly pause?: 'commits' | 'waits'
   /** The members of an object literal, as the manual gives them. */
   readonly settings?: string
   readonly columns?: string
   readonly directory?: string
 }
 
+console.log = console.error // Knex logs to stdout, which carries the events.
+
 const [name] = process.argv.slice(2)
 const report = (event: object) => writeSync(1, `${JSON.stringify(event)}\n`)
 const parse = (members = ''): object => new Function(`return {${members}}`)()
+const readSockets = () => sleep(50).then(nextTurn).then(nextTurn)
 process.on('warning', ({ name, message }) => name === 'HoldfastWarning' && report({ event: 'warning', message }))
 
 function write({ scope }: Orm, { url, fence, statements, pause }: Request): Promise<void> {
@@ -37,6 +41,7 @@ function write({ scope }: Orm, { url, fence, statements, pause }: Request): Prom
       if (!pause) return
       report({ event: 'checked' })
       process.kill(process.pid, 'SIGSTOP')
+      if (pause === 'waits') await readSockets()
     },
   })
 }
@@ -52,6 +57,8 @@ for await (const line of createInterface({ input: process.stdin })) {
     () => 'ok',
     (error) => (error instanceof StaleFenceError ? 'stale' : `failed: ${error.stack}`),
   )
+  // A pool can hand the closed connection out again until the driver has read the end of its socket.
+  if (request.pause) await readSockets()
   report({ event: 'done', outcome })
 }
 process.exit()

@@ -49,11 +49,11 @@ async function mikroOrm(from: NodeJS.Require, { url, settings, columns, director
   })
   return {
     scope: { orm },
-    update: () => orm.schema.update(),
+    update: () => orm.schema[from === load ? 'update' : 'updateSchema'](),
     async migrate() {
       // Applying a migration refreshes the snapshot from the database, so the second can drop what the first kept.
       for (const name of ['first', 'second']) {
-        await orm.migrator.create(undefined, false, false, name)
+        await orm.migrator[from === load ? 'create' : 'createMigration'](undefined, false, false, name)
         await orm.migrator.up()
       }
     },
@@ -97,6 +97,6 @@ export const ORMS: Record<string, (setup: Setup) => Promise<Orm>> = {
     return { scope: { db: new Kysely({ dialect }), CompiledQuery } }
   },
   Knex: async ({ url }) => ({
-    scope: { knex: load('knex')({ client: isPostgres(url) ? 'pg' : 'mysql2', connection: url, log: { warn() {} } }) },
+    scope: { knex: load('knex')({ client: isPostgres(url) ? 'pg' : 'mysql2', connection: url }) },
   }),
 }

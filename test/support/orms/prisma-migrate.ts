@@ -52,8 +52,13 @@ export function prismaProject(directory: string, url: string, settings = '', col
   return (...args: string[]): Promise<string> =>
     new Promise((resolve) => {
       const command = ['node_modules/prisma/build/index.js', ...args, '--skip-generate']
-      execFile(process.execPath, command, { cwd: directory, env, timeout: 60_000 }, (_error, stdout, stderr) =>
-        resolve(stdout + stderr),
+      const child = execFile(
+        process.execPath,
+        command,
+        { cwd: directory, env, timeout: 60_000 },
+        (_error, stdout, stderr) => resolve(stdout + stderr),
       )
+      // With this engine, the command often does not exit after it has succeeded.
+      child.stdout.on('data', (text) => /(?:now|Already) in sync/.test(text) && child.kill('SIGKILL'))
     })
 }
