@@ -130,7 +130,8 @@ for (const name of Object.keys(ORMS))
     for (const dialect of DIALECTS)
       for (const action of actions) {
         const row = new RegExp(`^\\| ${name.split(' ')[0]} \\| \`(.*)\``, 'm')
-        const columns = `lockVersion: ${section('reference/fencing', 'Rows and triggers').match(row)[1]}`
+        const page = section('reference/fencing', 'Rows and triggers')
+        const columns = `lockVersion: { ...${page.match(row)[1]}, ${page.match(/comment: '.*?'/)[0]} }`
         const apply = async (t: TestContext, request: Omit<Request, 'action'>) => {
           const directory = join(createProject(t, name === 'MikroORM 6' ? previous : current), 'migrations')
           assert.equal(await ask({ action, directory, ...request }), 'ok')
@@ -139,6 +140,7 @@ for (const name of Object.keys(ORMS))
         test(`${name} on ${dialect}: with the manual's settings, ${action} drops nothing`, async (t) => {
           const db = await createDatabase(dialect)
           await assertHarmless(db, () => apply(t, { url: db.url, settings, columns }))
+          await db.sql(...fenceMigration({ dialect, table: 'invoices' }).up) // It fails without the column's comment.
         })
 
         test(`${name} on ${dialect}: ${action} drops an undeclared lock_version`, async (t) => {

@@ -1,4 +1,4 @@
-/** Gives the token recipe 100 callers whenever a line arrives on stdin. The test serves the provider and the storage. */
+/** Gives the token recipe 100 callers for each line on stdin. The test serves the provider and the storage. */
 import assert from 'node:assert/strict'
 import { createInterface } from 'node:readline'
 import { connect } from '../../../src/connect/index.js'

@@ -1,4 +1,4 @@
-/** Runs Prisma 6's schema commands with its WebAssembly engine, because its native engine is not on the npm registry. */
+/** Runs Prisma 6's schema commands with its WebAssembly engine, because its native engine is not on npm. */
 import { execFile } from 'node:child_process'
 import { writeFiles } from '../host/packaging.js'
 
