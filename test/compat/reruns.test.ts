@@ -1,11 +1,12 @@
 /** The random job model, with an operator who presses this version's Reruns while a release runs some replicas. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { IS_SAMPLE } from '../support/host/sample.js'
 import { checkPresses, newPressTally } from '../support/simulation/job-press-rules.js'
 import { codeOf } from './mixed-fleet.js'
 import { current, releases } from './versions.js'
 
-const HISTORIES = 24
+const HISTORIES = IS_SAMPLE ? 8 : 24
 
 for (const release of releases('withdrawals'))
   test(`beside replicas of ${release.name}, no Rerun repeats a time that has succeeded`, async (t) => {
