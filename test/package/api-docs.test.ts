@@ -5,7 +5,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { apiPages } from '../../scripts/api-docs/pages.js'
+import { printSection } from '../../scripts/api-docs/section.js'
 import { ROOT, writeFiles } from '../support/host/packaging.js'
+import { anchors, codeBlocks } from '../support/repository/markdown.js'
 
 test('docs/api matches the declarations', () => {
   const directory = join(ROOT, 'docs/api')
@@ -41,8 +43,54 @@ test('a page defines the types that its signatures mention, and omits what calle
   const pages = apiPages(root)
   const page = pages.get('p.md') ?? ''
   assert.deepEqual(page.match(/(?<=^## `)\w+/gm), ['open', 'Handle', 'Open', 'Options', 'Mode'])
-  assert.match(page, /Opens it\.\n[^#]*\nfunction open\(options: Options\): Open;\nfunction open\(\): Open;\n/)
+  assert.match(page, /Opens it\.\n[^#]*\nfunction open\(options: Options\): Open\nfunction open\(\): Open\n/)
   assert.ok(page.includes('Uses [`Options`](p.md#options), [`Open`](p.md#open-1).'))
-  assert.ok(page.includes('class Handle { close(): void; }'))
+  assert.ok(page.includes('class Handle {\n  close(): void\n}'))
   assert.match(pages.get('b.md') ?? '', /const handle: Handle\n```\n\nUses \[`Handle`\]\(p\.md#handle\)/)
+})
+
+test('the code in docs/api fits in 80 columns, unless a long string prevents it', () => {
+  const lines = readdirSync(join(ROOT, 'docs/api'))
+    .flatMap((file) => codeBlocks(file, readFileSync(join(ROOT, 'docs/api', file), 'utf8')))
+    .flatMap(({ code }) => code.split('\n'))
+  assert.ok(lines.length > 1_000)
+  assert.deepEqual(
+    lines.filter((line) => line.length > 80 && !/'[^']{50,}'$/.test(line)),
+    [],
+  )
+})
+
+test("a member has a heading, a signature and prose, and does not take a type's anchor", () => {
+  const code = `interface Store {
+  /** Holds if a <b, as in \`a < b\`. */
+  traits: StoreTraits
+  /**
+   * Opens it.
+   * @throws {RangeError} if it is full.
+   * @example open()
+   */
+  open(): void
+  /** Opens it. */
+  open(force: true): void
+  plain: string
+}`
+  const blocks = printSection('Store', '', code, new Map([['StoreTraits', 'a link']])).filter(Boolean)
+  const ts = (text: string) => `\`\`\`ts\n${text}\n\`\`\``
+  assert.deepEqual(blocks, [
+    '## `Store`',
+    ts('interface Store'),
+    '### `traits` (Store)',
+    ts('traits: StoreTraits'),
+    'Holds if a &lt;b, as in `a < b`.',
+    'Uses a link.',
+    '### `open()` (Store)',
+    'Opens it.',
+    ts('open(): void'),
+    'Throws:\n- `RangeError` if it is full.',
+    ts('open(force: true): void'),
+    '### `plain` (Store)',
+    ts('plain: string'),
+  ])
+  const page = [...blocks, '## `StoreTraits`'].join('\n\n')
+  assert.deepEqual([...anchors(page)], ['store', 'traits-store', 'open-store', 'plain-store', 'storetraits'])
 })

@@ -255,7 +255,9 @@ function compile(programs: readonly CodeBlock[]): { outputOf(block: CodeBlock): 
 /** A sample runs only the README, the pages directly in docs/, and the guides. It still type-checks every page. */
 const isInSample = ({ page }: CodeBlock) => !/^docs\/(?!guides)\w+\//.test(page)
 const isRun = (block: CodeBlock) => !block.marks.has('not run') && (!IS_SAMPLE || isInSample(block))
-const isProgram = (block: CodeBlock) => ['ts', 'js'].includes(block.language) && !block.marks.has('not checked')
+/** The blocks in docs/api are declarations, which come from the compiler. */
+const isProgram = (block: CodeBlock) =>
+  ['ts', 'js'].includes(block.language) && !block.page.startsWith('docs/api/') && !block.marks.has('not checked')
 
 describe('every block of code in the documentation', () => {
   test('names its language, and says why when it is not run', () => {
