@@ -19,7 +19,7 @@ import { after, before, describe, test } from 'node:test'
 import { launchBrowser } from '../support/host/browser.js'
 import { ROOT, run } from '../support/host/packaging.js'
 import { IS_SAMPLE } from '../support/host/sample.js'
-import { anchors } from '../support/repository/markdown.js'
+import { headingAnchors } from '../support/repository/markdown.js'
 
 const BASE = '/some/base/'
 const SCRIPT = 'tools/site/site.mjs'
@@ -106,7 +106,7 @@ describe('the site', { skip: IS_SAMPLE && 'the slow tier builds the whole site' 
     for (const path of manual) {
       const html = readFileSync(join(output, 'docs', path.replace(/md$/, 'html')), 'utf8')
       const ids = [...html.matchAll(/<h\d id="([^"]*)"/g)].map(([, id]) => id)
-      assert.deepEqual(ids, [...anchors(readFileSync(join(ROOT, 'docs', path), 'utf8'))], path)
+      assert.deepEqual(ids, [...headingAnchors(readFileSync(join(ROOT, 'docs', path), 'utf8'))], path)
     }
   })
 
@@ -150,7 +150,32 @@ describe('the site', { skip: IS_SAMPLE && 'the slow tier builds the whole site' 
     assert.equal(await page.locator('.vp-doc p').last().textContent(), BRACES.replaceAll('`', ''))
   })
 
-  for (const [query, expected] of [
+  test('fits 80 columns of code on a laptop', async (t) => {
+    for (const path of ['', 'docs/quick-start.html', 'docs/api/cron.html']) {
+      const { page } = await open(t, path, { viewport: { width: 1280, height: 720 } })
+      const lines = await page.$eval(':is(.language-js, .language-ts) code', (code) =>
+        [80, 120].map((columns) => {
+          code.innerHTML = `<span>${'x'.repeat(columns)}</span>`
+          return code.firstChild.getClientRects().length
+        }),
+      )
+      assert.deepEqual(lines, [1, 2], path)
+    }
+  })
+
+  test('scrolls to a renamed heading by its former anchor', async (t) => {
+    const { page } = await open(t, 'docs/guides/ttl-and-shutdown.html#store-outages')
+    await page.waitForFunction(() => {
+      const { top } = document.querySelector('h2[id^="store-outages-"]').getBoundingClientRect()
+      return top > 0 && top < innerHeight / 2
+    })
+  })
+
+  for (const [query, expected, words = query] of [
+    ['lockDelayMs', 'docs/api/holdfast.html#lockdelayms-leasesoptions', 'How long the key stays locked'],
+    ['redis down', 'docs/guides/ttl-and-shutdown.html#store-outages', 'database is down'],
+    ['existing pool', 'docs/stores/postgres.html#use-an-existing-pool'],
+    ['unit test', 'docs/guides/testing.html'],
     ['grace period', 'docs/stores/README.html#restart-grace-period'],
     ['ERR_LEASE_NOT_READY', 'docs/reference/errors.html#err_lease_not_ready'],
     ['HOLDFAST_LONG_TTL', 'docs/reference/errors.html#holdfast_long_ttl'],
@@ -171,7 +196,7 @@ describe('the site', { skip: IS_SAMPLE && 'the slow tier builds the whole site' 
       const rank = results.findIndex((href) => href.startsWith(site + expected))
       assert.ok(rank >= 0 && rank < 3, results.join('\n'))
       await page.locator('a.result').nth(rank).click()
-      await page.locator('.VPDoc').getByText(query).first().waitFor()
+      await page.locator('.VPDoc').getByText(words).first().waitFor()
       assert.equal(page.url(), results[rank])
       assert.deepEqual(problems, [])
     })

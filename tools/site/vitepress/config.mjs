@@ -31,6 +31,9 @@ export default {
   markdown: { anchor: { slugify: (text) => slug(text) }, attrs: { disable: true }, config: likeGitHub },
   // The search index is one large chunk, which a browser loads only when the reader searches.
   vite: { build: { chunkSizeWarningLimit: 2_000 } },
+  transformPageData({ relativePath, frontmatter }) {
+    if (relativePath.startsWith('docs/api/')) frontmatter.pageClass = 'signatures'
+  },
   themeConfig: {
     nav: [
       { text: 'Manual', link: '/docs/README.md', activeMatch: '^/docs/' },

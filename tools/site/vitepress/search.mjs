@@ -19,10 +19,14 @@ export const search = {
         combineWith: 'AND',
         // Every term must match, so the small words of a question would hide the answer.
         processTerm: (term) => (/^(?:a|an|the|to|of|in|on|is|do|i|my|how)$/i.test(term) ? null : term.toLowerCase()),
-        fuzzy: (term) => (term.startsWith('_') ? false : 0.2),
+        // A short word is one letter away from unrelated words, as "down" is from "own".
+        fuzzy: (term) => (term.startsWith('_') || term.length < 5 ? false : 0.2),
         // The list of errors comes first for a code. Signatures and past releases come after the manual's own pages.
         boostDocument: (id, term) => {
           if (id.includes('/docs/reference/errors.') && term.startsWith('_')) return 10
+          // An option or a method that has the name comes before the store interface's fields of the same name.
+          const [, member, owner] = /\/docs\/api\/.*#(\w+)-(\w*options|leases?)$/.exec(id) ?? []
+          if (member === term) return /^(?:leases|leasesoptions|acquireoptions)$/.test(owner) ? 0.7 : 0.45
           return /\/docs\/api\/|\/CHANGELOG\./.test(id) ? 0.3 : 1
         },
       },
