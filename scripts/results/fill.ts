@@ -28,7 +28,9 @@ export function fillTables(page: string, resultOf: (command: string) => string):
     const [table, ...others] = result.match(/(?:^\|.*\n)+/gm)?.filter((each) => headerOf(each) === headerOf(old)) ?? []
     if (!table || others.length > 0) throw new Error(`"${command}" must print one table with ${headerOf(old)}`)
     const [version, hardware, runtime] = ['Version', 'Hardware', 'Runtime'].map((name) => factOf(result, name))
-    const caption = `*Measured with holdfast ${version}; ${runtime}; ${hardware}.*`
+    // The changes have been released by the time that someone reads the manual.
+    const build = version?.replace(/(.*) with unreleased changes/, 'between $1 and the next release')
+    const caption = `*Measured with holdfast ${build}; ${runtime}; ${hardware}.*`
     return `<!-- result: ${command} -->\n${compact(table)}\n${caption}\n`
   })
 }

@@ -41,7 +41,7 @@ test('a run fills the table that has its header, with the version and the hardwa
   const result = record(PRINT)
   assert.match(
     fillTables(PAGE, () => result),
-    /\| Redis \| 2 \|\n\n\*Measured with holdfast \d.*; Node.js .*; \d+ cores .*\n\nAfter.\n$/,
+    /\| Redis \| 2 \|\n\n\*Measured with holdfast (?:between )?\d.*; Node.js .*; \d+ cores .*\n\nAfter.\n$/,
   )
   assert.throws(() => fillTables(PAGE.replace('ms', 's'), () => result), /must print one table/)
 })
