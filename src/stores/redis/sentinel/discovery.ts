@@ -10,7 +10,7 @@ import { resultWithin } from '../../../util/within.js'
 import { describeSentinelFailure } from '../errors.js'
 import { DEPARTED_MS, judgeContact, requiredReports } from './contact.js'
 import type { SentinelSource } from './drivers.js'
-import { countDistinct, type MasterReport, SentinelConnection } from './report.js'
+import { type MasterReport, SentinelConnection } from './report.js'
 
 /** The time limit for the remaining sentinels if enough of them have reported the master. */
 const RESPONSE_TIMEOUT_MS = 500
@@ -33,9 +33,11 @@ export class MasterDiscovery {
   #findings: readonly Finding[] = []
 
   constructor(source: SentinelSource, warnings: StoreWarnings) {
-    this.#source = source
+    // A sentinel that is listed twice must not have two votes.
+    const sentinels = [...new Map(source.sentinels.map((each) => [formatAddress(each), each])).values()]
+    this.#source = { ...source, sentinels }
     this.#warnings = warnings
-    this.#connections = source.sentinels.map(() => undefined)
+    this.#connections = sentinels.map(() => undefined)
   }
 
   /** Returns the address of the current master. On failure, the error lists the result from each sentinel. */
@@ -67,8 +69,8 @@ export class MasterDiscovery {
     const { sentinels, master } = this.#source
     const reports = results.filter(isReport)
     const known = 1 + Math.max(...reports.map(({ others }) => others))
-    const configured = countDistinct(sentinels)
-    const responded = countDistinct(sentinels.filter((_, i) => isReport(results[i] ?? 'waiting')))
+    const configured = sentinels.length
+    const responded = reports.length
     const partial = `only ${configured} of ${known} sentinels are configured`
     const reset = `run SENTINEL RESET ${JSON.stringify(master)} on each sentinel`
     const risk = 'In a partition, a key can have two holders for as long as it lasts'

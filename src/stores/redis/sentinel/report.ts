@@ -1,7 +1,7 @@
 /** Asks one sentinel for the master, and for its peers if some of them are not configured. */
 
 import type { Clock } from '../../../runtime/environment.js'
-import { type Address, formatAddress } from '../../../util/address.js'
+import type { Address } from '../../../util/address.js'
 import { formatMs } from '../../../util/message-style.js'
 import { silenceError } from '../../../util/timeout-error.js'
 import { Responsiveness } from '../../shared/responsiveness.js'
@@ -26,7 +26,7 @@ export class SentinelConnection {
   ended = false
 
   constructor(source: SentinelSource, to: Address, clock: Clock) {
-    this.#configured = countDistinct(source.sentinels)
+    this.#configured = source.sentinels.length
     this.responsiveness = new Responsiveness(clock.now())
     let rejectClosed: (error: unknown) => void = () => {}
     this.#closed = new Promise((_, reject) => {
@@ -96,8 +96,6 @@ export class SentinelConnection {
     this.#driver?.destroy()
   }
 }
-
-export const countDistinct = (addresses: readonly Address[]): number => new Set(addresses.map(formatAddress)).size
 
 /** One sentinel's view of the master. */
 export interface MasterReport extends Peers {
