@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { systemEnvironment } from '../../../src/index.js'
+import { validateOptions } from '../../../src/stores/redis/options.js'
+import { computeGracePeriod } from '../../../src/stores/redis/restart-grace.js'
 import { relay } from '../../support/network/relay.js'
 import { redisContext } from '../../support/redis/context.js'
 
@@ -76,4 +78,23 @@ test("a step of the server's clock is still noticed after a block", async (t) =>
   server.stepClock(20_000)
   await inspect()
   await assert.rejects(leases.acquire('k', { waitMs: 0 }), { code: 'ERR_LEASE_NOT_READY', message: /clock jumped/ })
+})
+
+test('a block after a prompt inspection is not mistaken for a step back of the clock', async (t) => {
+  const { skip, inspect } = await setUp(t)
+  await inspect()
+  const { findings } = await inspect(() => skip(20_000))
+  assert.deepEqual(
+    findings.filter(({ level }) => level !== 'info'),
+    [],
+  )
+})
+
+test('a step of the clock that a slow first inspection hides does not shorten the grace period by its size', () => {
+  // The server starts just before it replies. Its clock is 30 s behind, and is then corrected.
+  const first = { sentAt: 0, receivedAt: 30_000, uptimeMs: 0, clockSkewMs: 0 }
+  const second = { sentAt: 31_000, receivedAt: 31_000, uptimeMs: 31_000, clockSkewMs: 0 }
+  const { readyAt } = computeGracePeriod(second, first, '', validateOptions({ maxTtlMs: MAX_TTL_MS }))
+  // Uptime has a resolution of one second.
+  assert.ok(readyAt >= first.receivedAt + MAX_TTL_MS - 1_000, `ready at ${readyAt}`)
 })

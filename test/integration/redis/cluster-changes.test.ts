@@ -4,8 +4,11 @@ import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Lease, StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
+import { deferred } from '../../../src/util/async.js'
 import { redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
 import { findViolations, type ValidityPeriod } from '../../support/checks/validity-periods.js'
+import { plainClaim } from '../../support/core/claims.js'
+import { relay } from '../../support/network/relay.js'
 import { clusterFixture, nameWhere, slotOfName } from '../../support/redis/cluster-fixture.js'
 import { captureAcquireError, SECRET } from '../../support/redis/errors.js'
 import { waitForLoss } from '../../support/redis/events.js'
@@ -74,6 +77,7 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       assert.ok(held.held)
       await held.release()
       assert.deepEqual(findViolations(periods), { overlaps: [], fencesOutOfOrder: [] })
+      for (const { warnings } of fixtures) assert.deepEqual(warnings, [])
     } finally {
       done = true
       await Promise.all(fixtures.map((fixture) => fixture.end()))
@@ -101,6 +105,7 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
         })
         await held.release()
         await (await waiting).release()
+        for (const { warnings } of fixtures) assert.deepEqual(warnings, [])
       } finally {
         await Promise.all(fixtures.map((fixture) => fixture.end()))
       }
@@ -133,6 +138,7 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       const next = await waiting
       assert.ok(next && first && next.fence > first.fence)
       await Promise.all([next.release(), held[1]?.release()])
+      for (const { warnings } of fixtures) assert.deepEqual(warnings, [])
       await old.start()
       await cluster.waitUntilSettled()
     } finally {
@@ -165,6 +171,31 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       await Promise.all(fixtures.map((fixture) => fixture.end()))
       await cluster.waitUntilSettled()
     }
+  })
+
+  test('a grant fails if its master is replaced while the reply is under way', async (t) => {
+    const claim = plainClaim('overtaken', { ttlMs: 30_000 })
+    const slot = slotOfName(claim.key.name)
+    const { port } = await cluster.masterOf(slot)
+    const [granted, replaced] = [deferred(), deferred()]
+    const heldBack = new WeakSet<object>()
+    const proxy = await relay(port, (chunk, client) => {
+      if (/\n[ga] \d+\r/.test(`${chunk}`)) heldBack.add(client)
+      if (!heldBack.has(client)) return void client.write(chunk)
+      granted.resolve()
+      void replaced.promise.then(() => client.write(chunk))
+    })
+    const map = { [`127.0.0.1:${port}`]: { host: '127.0.0.1', port: proxy.port } }
+    const { store, end } = clusterFixture(cluster, IOREDIS, { client: { map } })
+    t.after(() => end().then(proxy.close))
+    const grant = store.acquire(claim, call)
+    await Promise.race([granted.promise, grant])
+    await cluster.manualFailover(slot)
+    await cluster.waitUntilSettled()
+    // A confirmation from before the failover counts for one second.
+    await sleep(1_000)
+    replaced.resolve()
+    await assert.rejects(grant, { effect: 'unknown', message: /does not list it as a master/ })
   })
 
   test('an unreplicated lease is lost in a failover, and the next fencing token is higher', async () => {

@@ -66,8 +66,10 @@ test('either of the other masters can be unresponsive', async (t) => {
     other.pause()
     try {
       await sleep(1_000)
-      for (const { leases } of [...running, ...NEWEST.map((library) => open(t, library))])
+      for (const { leases, warnings } of [...running, ...NEWEST.map((library) => open(t, library))]) {
         await (await leases.acquire(onFirst('one down'), { waitMs: 0 })).release()
+        assert.deepEqual(warnings, [])
+      }
     } finally {
       other.resume()
     }
@@ -135,8 +137,10 @@ test('a cluster of one master needs no confirmation', async (t) => {
   await node.send('CLUSTER', 'ADDSLOTSRANGE', 0, 16_383)
   await until('the cluster is up', async () => /cluster_state:ok/.test(`${await node.send('CLUSTER', 'INFO')}`))
   for (const library of NEWEST) {
-    const lease = await open(t, library, [node.port]).leases.acquire('alone')
+    const { leases, warnings } = open(t, library, [node.port])
+    const lease = await leases.acquire('alone')
     await lease.renew()
     assert.equal(await lease.release(), 'released')
+    assert.deepEqual(warnings, [])
   }
 })

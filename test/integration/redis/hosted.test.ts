@@ -68,6 +68,15 @@ describe('restricted servers', { concurrency: true }, () => {
     await assert.rejects(adopt(store, 'second'), { effect: 'none', message: /grace period/ })
   })
 
+  test("a step back of the server's clock does not prolong the grace period", async (t) => {
+    const redis = await redisContext(t, { clock: true })
+    const store = await redis.store({ client: await behindProxy(redis, CLOUD), store: CHECKED })
+    await attempt(store)
+    redis.server.stepClock(-3_600_000)
+    const { kind, retryAfterMs } = await attempt(store)
+    assert.deepEqual([kind, retryAfterMs], ['not-ready', GRACE_MS])
+  })
+
   test('foreign data in the incarnation record is left unchanged', async (t) => {
     const redis = await redisContext(t)
     await redis.server.send('SET', 'holdfast:incarnation', 'foreign')

@@ -94,6 +94,20 @@ describe('misleading server information', { concurrency: 4 }, () => {
       for (const prefix of ['a', 'b']) assert.equal((await acquired(server, 'other', { prefix })).kind, 'granted')
     }))
 
+  test('min-replicas-to-write causes no warning while it has no effect', () =>
+    withServer(['--min-replicas-to-write', '1'], async (server) => {
+      const warns = async () => {
+        const { findings } = await withStore(server.port, {}, (store) => store.probe(call()))
+        return findings.some(({ message }) => message.includes('min-replicas-to-write'))
+      }
+      assert.equal(await warns(), true)
+      await server.send('CONFIG', 'SET', 'min-replicas-max-lag', 0)
+      assert.equal(await warns(), false, 'a maximum lag of 0 turns the setting off')
+      await server.send('CONFIG', 'SET', 'min-replicas-max-lag', 10)
+      await server.send('REPLICAOF', '127.0.0.1', server.port)
+      assert.equal(await warns(), false, 'a replica needs no replicas')
+    }))
+
   test('a generic ERR has an unknown effect, because a proxy can send it after execution', () =>
     withServer([], async (server) => {
       const proxy = createServer((client) => {

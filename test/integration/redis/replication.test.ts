@@ -69,11 +69,13 @@ for (const distant of ['master', 'replica'] as const)
     distant === 'replica' ? TESTS_A_DEADLINE : {},
     async (t) => {
       const { link, open } = await replicatedMaster(t, distant === 'master')
-      const { leases, proxy } = await open({ ttlMs: 30_000 })
+      const warnings: string[] = []
+      const { leases, proxy } = await open({ ttlMs: 30_000, onWarning: ({ message }) => void warnings.push(message) })
       await using leader = await leases.acquire('leader')
       ;(distant === 'master' ? proxy : link).delay(30)
       assert.deepEqual(await runSteadily(leases, 300), [])
       await leader.renew()
+      assert.deepEqual(warnings, [])
     },
   )
 

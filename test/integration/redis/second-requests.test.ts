@@ -178,4 +178,36 @@ describe('with waitReplicas', () => {
       })
     }
   }
+
+  test('a grant fails if the server refuses WAIT', async (t) => {
+    await server.send('ACL', 'SETUSER', 'default', '-wait')
+    t.after(() => server.send('ACL', 'SETUSER', 'default', '+wait'))
+    const store = await open(t, { waitReplicas: 1 }, (command) => command)
+    await assert.rejects(store.acquire(claimOf('holder'), call()), { effect: 'unknown', message: /while running WAIT/ })
+  })
+
+  test('a WAIT that is under way does not confirm a later grant', async (t) => {
+    const [isWaiting, isSent] = [deferred(), deferred()]
+    let replicas = 1
+    let onWait: (() => Promise<unknown>) | undefined
+    const store = await open(t, { waitReplicas: 1 }, async (command) => {
+      if (command.includes('later')) isSent.resolve()
+      if (!/^wait$/i.test(command[0])) return command
+      const reply = ['EVAL', `return ${replicas}`, '0']
+      await onWait?.()
+      return reply
+    })
+    // This also loads the script, so that each later request is sent once.
+    const held = await hold(store, claimOf('holder'))
+    onWait = () => {
+      replicas = 0
+      isWaiting.resolve()
+      return isSent.promise
+    }
+    const earlier = store.acquire(held, call())
+    await isWaiting.promise
+    const later = store.acquire(claimOf('later', { key: { ...held.key, name: 'other' } }), call())
+    await assert.rejects(later, { effect: 'unknown', message: /only 0 of 1 replicas/ })
+    assert.equal((await earlier).kind, 'granted')
+  })
 })

@@ -27,19 +27,22 @@ describe('Sentinel', { concurrency: 1 }, async () => {
   let nextDriver = 0
   function openContender(options: RedisOptions = {}, more: LeasesOptions = {}) {
     const client = clients.open(nextDriver++ % 2 === 0 ? 'ioredis 6' : 'node-redis 6', { sentinels: set.addresses })
-    const store = redisStore(client, { trustRestart: true, ...options })
+    // Naming the default prefix turns off the warning about the test clients' `keyPrefix`.
+    const store = redisStore(client, { trustRestart: true, prefix: 'holdfast', ...options })
     const events: LeaseEvent[] = []
+    const warnings: string[] = []
     const leases = createLeases(store, {
       ttlMs: TTL_MS,
       callTimeoutMs: 2_000,
       observe: (event) => void events.push(event),
+      onWarning: ({ message }) => void warnings.push(message),
       ...more,
     })
     opened.push(async () => {
       await leases.close().catch(() => {})
       clients.close(client)
     })
-    return { leases, store, events }
+    return { leases, store, events, warnings }
   }
 
   test('an unreplicated lease is lost in a failover, and later fencing tokens are higher', async () => {
@@ -60,7 +63,7 @@ describe('Sentinel', { concurrency: 1 }, async () => {
   test('a replicated lease survives a manual failover', async () => {
     await set.waitUntilSettled()
     // Use a TTL that outlasts a slow failover.
-    const { leases, store } = openContender({ waitReplicas: 2 }, { ttlMs: 30_000 })
+    const { leases, store, warnings } = openContender({ waitReplicas: 2 }, { ttlMs: 30_000 })
     // A replica is listed as online before it has loaded its copy and can acknowledge writes.
     const lease = await acquireSoon(leases, 'moved')
     const before = await store.probe(call())
@@ -72,6 +75,7 @@ describe('Sentinel', { concurrency: 1 }, async () => {
     assert.notEqual(after.incarnation, before.incarnation)
     assert.notEqual(after.id, before.id)
     assert.equal(await lease.release(), 'released')
+    assert.deepEqual(warnings, [])
   })
 
   test('a master that was replaced while paused grants no leases after it resumes', async () => {
@@ -127,8 +131,9 @@ describe('Sentinel', { concurrency: 1 }, async () => {
     await set.waitUntilSettled()
     t.after(() => set.sentinels[0]?.resume())
     set.sentinels[0]?.pause()
-    const { leases } = openContender()
+    const { leases, warnings } = openContender()
     await (await leases.acquire('k')).release()
+    assert.deepEqual(warnings, [])
   })
 
   test('a demoted master grants no leases on an existing connection', async () => {

@@ -1,11 +1,13 @@
 /** Clients that list one of three sentinels. To the remaining servers, paused ones look like a partition. */
 import assert from 'node:assert/strict'
 import { after, type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases, type Lease } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { MASTER, sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
 import { checkDistantLoad } from '../../support/checks/liveness-checks.js'
+import { plainClaim } from '../../support/core/claims.js'
 import { acquireSoon } from '../../support/redis/context.js'
 import { SENTINEL_CLIENTS, type SentinelLibrary } from '../../support/servers/redis-sentinel-clients.js'
 import { until } from '../../support/waiting/until.js'
@@ -62,7 +64,13 @@ test('a master that is cut off with the listed sentinel stops granting and renew
   held.push(...(await Promise.all(clients.map(({ leases }, i) => acquireSoon(leases, `held ${i}`)))))
   const resume = await silence(t, [...unlisted, ...replicas])
   const started = [...NEWEST.map((library) => open(t, library)), open(t, IOREDIS, [listed.port, listed.port])]
+  const repeated = open(
+    t,
+    IOREDIS,
+    [listed, ...set.sentinels].map(({ port }) => port),
+  )
   await Promise.all([
+    assert.rejects(repeated.leases.tryAcquire('repeated'), /fewer than half of the sentinels reported it/),
     ...held.map((lease) => assert.rejects(lease.renew())),
     ...[...clients, ...started].map(({ leases }, i) => assert.rejects(leases.tryAcquire(`new ${i}`), REFUSED)),
   ])
@@ -117,6 +125,33 @@ test('entries of sentinels that no longer exist do not stop the store', async (t
     await master.send('PUBLISH', '__sentinel__:hello', hello.join())
   }
   await until('they are known', async () => (await listed.master()).get('num-other-sentinels') === '6')
-  for (const ports of [[listed.port], set.sentinels.map(({ port }) => port)])
-    await (await acquireSoon(open(t, IOREDIS, ports).leases, 'stale')).release()
+  for (const ports of [[listed.port], set.sentinels.map(({ port }) => port)]) {
+    const { leases, warnings } = open(t, IOREDIS, ports)
+    await (await acquireSoon(leases, 'stale')).release()
+    assert.deepEqual(warnings, [])
+  }
+})
+
+// This test comes last, because it leaves the sentinels with another master.
+test('a grant fails if the sentinels name another master while it is under way', async (t) => {
+  const { store } = open(
+    t,
+    IOREDIS,
+    set.sentinels.map(({ port }) => port),
+  )
+  const claim = plainClaim('overtaken', { ttlMs: 30_000 })
+  assert.equal((await store.acquire(claim, call)).kind, 'granted')
+  await master.send('CLIENT', 'PAUSE', 20_000, 'WRITE')
+  const refused = assert.rejects(store.acquire(claim, call), { effect: 'unknown', message: /the master changed/ })
+  await until('the request has arrived', async () =>
+    /flags=b .* cmd=evalsha/.test(`${await master.send('CLIENT', 'LIST')}`),
+  )
+  // This is how the leader of a failover announces its result. The old master does not hear of it.
+  const [leader, next] = [unlisted[0], replicas[0]]
+  const hello = ['127.0.0.1', leader.port, await leader.send('SENTINEL', 'MYID'), 1, MASTER, '127.0.0.1', next.port, 1]
+  for (const each of set.sentinels) await each.send('PUBLISH', '__sentinel__:hello', hello.join())
+  // A confirmation from before the failover counts for one second.
+  await sleep(1_000)
+  await master.send('CLIENT', 'UNPAUSE')
+  await refused
 })

@@ -24,6 +24,8 @@ export function nameWhere(start: string, isWanted: (slot: number) => boolean): s
 export interface ClusterFixture {
   readonly store: Store
   readonly leases: Leases
+  /** Stays empty if the test passes its own `onWarning`. */
+  readonly warnings: readonly string[]
   end(): Promise<void>
 }
 
@@ -37,11 +39,17 @@ export function clusterFixture(
   }: LeasesOptions & { store?: RedisOptions; client?: Partial<ClusterClientOptions> } = {},
 ): ClusterFixture {
   const given = library.open({ ports, ...client })
-  const made = redisStore(given, { trustRestart: true, ...store })
-  const leases = createLeases(made, withLongTimeout(options, 12_000))
+  // Naming the default prefix turns off the warning about the test clients' `keyPrefix`.
+  const made = redisStore(given, { trustRestart: true, prefix: 'holdfast', ...store })
+  const warnings: string[] = []
+  const leases = createLeases(
+    made,
+    withLongTimeout({ onWarning: ({ message }) => void warnings.push(message), ...options }, 12_000),
+  )
   return {
     store: made,
     leases,
+    warnings,
     async end() {
       await leases.close().catch(() => {})
       library.close(given)

@@ -1,6 +1,8 @@
-/** Selecting the master from the reports of several sentinels. */
+/** Selecting the master from the reports of several sentinels, and confirming it while it is in use. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Connection } from '../../../src/stores/redis/connection.js'
+import { sentinelClient } from '../../../src/stores/redis/sentinel/connection.js'
 import { DEPARTED_MS, judgeContact, parsePeers, requiredReports } from '../../../src/stores/redis/sentinel/contact.js'
 import {
   isSettled,
@@ -8,7 +10,11 @@ import {
   selectMaster,
   UnknownMasterError,
 } from '../../../src/stores/redis/sentinel/discovery.js'
+import type { SentinelSource } from '../../../src/stores/redis/sentinel/drivers.js'
 import { parseMasterReport } from '../../../src/stores/redis/sentinel/report.js'
+import { StoreWarnings } from '../../../src/util/warnings.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
+import { ScriptedServer } from '../../support/redis/scripted-server.js'
 
 const sentinels = [1, 2, 3].map((port) => ({ host: 's', port }))
 const report = (port: number, epoch: number): SentinelResult => ({
@@ -90,4 +96,162 @@ test('a restarted sentinel is not in contact with peers that have never replied'
   assert.equal(kind(entry(300, 300), entry(300, 301)), 'isolated')
   assert.equal(kind(entry(300, 300), entry(1_100, 50)), 'confirmed')
   assert.equal(kind(['name', 'no ping times']), 'denied')
+})
+
+/** Three sentinels in virtual time. The client lists those in `listed`. The master goes on answering if replaced. */
+function deployment(listed = [0, 1, 2]) {
+  const env = virtualEnvironment('sentinels')
+  const views = [0, 1, 2].map(() => ({ epoch: 1, others: 2, silentMs: 0, listError: undefined as Error | undefined }))
+  const answerFrom =
+    (view: (typeof views)[0]) =>
+    ([, command]: readonly string[]) => {
+      // The master of each epoch has that number as its port.
+      const { epoch, others, silentMs, listError } = view
+      if (command === 'GET-MASTER-ADDR-BY-NAME') return ['m', epoch]
+      if (command === 'MASTER')
+        return { ip: 'm', port: epoch, 'config-epoch': epoch, 'num-other-sentinels': others, quorum: 2 }
+      return listError ?? [0, 1].map(() => ['last-ok-ping-reply', silentMs])
+    }
+  const servers = views.map((view) => new ScriptedServer(env.clock, answerFrom(view)))
+  const master = new ScriptedServer(env.clock, () => 'OK')
+  const source: SentinelSource = {
+    sentinels: listed.map((port) => ({ host: 's', port })),
+    master: 'x',
+    database: 0,
+    open: ({ port }, role) => (role === 'sentinel' ? servers[port] : master).connect(),
+    translate: (address) => address,
+  }
+  const warnings: string[] = []
+  const reporter = new StoreWarnings()
+  reporter.subscribe(({ message }) => void warnings.push(message))
+  const client = sentinelClient(source, reporter)
+  const connect = () => new Connection(client, { environment: env, prefix: 'p' }, () => {})
+  async function open() {
+    const connection = connect()
+    await env.runUntil(connection.ready())
+    return { connection, write: () => env.runUntil(connection.request(['SET'], 10_000)) }
+  }
+  function failOver() {
+    for (const view of views) view.epoch++
+  }
+  return { env, views, servers, master, client, warnings, connect, open, failOver }
+}
+
+const REPLACED = { effect: 'unknown', message: /the master changed from m:1 to m:2/ }
+const ISOLATED = /fewer than half of the sentinels/
+
+for (const [reply, idleMs, replyMs] of [
+  ['a slow reply', 0, 300],
+  ['a reply that outlasts the confirmation', 950, 100],
+] as const)
+  test(`${reply} counts only if the sentinels still name its master`, async () => {
+    const { env, master, warnings, open, failOver } = deployment()
+    const { write } = await open()
+    await write()
+    master.replyMs = replyMs
+    await env.advance(idleMs)
+    assert.equal(await write(), 'OK')
+    await env.advance(idleMs)
+    env.clock.timer(replyMs / 2, failOver)
+    await assert.rejects(write(), REPLACED)
+    assert.equal(master.commands.length, 3, 'the old master executed the write')
+    assert.deepEqual(warnings, [])
+  })
+
+test('a replaced master gets no command a second after the sentinels were asked, even if they are slow', async () => {
+  for (const replyMs of [1, 900]) {
+    const { env, servers, master, open, failOver } = deployment()
+    for (const server of servers) server.replyMs = replyMs
+    env.clock.timer(replyMs / 2, failOver)
+    const { write } = await open()
+    await env.advance(1_010 - replyMs)
+    await assert.rejects(write(), REPLACED)
+    await env.advance(10)
+    assert.deepEqual(master.commands, [])
+  }
+})
+
+test('a confirmation ends as soon as the contact of a single sentinel is two seconds old', async () => {
+  const { env, views, open } = deployment([0])
+  views[0].silentMs = 1_800
+  const { write } = await open()
+  await env.advance(300)
+  views[0].silentMs += 300
+  await assert.rejects(write(), ISOLATED)
+})
+
+test('a sentinel that learns of others is no longer enough by itself', async () => {
+  const { env, views, open } = deployment([0])
+  views[0].others = 0
+  const { write } = await open()
+  Object.assign(views[0], { others: 2, silentMs: 9_000 })
+  await env.advance(1_000)
+  await assert.rejects(write(), ISOLATED)
+})
+
+test('a sentinel that knows no others does not outweigh one that has lost contact with them', async () => {
+  const { views, open } = deployment([0, 1])
+  views[0].others = 0
+  Object.assign(views[1], { others: 4, silentMs: 9_000 })
+  await assert.rejects(open(), ISOLATED)
+})
+
+test('a sentinel that is listed twice has one vote', async () => {
+  const { views, servers, open } = deployment([0, 0, 1, 2])
+  views[0].silentMs = 9_000
+  for (const server of servers.slice(1)) server.isDown = true
+  await assert.rejects(open(), ISOLATED)
+})
+
+test('a connection that breaks before the list of peers is not mistaken for a missing permission', async () => {
+  const { views, warnings, open } = deployment([0])
+  views[0].listError = new Error('connection reset')
+  await assert.rejects(open(), /connection reset/)
+  assert.deepEqual(warnings, [])
+})
+
+test('half of the sentinels need no contact with the others, and only unlisted ones are reported', async () => {
+  for (const listed of [
+    [0, 1],
+    [0, 1, 2],
+  ]) {
+    const { views, client, warnings, open } = deployment(listed)
+    for (const view of views) view.silentMs = 9_000
+    assert.equal(await (await open()).write(), 'OK')
+    assert.equal(
+      client.findings?.().some(({ message }) => /list all/.test(message)),
+      listed.length < 3,
+    )
+    assert.deepEqual(warnings, [])
+  }
+})
+
+test('one failed confirmation costs no command', async () => {
+  const { env, servers, warnings, open } = deployment([0])
+  const { write } = await open()
+  await env.advance(1_000)
+  servers[0].replyMs = 60_000
+  env.clock.timer(100, () => {
+    servers[0].replyMs = 1
+  })
+  assert.equal(await write(), 'OK')
+  assert.deepEqual(warnings, [])
+})
+
+test('a connection that is closed during a confirmation opens nothing afterwards', async () => {
+  const { env, servers, master, connect, open } = deployment()
+  const { connection } = await open()
+  connect().end(new Error('closed'))
+  await env.advance(10_000)
+  assert.equal(master.openConnections, 1)
+  // By now the connections to the sentinels are idle, so they would be replaced if they did not reply.
+  for (const server of servers) server.replyMs = 60_000
+  env.clock.timer(10, () => connection.end(new Error('closed')))
+  await assert.rejects(env.runUntil(connection.request(['SET'], 10_000)), /closed/)
+  for (const server of servers) server.replyMs = 1
+  await env.advance(10_000)
+  assert.deepEqual(
+    servers.map(({ openConnections }) => openConnections),
+    [0, 0, 0],
+  )
 })
