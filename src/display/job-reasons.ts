@@ -23,6 +23,10 @@ export function describePause({ by, since, until, reason }: JobPause, zone?: str
   return `paused by ${by} from ${fullTime(+since, zone)} until ${end}${why}`
 }
 
+const blameLimit = ({ maxRunningJobs }: { readonly maxRunningJobs: number }): string =>
+  `because a scheduler has reached its limit of ${maxRunningJobs} on running jobs ` +
+  '(--max-running or maxRunningJobs); look for jobs that hang'
+
 /** Describes the stop, the retry and the triggers that have yet to happen. */
 export function describePending(job: JobStatus): string[] {
   const { stop, retry, triggers = [] } = job
@@ -31,8 +35,10 @@ export function describePending(job: JobStatus): string[] {
   return [
     stop ? `${stop.by} asked at ${at(stop.at)} to stop the run, which has not ended yet` : [],
     retry ? `${attempt} for ${at(retry.plannedAt)} can start until ${at(retry.until)}` : [],
-    triggers.map(({ by, plannedAt, expiresAt, mayStillRun }) => {
-      if (!mayStillRun) return `triggered by ${by} for ${at(plannedAt)}, waiting for a host until ${at(expiresAt)}`
+    triggers.map(({ by, plannedAt, expiresAt, mayStillRun, waitsForPlace }) => {
+      const subject = `triggered by ${by} for ${at(plannedAt)}`
+      if (waitsForPlace) return `${subject}, waiting for a place until ${at(expiresAt)}, ${blameLimit(waitsForPlace)}`
+      if (!mayStillRun) return `${subject}, waiting for a host until ${at(expiresAt)}`
       const doubt =
         mayStillRun === 'starting'
           ? 'run, because a host had begun to start it'
@@ -48,10 +54,7 @@ export const countWaiting = ({ triggers = [] }: JobStatus): number => triggers.f
 export function describeWaitForPlace(job: JobStatus): string | undefined {
   const { waitsForPlace, nextRunAt } = job
   if (!waitsForPlace || !nextRunAt) return undefined
-  return (
-    `the run of ${fullTime(+nextRunAt, zoneOf(job))} waits for a place, because a scheduler has reached its limit of ` +
-    `${waitsForPlace.maxRunningJobs} on running jobs (--max-running or maxRunningJobs); look for jobs that hang`
-  )
+  return `the run of ${fullTime(+nextRunAt, zoneOf(job))} waits for a place, ${blameLimit(waitsForPlace)}`
 }
 
 /** Returns `undefined` if a replica is present, or the status does not have the replicas. */
@@ -154,8 +157,9 @@ function explainFailure(job: JobStatus, run: JobRun, isPrevious = false): string
   const detail = error === undefined ? '' : ` (${error})`
   if (outcome === 'unknown')
     return (
-      `${subject} has no recorded end: its process died, its work released the lease and is still running, ` +
-      'or the store was unreachable or has lost the record'
+      `${subject} has no recorded end: its process died, its work is blocking the event loop, its work released the ` +
+      'lease and is still running, or the store was unreachable or has lost the record; before you run it again, ' +
+      'make sure that the process has ended'
     )
   if (outcome === 'lost' && error?.endsWith(' max-hold'))
     return `${subject} lost its lease because it ran for longer than --max-hold or maxHoldMs allows`

@@ -131,7 +131,8 @@ function describeResult(result: TriggerResult): [exitCode: number, ending: strin
   if (result.withdrawn) return [result.mayStillRun ? EXIT.held : EXIT.no, describeTrigger(result)]
   const host = run?.label === undefined ? '' : ` on ${run.label}`
   const where = `${run?.error === undefined ? '' : ` (${describeError(run)})`}${host}`
-  const cause = 'no scheduler is running, or the key is held'
+  const cause =
+    'no scheduler is running, the key is held, or the schedulers have reached --max-running or maxRunningJobs'
   switch (outcome) {
     case 'succeeded':
       return [EXIT.ok, `succeeded${host}`]
@@ -146,7 +147,7 @@ function describeResult(result: TriggerResult): [exitCode: number, ending: strin
     case 'lost':
       return [EXIT.no, `lost its lease${where}`]
     default:
-      return [EXIT.no, `started${host}, but has no recorded end, so it may have died`]
+      return [EXIT.no, `started${host}, but has no recorded end, so it may have died or be blocked`]
   }
 }
 

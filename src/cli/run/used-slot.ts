@@ -25,12 +25,12 @@ export function describePausedJob({ leases, request: { key, target } }: CommandS
   return `${JSON.stringify(key)} is ${state}; ${effect}; to resume: ${suggestCommand(target, 'resume', key)}`
 }
 
-/** The caller has held the key since, so a run that has no recorded end is over. */
+/** The caller has held the key since, so a run that has no recorded end has lost it. */
 const ENDINGS: Readonly<Record<string, string>> = {
   succeeded: 'succeeded',
   failed: 'failed',
   lost: 'lost its lease',
-  running: 'has no recorded end, so it may have died',
+  running: 'has no recorded end, so it may have died or be blocked; make sure that its process has ended',
 }
 
 /** Says how the slot's run ended, if the history knows, and how to run the job anyway. */

@@ -20,6 +20,8 @@ export interface JobTrigger {
   readonly plannedAt: Date
   /** No replica starts it after this time. */
   readonly expiresAt: Date
+  /** In a job's status: set if it has to wait because a replica has reached its `maxRunningJobs`. */
+  readonly waitsForPlace?: { readonly maxRunningJobs: number }
   /** Set if `stopJob()` has withdrawn it. It then never runs, unless it has `mayStillRun`. */
   readonly withdrawn?: true
   /**

@@ -102,8 +102,8 @@ export interface Confirmation {
   readonly idlePollMs?: number | undefined
   /** The writer's option. It is absent with `maxRunningJobs`, and versions up to 0.5.0 do not store it. */
   readonly jitterMs?: number | undefined
-  /** Set if `next` has waited for a place on some replica: that time, and the replica's `maxRunningJobs`. */
-  readonly queued?: readonly [plannedAt: number, limit: number] | undefined
+  /** Set if `next` or a trigger has waited for a place: that time or the trigger's `at`, and `maxRunningJobs`. */
+  readonly queued?: readonly [dueAt: number, limit: number] | undefined
   /** A time whose entry promises a retry, which the writer's expression or options no longer allow. */
   readonly givenUp?: number | undefined
   /** Set if the writer reads a withdrawal before it starts a trigger, which 0.6.0 does not. */

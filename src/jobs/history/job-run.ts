@@ -5,7 +5,7 @@ import type { JobTrigger } from '../control/status.js'
  * - `succeeded`, `failed`: the work returned or threw.
  * - `lost`: the lease ended before the work did.
  * - `missed`: the catch-up window of the planned time has closed or the trigger has expired, with no start on record.
- * - `unknown`: the run has no recorded end, and no longer holds the key. Its process has probably died.
+ * - `unknown`: the run has no recorded end, and no longer holds the key. Its process has died or is blocked.
  * - `unrecorded`: the slot was used by a caller that keeps no history.
  */
 export type RunOutcome = 'running' | 'succeeded' | 'failed' | 'lost' | 'missed' | 'unknown' | 'unrecorded'

@@ -145,7 +145,8 @@ export class RunRecorder {
       record.countAttempt(slot as number, attempt)
       this.#put(record, { outcome: 'running' })
     }
-    await this.#writer.update(change, true)
+    const record = await this.#writer.update(change, true)
+    this.#jobs.cache?.(record)
     this.#isCounted = true
   }
 
@@ -225,6 +226,7 @@ export class RunRecorder {
       ...result,
     } as const
     record.putRun(run, this.#jobs.clock.wall())
+    if (result.outcome === 'running') this.#jobs.noteRun?.(record.key, run, true)
     this.#record = record
   }
 }

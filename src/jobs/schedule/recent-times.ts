@@ -1,10 +1,11 @@
+import type { ScheduleOutlook } from '../history/events.js'
 import { type PlannedTime, packTime, planTime, unpackTime } from './planned-time.js'
 import { MISS_DELAY_MS, type Schedule, windowEnd } from './schedule.js'
 
 const MAX_TIMES = 64
 
 /** The latest planned times of a schedule. It keeps several, because the wall clock can step back. */
-export class RecentTimes {
+export class RecentTimes implements ScheduleOutlook {
   readonly #schedule: Schedule
   /** Oldest first. Two arrays take a quarter of the memory of a map. */
   readonly #ats: number[] = []
@@ -18,6 +19,15 @@ export class RecentTimes {
   get(at: number): PlannedTime | undefined {
     const entry = this.#entries[this.#ats.indexOf(at)]
     return typeof entry === 'number' ? unpackTime(at, entry) : entry
+  }
+
+  plans(at: number): boolean {
+    return this.#schedule.calendar.latest(at) === at
+  }
+
+  retriesUntil(at: number): number | undefined {
+    const time = this.get(at)
+    return time && !time.ending ? windowEnd(this.#schedule, at, time.aliveAt) + MISS_DELAY_MS : undefined
   }
 
   /** Returns the times that have not been reduced, which include all unfinished ones. */

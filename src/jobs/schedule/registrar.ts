@@ -1,4 +1,5 @@
 /** Keeps a schedule's registration in the history: since when it is planned, how far it has come, and what is due. */
+import { waitingTriggers } from '../control/status.js'
 import { confirmationOf, DEFAULT_SILENCE_MS, DEPLOY_MS, isFromFuture } from '../history/deadline.js'
 import type { Confirmation, Registration } from '../history/format.js'
 import { type HistoryRecord, MAX_SKEW_MS } from '../history/record.js'
@@ -34,6 +35,9 @@ export class Registrar {
   #wasCurrent = false
   /** The latest time that is late here for lack of a place among the running jobs. */
   #queued: Confirmation['queued']
+  /** The same for a trigger, and whether the last write found that it was still waiting. */
+  #queuedTrigger: Confirmation['queued']
+  #isTriggerWaiting = false
 
   constructor(schedule: Schedule, view: HistoryView, poller: HistoryPoller, skips: Skips) {
     const { jobs, key, idlePollMs } = schedule
@@ -150,6 +154,23 @@ export class Registrar {
     return true
   }
 
+  /** Does the same for the trigger that was stored at `at`. */
+  noteQueuedTrigger(at: number, limit: number): boolean {
+    if (this.#queuedTrigger?.[0] === at) return false
+    this.#queuedTrigger = [at, limit]
+    this.#isTriggerWaiting = true
+    return true
+  }
+
+  /** Returns what still waits for a place, here or on the replica that wrote `stored`. A planned time goes first. */
+  #stillQueued(stored: Confirmation['queued'], next: number, slots: SlotRecord): Confirmation['queued'] {
+    const { jobs, key } = this.#schedule
+    const waiting = waitingTriggers(jobs.controls.known(key), slots, jobs.clock.wall())
+    const isWaiting = (queued: Confirmation['queued']) => !!queued && waiting.some(({ at }) => at === queued[0])
+    this.#isTriggerWaiting = isWaiting(this.#queuedTrigger)
+    return [this.#queued, stored].find((each) => each?.[0] === next) ?? [this.#queuedTrigger, stored].find(isWaiting)
+  }
+
   /** Returns whether a write that accounts for the times up to `upTo` could record a miss. */
   mayMiss(record: HistoryRecord, upTo: number): boolean {
     const { calendar } = this.#schedule
@@ -169,7 +190,9 @@ export class Registrar {
     const isLeftBehind = ({ registration }: Predecessor) => wallMs > registration.due + MISS_DELAY_MS
     if (predecessorsOf(record, calendar, own.since, wallMs).some(isLeftBehind)) return true
     const next = calendar.next(this.#cursor)
-    if (this.#queued?.[0] === next && own.confirmed?.queued?.[0] !== next) return true
+    const queuedAt = own.confirmed?.queued?.[0]
+    const lacksTrigger = this.#isTriggerWaiting && queuedAt !== this.#queuedTrigger?.[0]
+    if (queuedAt !== next && (this.#queued?.[0] === next || lacksTrigger)) return true
     const hasNewTerms =
       own.order < this.#createdAt &&
       (own.due !== windowEnd(this.#schedule, next) || own.confirmed?.givenUp !== this.#givenUp(record, wallMs))
@@ -201,7 +224,7 @@ export class Registrar {
     if (started !== undefined) through = Math.max(through ?? started, started)
     const next = calendar.next(through ?? since)
     const deadlines = { next, due: windowEnd(schedule, next), laterDue: windowEnd(schedule, calendar.next(next)) }
-    const queued = [this.#queued, own?.confirmed?.queued].find((each) => each?.[0] === next)
+    const queued = this.#stillQueued(own?.confirmed?.queued, next, slots)
     const givenUp = this.#givenUp(record, wallMs)
     const confirmed = { ...this.#confirm(own?.confirmed, wallMs, deadlines.due), queued, givenUp }
     const { cron, timeZone } = calendar

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { formatJobTable } from '../../../src/cli/output/jobs.js'
+import { describePending } from '../../../src/display/job-reasons.js'
 import { countReplicas } from '../../../src/display/replica-counts.js'
 import { createLeases, StoreError } from '../../../src/index.js'
 import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
@@ -78,6 +79,30 @@ test('hung jobs fill maxRunningJobs, and the status of another says so until it 
       assert.deepEqual(await statusAt(ms), ['new', undefined, { maxRunningJobs: 2 }])
     assert.deepEqual(await statusAt(61 * MINUTE), [after, after === 'ok' ? undefined : after, undefined])
   }
+})
+
+test('hung jobs fill maxRunningJobs, and a trigger of another names the limit until it starts', async () => {
+  const fleet = createFleet(START)
+  const replica = fleet.replica({ maxRunningJobs: 2, hasSteadyWall: false })
+  for (const key of ['a', 'b']) replica.schedule(DAILY, () => replica.sleep(HOUR), key)
+  replica.schedule({ cron: '@yearly' })
+  const pendingAfter = async (ms: number) => {
+    await fleet.env.advance(ms)
+    const job = await fleet.history()
+    assert.equal(job.waitsForPlace, undefined, 'no planned time is waiting')
+    return describePending(job).join()
+  }
+  await fleet.until(+TWO + MINUTE)
+  await fleet.env.runUntil(replica.leases.triggerJob('job'))
+  for (const ms of [15 * SECOND, 30 * MINUTE])
+    assert.match(await pendingAfter(ms), /waiting for a place until .* limit of 2 on running jobs/)
+  fleet.replica().schedule({ cron: '@yearly' })
+  assert.deepEqual([await pendingAfter(MINUTE), await fleet.outcomes()], ['', ['succeeded']])
+
+  await fleet.until(+TWO + HOUR + MINUTE)
+  await fleet.env.runUntil(fleet.replica().leases.acquire('job'))
+  await fleet.env.runUntil(replica.leases.triggerJob('job'))
+  assert.match(await pendingAfter(2 * MINUTE), /waiting for a host/)
 })
 
 test('a job that has run on another replica does not wait for a place', async () => {

@@ -1,0 +1,208 @@
+/** `holdfast_job_last_run_failed` around retries, stops and deploys, in virtual time at a round trip of 60 ms. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { test } from 'node:test'
+import { jobGaugeValues } from '../../../src/integrations/metrics/job-table.js'
+import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+
+const TIME = Date.parse('2030-01-01T02:30Z')
+
+const gaugeOf = ({ leases }, key = 'job') => jobGaugeValues('lastRunFailed', [new WeakRef(leases)]).get(key)
+const fail = () => assert.fail('the job failed')
+const untilStopped = (lease) => once(lease.signal, 'abort')
+
+/** The first replica's clock is ahead, so it makes the first attempt. `values` has each change of a replica's gauge. */
+async function setUp(options, work, count = 2) {
+  const fleet = createFleet('2030-01-01T02:29Z')
+  const replicas = []
+  const boot = (own = {}) => {
+    const replica = fleet.replica({ hasSteadyWall: false, ttlMs: 30 * SECOND, skewMs: replicas.length ? 0 : SECOND })
+    const job = replica.schedule({ cron: '30 * * * *', onError() {}, ...options, ...own }, work)
+    const values = []
+    // The first scrapes come between the replica's first requests.
+    const scrape = (pauseMs: number) => {
+      const value = gaugeOf(replica)
+      if (value !== values.at(-1)) values.push(value)
+      replica.clock.timer(pauseMs, () => scrape(Math.min(pauseMs + 5, SECOND)))
+    }
+    scrape(5)
+    replicas.push(Object.assign(replica, { job, values }))
+    return replicas.at(-1)
+  }
+  while (replicas.length < count) boot()
+  const { leases } = fleet.replica()
+  const operate = async (method: string, ...args) => {
+    await fleet.env.runUntil(leases[method]('job', ...args))
+    await fleet.env.advance(10 * SECOND)
+  }
+  await fleet.env.advance(SECOND)
+  return { fleet, boot, replicas, operate, seen: () => replicas.map(({ values }) => values.join(' ').trim()) }
+}
+
+const FAILURES = {
+  throws: fail,
+  'is interrupted by a deploy': (replica) => replica.leases.close(),
+  dies: (replica) => replica.kill(),
+}
+
+for (const [name, end] of Object.entries(FAILURES))
+  // An interrupted run leaves its lease to expire, and its window does not wait for that.
+  for (const catchUpMs of [(name.includes('deploy') ? 40 : 10) * SECOND, HOUR])
+    test(`the gauge stays 0 if an attempt ${name} and its retry succeeds, in a window of ${catchUpMs} ms`, async () => {
+      const work = (_lease, { attempt }, replica) => replica.sleep(MINUTE).then(() => attempt === 1 && end(replica))
+      const { fleet, boot, seen } = await setUp({ retries: 1, catchUpMs, onAlert() {} }, work)
+      await fleet.until(TIME + 100 * SECOND)
+      boot()
+      assert.equal((await fleet.history()).problem, 'failed')
+      await fleet.until(TIME + 5 * MINUTE)
+      assert.deepEqual([fleet.starts.length, (await fleet.outcomes())[0], seen()], [2, 'succeeded', ['0', '0', '0']])
+    })
+
+test('with more attempts than the history holds, it rises after the last and stays until a success', async () => {
+  const work = (_lease, { plannedAt, attempt }) => (+plannedAt === TIME || attempt <= 20) && fail()
+  const { fleet, boot, seen } = await setUp({ retries: 20 }, work)
+  const untilStart = async (count: number) => {
+    while (fleet.starts.length < count) await fleet.env.advance(5 * SECOND)
+  }
+  await untilStart(15)
+  boot()
+  await untilStart(20)
+  assert.deepEqual(seen(), ['0', '0', ''], 'a new replica cannot see what preceded the attempts')
+  await untilStart(21 + 15)
+  boot()
+  await untilStart(21 + 20)
+  assert.deepEqual(seen(), ['0 1', '0 1', '1', '1'])
+  await fleet.env.advance(3 * MINUTE)
+  assert.deepEqual(seen(), ['0 1 0', '0 1 0', '1 0', '1 0'])
+})
+
+test('a failed trigger still counts when retries have pushed it out of the history', async () => {
+  const { fleet, boot, operate, seen } = await setUp({ retries: 20 }, fail, 1)
+  await operate('triggerJob')
+  await fleet.until(TIME + 10 * MINUTE)
+  boot()
+  await fleet.env.advance(MINUTE)
+  const { runs, retry } = await fleet.history()
+  assert.deepEqual([runs.some(({ trigger }) => trigger), !!retry, seen()], [false, true, ['0 1', '']])
+})
+
+const CANCELLATIONS = {
+  'it is stopped': ({ operate }) => operate('stopJob'),
+  'a pause has cancelled it': ({ operate }) => operate('pauseJob').then(() => operate('resumeJob')),
+  'its window closes': ({ fleet }) => fleet.until(TIME + 3 * MINUTE + 5 * SECOND),
+  'a deploy has removed the retries': ({ fleet, boot }) => boot({ retries: 0 }) && fleet.env.advance(10 * SECOND),
+}
+
+for (const [name, cancel] of Object.entries(CANCELLATIONS))
+  test(`a retry that waits for the key no longer defers the gauge once ${name}`, async () => {
+    const setup = await setUp({ retries: 2, catchUpMs: 3 * MINUTE }, fail, 1)
+    const { fleet, boot, replicas, seen } = setup
+    await fleet.until(TIME)
+    await fleet.env.runUntil(fleet.replica().leases.acquire('job'))
+    await fleet.until(TIME + MINUTE)
+    assert.deepEqual(seen(), ['0'])
+    await cancel(setup)
+    assert.deepEqual([fleet.starts.length, replicas[0].values], [1, [0, 1]])
+    const next = boot(name.includes('deploy') ? { retries: 0 } : {})
+    await fleet.env.advance(10 * SECOND)
+    assert.deepEqual(next.values, [1])
+  })
+
+test('a rerun lowers the gauge only when it has succeeded', async () => {
+  const work = (_lease, { triggered }, { sleep }) => (triggered ? sleep(MINUTE) : fail())
+  const { fleet, boot, operate, seen } = await setUp({ retries: 1 }, work)
+  await fleet.until(TIME + MINUTE)
+  await operate('triggerJob', { plannedAt: new Date(TIME) })
+  boot()
+  await fleet.env.advance(30 * SECOND)
+  assert.deepEqual(seen(), ['0 1', '0 1', '1'])
+  await fleet.env.advance(2 * MINUTE)
+  assert.deepEqual(seen(), ['0 1 0', '0 1 0', '1 0'])
+})
+
+test('a pause hides a failure, also from a new replica, and clearing the history ends it', async () => {
+  const { fleet, boot, operate, seen } = await setUp({}, fail, 1)
+  await fleet.until(TIME + MINUTE)
+  await operate('pauseJob')
+  boot()
+  await fleet.env.advance(10 * SECOND)
+  await operate('resumeJob')
+  await operate('clearHistory')
+  await fleet.env.advance(3 * MINUTE)
+  assert.deepEqual(
+    seen().map((values) => values.replace('  ', ' ')),
+    ['0 1 0 1 0', '0 1 0'],
+  )
+})
+
+test('a failure of once() counts at once, and during the next attempt', async () => {
+  const fleet = createFleet('2030-01-01T02:29Z')
+  const [first, second] = [fleet.replica(), fleet.replica()]
+  const options = { slot: new Date(TIME - HOUR), retry: true, overdueAfterMs: HOUR }
+  const values = []
+  const note = (replica) => values.push(gaugeOf(replica))
+  await assert.rejects(fleet.env.runUntil(first.leases.once('job', options, () => note(first) && fail())))
+  note(first)
+  await fleet.env.runUntil(second.leases.once('job', options, () => note(second)))
+  note(second)
+  assert.deepEqual(values, [0, 1, 1, 0])
+})
+
+test('stopping a trigger raises the gauge only if it was for a planned time, and never lowers it', async () => {
+  const { fleet, boot, operate, seen } = await setUp({ cron: '@monthly' }, untilStopped)
+  const triggerAndStop = async (plannedAt?: Date) => {
+    await operate('triggerJob', { plannedAt })
+    await operate('stopJob')
+    boot()
+    await fleet.env.advance(2 * MINUTE)
+    return seen()
+  }
+  assert.deepEqual(await triggerAndStop(), ['0', '0', '0'])
+  assert.equal((await fleet.history()).problem, 'failed')
+  assert.deepEqual(await triggerAndStop(new Date('2029-12-01')), ['0 1', '0 1', '0 1', '1'])
+  assert.deepEqual(await triggerAndStop(), ['0 1', '0 1', '0 1', '1', '1'])
+})
+
+test('a stopped trigger for a date beyond any calendar disturbs neither the gauge nor the schedule', async () => {
+  const { fleet, operate, seen } = await setUp({}, (lease, { triggered }) => triggered && untilStopped(lease), 1)
+  for (const time of [8.64e15, -8.64e15]) {
+    await operate('triggerJob', { plannedAt: new Date(time) })
+    await operate('stopJob')
+  }
+  await fleet.until(TIME + MINUTE)
+  assert.deepEqual([await fleet.outcomes(), fleet.warnings, seen()], [['succeeded', 'failed', 'failed'], [], ['0']])
+})
+
+test('after a crash, the gauge waits for a retry that the survivor allows beyond the stored window', async () => {
+  // One of these lets a look find the run dead in the pause before its retry.
+  for (let seconds = 1; seconds <= 8; seconds++) {
+    const work = (_lease, { attempt }, { sleep, kill }) => (attempt === 1 ? kill() : sleep(10 * SECOND))
+    const options = { retries: 1, catchUpMs: 10 * SECOND, ttlMs: (20 + seconds) * SECOND, onAlert() {} }
+    const { fleet, seen } = await setUp(options, work)
+    await fleet.until(TIME + MINUTE)
+    assert.deepEqual([await fleet.outcomes(), seen()[1]], [['succeeded', 'unknown'], '0'])
+  }
+})
+
+for (const onAlert of [undefined, () => {}])
+  test(`${onAlert ? 'with' : 'without'} onAlert, a new replica has no value until it has looked at a run`, async () => {
+    const { fleet, boot, replicas, seen } = await setUp({ onAlert }, untilStopped, 1)
+    await fleet.until(TIME + MINUTE)
+    boot()
+    await fleet.env.advance(10 * SECOND)
+    assert.deepEqual(seen(), ['0', '0'])
+    void replicas[0].kill()
+    await fleet.env.advance(2 * MINUTE)
+    boot()
+    await fleet.env.advance(10 * SECOND)
+    assert.deepEqual(seen(), ['0', '0 1', '1'])
+  })
+
+test('the gauge stays when a schedule replaces one that is still stopping', async () => {
+  const { fleet, replicas, seen } = await setUp({}, fail, 1)
+  await fleet.until(TIME + MINUTE)
+  void replicas[0].job.stop()
+  replicas[0].schedule({ cron: '45 * * * *' })
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual([seen(), gaugeOf(replicas[0])], [['0 1'], 1])
+})
