@@ -44,10 +44,14 @@ groups:
         for: 2m
         annotations:
           summary: The job {{ $labels.key }} is overdue. Run holdfast history.
+      # holdfast_job_failed also reports a failure that is still being retried. The library's gauge waits until no
+      # attempt is left.
       - alert: JobFailed
         expr: >-
           max by (key) (holdfast_job_failed) == 1
           or min by (key) (holdfast_job_last_run_failed) == 1
+        # A single replica's gauge is absent during a deploy. This setting needs Prometheus 2.42 or later.
+        keep_firing_for: 5m
         annotations:
           summary: The job {{ $labels.key }} has failed, is absent or cannot be monitored. Run holdfast jobs --check.
       # A paused job is neither failed nor overdue, so only this rule notices a forgotten pause.

@@ -35,6 +35,7 @@ export const isSlow = matcher([
   /^integration\/(?:postgres\/hosted|quorum\/cli-concurrent|zookeeper\/growth)\./,
   /^integration\/torture\/(?:command|partitions-all)\./,
   /^system\/(?:cli\/(?:completion|interactive|metrics-file)|examples\/(?:github|systemd-cron)|metrics\/docs)\./,
+  /^system\/metrics\/alerts\./,
   /^simulation\/(?:calendar|every-order|handover|job-mutants)\./,
 ])
 

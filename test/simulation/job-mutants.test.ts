@@ -27,6 +27,7 @@ async function codeWith(t, edit) {
 }
 
 const history = (file: string, from: string, to: string) => ({ file: `jobs/history/${file}.js`, from, to })
+const gauge = (from: string, to: string) => history('watched-job', from, to)
 const control = (from: string, to: string) => ({ file: 'jobs/control/controls.js', from, to })
 const cron = (file: string, from: string, to: string) => ({ file: `jobs/schedule/${file}.js`, from, to })
 const LATE_END = cron('waiting', ', UNSAVED_POLL)', ', { baseMs: 500, capMs: 60_000 })')
@@ -271,6 +272,27 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
       'Math.floor(time / this.#rule) * this.#rule',
       'Math.floor((time - 3e5) / this.#rule) * this.#rule + 3e5',
     ),
+  ],
+  ['gauge high', 'a pending retry defers nothing', ['throw'], gauge('|| pendingRetry(', '|| false && pendingRetry(')],
+  ['gauge high', 'a running retry defers nothing', ['throw'], gauge('last === running ||', 'last !== running &&')],
+  ['gauge high', 'a stopped extra run counts', ['withdraw', 'slow'], gauge('stoppedBy === undefined', 'true')],
+  [
+    'gauge low',
+    'a retry is expected after its window',
+    ['crash later', 'hold'],
+    gauge('wallMs, closesAt)', 'wallMs, Infinity)'),
+  ],
+  [
+    'gauge dips',
+    'a retry hides the failures of earlier times',
+    ['fail slowly', 'deploy'],
+    gauge('run.slot === retried && run.retry !== undefined', 'retried !== undefined'),
+  ],
+  [
+    'gauge dips',
+    'a new replica takes a run for alive',
+    ['crash later'],
+    gauge('matches(open, this.#inherited)', 'false'),
   ],
   ['wrong replica', 'a replica reports only once', ['throw'], cron('presence', 'this.#plan(pauseMs)', '')],
   ['over the limit', 'a job does not wait for its place', ['limit', 'slow'], cron('job', ' || sleepMs > 0', '')],

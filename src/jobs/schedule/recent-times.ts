@@ -22,7 +22,12 @@ export class RecentTimes implements ScheduleOutlook {
   }
 
   plans(at: number): boolean {
-    return this.#schedule.calendar.latest(at) === at
+    try {
+      return this.#schedule.calendar.latest(at) === at
+    } catch {
+      // A trigger can name a date that is beyond the calendar's range.
+      return false
+    }
   }
 
   retriesUntil(at: number): number | undefined {

@@ -4,6 +4,7 @@ import { inspect } from 'node:util'
 import { HOUR, MINUTE, SECOND } from './fleet.js'
 import { falseWarnings, missingWarnings } from './job-crash-rules.js'
 import { detailRules, stopRules } from './job-detail-rules.js'
+import { falseFailures, hiddenFailures } from './job-gauge-rules.js'
 import {
   alertRules,
   deliveryRules,
@@ -406,6 +407,8 @@ export const newTally = () => ({
   reruns: 0,
   withdrawals: 0,
   crashes: 0,
+  finalFailures: 0,
+  excusedFailures: 0,
 })
 
 /**
@@ -429,6 +432,8 @@ export async function checkJob(seed: number, tally = newTally(), under = undefin
     deliveryRules,
     missingWarnings,
     falseWarnings,
+    hiddenFailures,
+    falseFailures,
     successRules,
     retryRules,
     stopRules,

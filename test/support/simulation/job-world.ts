@@ -4,6 +4,7 @@ import { missedTimes } from '../../../src/display/missed-times.js'
 import { mayOfferRerun, undoneTimes } from '../../../src/display/undone.js'
 import { StoreError } from '../../../src/index.js'
 import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
+import { JOBS } from '../../../src/jobs/shared.js'
 import { plainClaim } from '../core/claims.js'
 import { createFleet, HOUR, MINUTE, SECOND } from './fleet.js'
 
@@ -142,6 +143,8 @@ export async function playJob(
     wrongClocks: [],
     losses: [] as number[],
     checks: [],
+    /** What each replica reported as `holdfast_job_last_run_failed`. */
+    scrapes: [],
   }
   /** How long the receiver refuses each alert. */
   let receiverDownMs = 0
@@ -149,6 +152,12 @@ export async function playJob(
   const alive = () => truth.lives.filter(({ to }) => to === NEVER)
   const intended = () => truth.intended.at(-1).calendar
 
+  function scrape(lives = alive()) {
+    for (const life of lives.filter(({ to, isOther }) => to === NEVER && !isOther)) {
+      const hasFailed = life.replica.leases[JOBS].health().find(({ key }) => key === 'job')?.hasLastRunFailed
+      truth.scrapes.push({ life, at: now(), value: hasFailed === undefined ? undefined : Number(hasFailed) })
+    }
+  }
   function stop(life, isGraceful = false) {
     if (life.to !== NEVER) return undefined
     life.to = now()
@@ -169,6 +178,7 @@ export async function playJob(
       const run = { life, plannedAt: +plannedAt, attempt, from: now(), to: NEVER, outcome: undefined }
       const end = (outcome: string) => run.outcome ?? Object.assign(run, { outcome, to: now() })
       truth[triggered ? 'triggered' : 'runs'].push(run)
+      scrape()
       const willBeStopped = stopper && !triggered && truth.runs.length % 3 === 0
       if (willBeStopped) clock.timer(SECOND, () => void stopRun(run))
       run.watches = willBeStopped ? WATCHES[(Math.floor(seed / 8) + truth.runs.length) % WATCHES.length] : 'signal'
@@ -177,7 +187,11 @@ export async function playJob(
         if (type === 'lost' && key === 'job' && fence === lease.fence) end('lost')
         if (run.outcome) unobserve()
       })
-      void watchForStop(run, lease, self, () => end('failed') && onStop())
+      void watchForStop(run, lease, self, () => {
+        run.wasStopped ??= !run.outcome
+        end('failed')
+        onStop()
+      })
       const ending = endings.length > 0 && random.next() < failureRate ? pick(endings) : 'return'
       if (ending === 'crash at once' && life.to === NEVER) return restart(life, 20 * SECOND)
       if (ending === 'hang') return new Promise(() => {})
@@ -226,6 +240,7 @@ export async function playJob(
     const hasAlerts = !lacksAlerts || (hasSomeAlerts && truth.lives.length % 2 === 1)
     const life = { replica, name: replica.name, calendar, isCanary, isOther, hasAlerts, skewMs, from: now(), to: NEVER }
     truth.lives.push(life)
+    clock.timer(SECOND, () => scrape([life]))
     const onError = (_error, { plannedAt, attempt }) => truth.errors.push({ plannedAt: +plannedAt, attempt, at: now() })
     const onAlert = (alert) => {
       const call = { ...alert, plannedAt: +alert.plannedAt, at: now(), life }
@@ -404,6 +419,7 @@ export async function playJob(
   for (let count = 1 + random.below(2); count > 0; count--) boot()
   while (now() < truth.from + (presses ? 2 : 1) * LENGTH_MS) {
     await env.advance(Math.round((0.2 + 2 * random.next()) * MINUTE))
+    scrape()
     if (fleet.store !== 'up') continue
     const job = await fleet.history('job', { details: true })
     // This is `jobs --check --expect job`. Releases without `problem` went by the state.

@@ -1,16 +1,16 @@
 /** Runs the dashboard's queries on a real Prometheus that scrapes two candidates, a schedule and the stored jobs. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { join } from 'node:path'
 import { test } from 'node:test'
 import { parseListenAddress } from '../../../src/cli/listen.js'
 import { byLabel, lint, scrape, withPromtool } from '../../support/checks/promtool.js'
 import { example } from '../../support/cli/example-host.js'
 import { cliFixture } from '../../support/cli/fixture.js'
 import { until } from '../../support/waiting/until.js'
+import { startPrometheus } from './prometheus-server.js'
 
 const cli = cliFixture()
 const { panels } = JSON.parse(readFileSync(example('grafana-dashboard.json'), 'utf8')) as {
@@ -45,28 +45,13 @@ async function serveStoredJobs() {
   return { server, address: `127.0.0.1:${(server.address() as AddressInfo).port}` }
 }
 
-/** Returns a function that evaluates a query. */
-async function startPrometheus(targets: readonly string[]): Promise<(expr: string) => Promise<number[]>> {
-  const config = {
-    rule_files: [example('prometheus-alerts.yml')],
-    scrape_configs: [{ job_name: 'app', scrape_interval: '500ms', static_configs: [{ targets }] }],
-  }
-  writeFileSync(join(cli.directory, 'prometheus.yml'), JSON.stringify(config))
-  const flags = ['--config.file=prometheus.yml', '--storage.tsdb.path=data', '--web.listen-address=127.0.0.1:0']
-  const [, address] = await cli.spawn('prometheus', flags).waitForOutput(/address=(127\.0\.0\.1:[1-9]\d*)\s/)
-  return async (expr) => {
-    const response = await fetch(`http://${address}/api/v1/query?query=${encodeURIComponent(expr)}`)
-    const { data } = (await response.json()) as { data: { result: { value: [number, string] }[] } }
-    return data.result.map(({ value }) => Number(value[1]))
-  }
-}
-
 test('every dashboard query returns data after a change of leader', withPromtool, async (t) => {
   const stored = await serveStoredJobs()
   t.after(() => stored.server.close().closeAllConnections())
   const cron = await startServing('cron', 'tick', '*/2 * * * * *', '--', 'true')
   const candidates = await Promise.all([startCandidate(), startCandidate()])
-  const query = await startPrometheus([...candidates, cron, stored].map(({ address }) => address))
+  const targets = [...candidates, cron, stored].map(({ address }) => address)
+  const query = await startPrometheus(cli, { static_configs: [{ targets }] })
   const untilPositive = (expr: string) =>
     until(expr, async () => (await query(expr)).some((value) => value > 0), 60_000)
   await untilPositive('sum(up) == 4 and sum(holdfast_leases_held{key="leader"}) == 1')
