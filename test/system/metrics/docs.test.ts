@@ -107,7 +107,7 @@ test('no alert fires on healthy data, and each problem fires only its own alert'
   const behind = { 'holdfast_job_overdue{key="k",instance="replica"}': '0x130' }
   assert.deepEqual(alertsAfter({ ...healthy, ...behind, [overdue]: '0x100 1x29' }), ['JobOverdue'])
   assert.deepEqual(alertsAfter({ ...dead, [failed]: '0x100 1x29' }), ['JobFailed'])
-  assert.deepEqual(alertsAfter({ ...dead, [failed]: '0x100 1x17 0x11' }), [])
+  assert.deepEqual(alertsAfter({ ...dead, [failed]: '0x100 1x12 0x16' }), [], 'it resolves after five minutes')
   assert.deepEqual(alertsAfter({ ...dead, [overdue]: '0x100 stale', [failed]: '0x100 stale' }), ['JobsUnmonitored'])
   const replicas = (first: string, second: string) => ({
     ...healthy,
@@ -116,6 +116,7 @@ test('no alert fires on healthy data, and each problem fires only its own alert'
   })
   assert.deepEqual(alertsAfter(replicas('0x100 1x29', '0x100 stale')), ['JobFailed'])
   assert.deepEqual(alertsAfter(replicas('1x130', '1x100 0x29')), [], 'one replica has not read the success')
+  assert.deepEqual(alertsAfter(replicas('1x117 stale', '_x130')), ['JobFailed'], 'the only replica is being replaced')
   const paused = { 'holdfast_job_paused{key="k"}': '1x1500' }
   assert.deepEqual(alertsAfter({ ...healthy, ...paused }), [])
   assert.ok(alertsAfter(paused, '25h').includes('JobPausedLong'))

@@ -45,8 +45,8 @@ const FAILURES = {
   dies: (replica) => replica.kill(),
 }
 
+// An interrupted run leaves its lease to expire, and its window does not wait for that.
 for (const [name, end] of Object.entries(FAILURES))
-  // An interrupted run leaves its lease to expire, and its window does not wait for that.
   for (const catchUpMs of [(name.includes('deploy') ? 40 : 10) * SECOND, HOUR])
     test(`the gauge stays 0 if an attempt ${name} and its retry succeeds, in a window of ${catchUpMs} ms`, async () => {
       const work = (_lease, { attempt }, replica) => replica.sleep(MINUTE).then(() => attempt === 1 && end(replica))
