@@ -281,7 +281,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     14,
   ],
   ['gauge high', 'a running retry defers nothing', ['throw'], gauge('last === running ||', 'last !== running &&'), 14],
-  ['gauge high', 'a stopped extra run counts', ['withdraw', 'slow'], gauge('stoppedBy === undefined', 'true')],
+  ['gauge high', 'a stopped extra run counts', ['withdraw', 'slow'], gauge('stoppedBy === undefined', 'true'), 5],
   [
     'gauge low',
     'a retry that will not come is still expected',

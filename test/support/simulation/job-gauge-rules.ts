@@ -10,13 +10,14 @@ const scrapesOf = ({ scrapes, wrongClocks, losses }) =>
   scrapes.filter(({ at }) => !overlaps(wrongClocks, 0, at) && !losses.some((loss) => loss <= at))
 
 /** Returns when every replica must agree that no attempt follows this one. */
-function finalAt({ runs, triggered, options }, run): number {
+function finalAt({ runs, triggered, stops, options }, run): number {
   if (runs.some(({ plannedAt, from }) => plannedAt === run.plannedAt && from > run.from))
     return Number.POSITIVE_INFINITY
   const overAt = run.to + TTL_MS + WRITE_MS
   if (triggered.includes(run) || run.attempt > options.retries) return overAt
   const closesAt = Math.min(overAt + options.catchUpMs, run.plannedAt + run.life.calendar.periodMs)
-  return Math.max(overAt, closesAt + 2 * SKEW_MS + WRITE_MS)
+  const stoppedAt = stops.flatMap(({ plannedAt, at }) => (plannedAt === run.plannedAt ? at : []))
+  return Math.max(overAt, Math.min(closesAt + 2 * SKEW_MS + WRITE_MS, ...stoppedAt))
 }
 
 const isStoppedExtra = ({ triggered, isRerun }, run): boolean =>
