@@ -24,6 +24,11 @@ export class ConnectionLimit {
     return this.#taken === 0
   }
 
+  /** How many more tasks other than renewals could start at once. */
+  get room(): number {
+    return Math.min(this.size - this.#taken, this.size - 1 - this.#takenByOthers)
+  }
+
   take(isRenewal: boolean): Promise<void> {
     return new Promise((resolve) => {
       const queue = isRenewal ? this.#renewals : this.#others

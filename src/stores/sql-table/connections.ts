@@ -33,6 +33,11 @@ export interface Task<T> {
   readonly isRenewal?: boolean | undefined
   /** Whether the task may use the extra connection, normally because a held lease or a running job depends on it. */
   readonly isForHolder?: boolean | undefined
+  /**
+   * Whether the task takes an idle connection untested. If that stays silent, no other connection is closed. The caller
+   * must follow a late or failed task with an ordinary one.
+   */
+  readonly skipsPing?: boolean | undefined
   /** Read before each statement. */
   readonly timeoutMs?: number | undefined
   /** Called when a connection is ready. Its statements must follow one another. */
@@ -90,6 +95,11 @@ export class Connections<Reply = unknown> {
   /** The average duration of a statement. */
   get latencyMs(): number {
     return this.#health.latencyMs
+  }
+
+  /** Whether a connection is idle, and a second task could start while a first is stuck on it. */
+  get canSkipPing(): boolean {
+    return Boolean(this.#backend.client.pool?.idleCount()) && this.#limit.room >= 2
   }
 
   /**
@@ -212,7 +222,8 @@ export class Connections<Reply = unknown> {
     const wasFull = pool.isFull() && !pool.isDedicated
     this.#waiting++
     try {
-      const connection = await this.#retryIfFull(() => this.#watch(task, this.#health.checkOut(pool), slot.markOverdue))
+      const checkOut = () => this.#watch(task, this.#health.checkOut(pool, task.skipsPing), slot.markOverdue)
+      const connection = await this.#retryIfFull(checkOut)
       this.#borrowed++
       return onReturn(connection, () => {
         this.#borrowed--
@@ -273,6 +284,7 @@ export class Connections<Reply = unknown> {
   ): Promise<Reply> {
     const sentAt = this.clock.now()
     const result = await this.#watch(task, reply, (waitedMs) => {
+      if (task.skipsPing) return onSilence(waitedMs)
       this.#health.onSilence(sentAt, waitedMs)
       this.stalledCommits.onSilence(waitedMs)
       if (this.stalledCommits.isSynchronous) this.#health.replaceAll()

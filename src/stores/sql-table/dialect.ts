@@ -34,6 +34,8 @@ export interface TableServer {
   readonly isInDoubt?: boolean
   /** Whether commits wait for a standby. */
   readonly isSynchronous?: boolean
+  /** Whether the next check should take one round trip, so that it can replace the ping of an idle connection. */
+  readonly hasBriefCheck?: boolean
   /** The reason why the server or connection is unsafe for leases, if any. */
   readonly refusal: StoreUnsafeError | null
   /** Findings other than `refusal` and `notDurable`. */

@@ -81,9 +81,9 @@ export class PoolHealth {
     return this.#generations.get(id) !== this.#generation
   }
 
-  async checkOut<Reply>(pool: ConnectionPool<Reply>): Promise<PooledConnection<Reply>> {
+  async checkOut<Reply>(pool: ConnectionPool<Reply>, skipsPing = false): Promise<PooledConnection<Reply>> {
     const generation = this.#generation
-    const connection = await this.#checkOutResponsive(pool)
+    const connection = await this.#checkOutResponsive(pool, skipsPing)
     if (!this.#generations.has(connection.id)) this.#generations.set(connection.id, generation)
     return connection
   }
@@ -98,9 +98,11 @@ export class PoolHealth {
     return true
   }
 
-  async #checkOutResponsive<Reply>(pool: ConnectionPool<Reply>): Promise<PooledConnection<Reply>> {
+  async #checkOutResponsive<Reply>(pool: ConnectionPool<Reply>, skipsPing: boolean): Promise<PooledConnection<Reply>> {
     const wasIdle = pool.idleCount() > 0
     const connection = await pool.checkOut()
+    // A pool's last connection is always tested, because a dead one would leave no room for a second attempt.
+    if (skipsPing && !pool.isFull()) return connection
     if (!wasIdle || (await this.isResponsive(connection))) return connection
     connection.discard()
     this.purge()

@@ -4,6 +4,7 @@ import { optionMs, optionName } from '../../util/message-style.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { skipsGrace } from '../../util/trial.js'
 import type { Warn } from '../../util/warnings.js'
+import { resultWithin } from '../../util/within.js'
 import { MAX_TTL_MS } from '../shared/options.js'
 import { restartGrace, restartGraceFindings } from '../sql-session/server-info.js'
 import { PoolBatcher } from './batcher.js'
@@ -18,6 +19,8 @@ const VALID_MS = 30_000
 const REFRESH_MS = 20_000
 /** How long callers join a check in flight. Its connection may be dead. */
 const JOIN = { minMs: 1_000, inLatencies: 12 }
+/** How long a check on an untested connection runs alone. */
+const HEAD_START = { ms: 100, plusLatencies: 1.5 }
 
 /** Decides whether the server may grant leases. A pool hides reconnections, so the checks are repeated. */
 export class ServerChecks {
@@ -30,6 +33,7 @@ export class ServerChecks {
   #cached: { readonly server: TableServer; readonly at: number } | undefined
   #pending: { readonly server: Promise<TableServer>; readonly at: number } | undefined
   #readableUntil = Number.NEGATIVE_INFINITY
+  #isRefreshWanted = false
 
   constructor(location: string, connections: Connections, settings: TableSettings, warn: Warn) {
     this.#location = location
@@ -59,9 +63,15 @@ export class ServerChecks {
   async recent(timeoutMs: number | undefined): Promise<TableServer> {
     const cached = this.#cached
     const ageMs = cached ? this.#now() - cached.at : VALID_MS
-    if (!cached || ageMs >= VALID_MS) return this.#join(timeoutMs)
-    if (ageMs >= REFRESH_MS) this.#join(timeoutMs).catch(() => {})
+    if (!cached || ageMs >= VALID_MS) return this.#joinable() ?? this.#replaceExpired(timeoutMs)
+    if (ageMs >= REFRESH_MS && !this.#joinable() && !this.#isRefreshWanted) this.#refresh(timeoutMs)
     return cached.server
+  }
+
+  /** Lets the caller go first. If the check took the only idle connection, the caller would wait for a new login. */
+  #refresh(timeoutMs: number | undefined): void {
+    this.#isRefreshWanted = true
+    this.#connections.whenIdle(async () => this.#isRefreshWanted && this.fresh(timeoutMs)).catch(() => {})
   }
 
   /** As `recent`, but accepts an account that may only read. */
@@ -75,7 +85,30 @@ export class ServerChecks {
 
   /** As `recent`, but the check starts after this call. */
   fresh(timeoutMs: number | undefined): Promise<TableServer> {
-    const server = this.#checks.submit(null, { timeoutMs })
+    return this.#track(this.#checks.submit(null, { timeoutMs }))
+  }
+
+  #replaceExpired(timeoutMs: number | undefined): Promise<TableServer> {
+    const skipsPing = this.#cached?.server.hasBriefCheck && this.#connections.canSkipPing
+    return skipsPing ? this.#track(this.#checkWithoutPing(timeoutMs)) : this.fresh(timeoutMs)
+  }
+
+  /**
+   * Saves a round trip after a pause. A late or failed check does not show that its connection is dead, so an ordinary
+   * check then follows, whose ping decides about the pool. A late check still counts if it passes first.
+   */
+  async #checkWithoutPing(timeoutMs: number | undefined): Promise<TableServer> {
+    const { clock, latencyMs, heldKeys } = this.#connections
+    const first = this.#connections.run({ timeoutMs, skipsPing: true, isForHolder: heldKeys?.hasAny, run: inspect })
+    const server = await resultWithin(clock, HEAD_START.ms + HEAD_START.plusLatencies * latencyMs, first)
+    if (server) return server
+    const second = this.#checks.submit(null, { timeoutMs })
+    return Promise.race([first.catch(() => second), second])
+  }
+
+  /** Lets callers join a check, and keeps its result. */
+  #track(server: Promise<TableServer>): Promise<TableServer> {
+    this.#isRefreshWanted = false
     const pending = { server, at: this.#now() }
     this.#pending = pending
     const settle = (result?: TableServer) => {
@@ -89,9 +122,13 @@ export class ServerChecks {
     return server
   }
 
-  #join(timeoutMs: number | undefined): Promise<TableServer> {
+  #joinable(): Promise<TableServer> | undefined {
     const joinMs = Math.max(JOIN.minMs, JOIN.inLatencies * this.#connections.latencyMs)
-    return this.#pending && this.#now() < this.#pending.at + joinMs ? this.#pending.server : this.fresh(timeoutMs)
+    return this.#pending && this.#now() < this.#pending.at + joinMs ? this.#pending.server : undefined
+  }
+
+  close(): void {
+    this.#isRefreshWanted = false
   }
 
   invalidate(): void {

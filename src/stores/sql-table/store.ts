@@ -347,6 +347,7 @@ export class TableStore implements Store {
 
   async close(): Promise<void> {
     this.#isClosed = true
+    this.#checks.close()
     this.#poller.close()
     this.#grants.close()
     this.#connections.extra?.close()

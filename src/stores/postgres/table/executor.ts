@@ -52,6 +52,11 @@ export class TableExecutor {
     this.#environment = environment
   }
 
+  /** Whether the driver has reported that the last statement left no transaction open. */
+  get isCommitted(): boolean {
+    return this.#isCommitted
+  }
+
   run<Row>(text: string, values: Values = []): Promise<Row[]> {
     return this.runMessage(onPrimary(text), values)
   }

@@ -39,6 +39,9 @@ const UNAVAILABLE = [
 ]
 export const isUnavailable = (error: unknown): boolean => UNAVAILABLE.includes(codeOf(error))
 
+/** The SQLSTATE classes with which an unsupported server may reject a statement. */
+const NOT_UNDERSTOOD = /^(0A|22|42|XX)/
+
 /** Aurora has both functions, but they fail. */
 const MAY_READ_TIMELINE = `(select count(*) = 2 and to_regproc('aurora_version') is null from pg_proc
   where proname in ('pg_walfile_name', 'pg_current_wal_lsn') and has_function_privilege(oid, 'execute'))`
@@ -53,6 +56,7 @@ const GREETING = `select json_build_array(
 
 const FACTS = `select json_build_object(
   'transaction', ${TRANSACTION}, 'version', current_setting('server_version'),
+  'product', version(), 'versionNumber', current_setting('server_version_num')::int,
   'isStandby', pg_is_in_recovery(), 'isReadOnly', current_setting('transaction_read_only') = 'on',
   'database', (select oid::bigint from pg_database where datname = current_database()),
   'startedMs', floor(extract(epoch from pg_postmaster_start_time()) * 1000),
@@ -71,6 +75,8 @@ const SYSTEM = 'select to_json(system_identifier::text)::text as result from pg_
 interface Facts extends DurabilityFacts {
   readonly transaction: string
   readonly version: string
+  readonly product: string
+  readonly versionNumber: number
   readonly isStandby: boolean
   readonly isReadOnly: boolean
   readonly database: number
@@ -92,6 +98,8 @@ export class ServerInspector {
   /** The start time of the server that was checked last, and of one whose timeline proved to be unreadable. */
   #startedMs = 0
   #startedMsWithoutTimeline: number | undefined
+  /** Whether a check has shown that the server understands `FACTS`, and that the driver reports open transactions. */
+  #isBrief = false
   readonly #schema: string
   #system: { readonly startedMs: number; readonly id: string } | undefined
 
@@ -102,17 +110,10 @@ export class ServerInspector {
   /** @throws StoreUnsafeError for an unsupported server, or a connection inside a transaction. */
   async inspect(executor: TableExecutor, needsId: boolean): Promise<TableServer> {
     const { location } = executor
-    const [transaction, product, number] = await executor.one<[string, string, number]>(GREETING)
-    const distributed = distributedProduct(product)
-    if (number < MIN_VERSION || distributed === 'CockroachDB')
-      throw new StoreUnsafeError(
-        `${location}: unsupported server version ${JSON.stringify(product)}; use PostgreSQL 14 or later`,
-      )
-    const readFacts = () => executor.one<Facts>(FACTS, [this.#schema])
-    let facts = await readFacts()
-    if (facts.transaction === transaction) facts = await executor.pause(CLOCK_TICK_MS).then(readFacts)
-    // Stop before any statement that could fail and abort the application's transaction.
-    if (facts.transaction === transaction) throw transactionError(location)
+    const facts = (this.#isBrief && (await this.#readBriefly(executor))) || (await this.#readInSteps(executor))
+    assertSupported(location, facts.product, facts.versionNumber)
+    const distributed = distributedProduct(facts.product)
+    this.#isBrief = executor.isCommitted
     this.canSearch = facts.canSearch && !distributed
     this.#startedMs = facts.startedMs
     this.hasTimeline = facts.mayReadTimeline && !distributed && facts.startedMs !== this.#startedMsWithoutTimeline
@@ -129,6 +130,7 @@ export class ServerInspector {
       notDurable,
       isInDoubt: doubt !== null,
       isSynchronous: facts.isSynchronous,
+      hasBriefCheck: this.#isBrief,
       refusal: refusalOf(facts, location),
       findings: [
         ...finding('warning', doubt),
@@ -140,6 +142,30 @@ export class ServerInspector {
         ...warning('HOLDFAST_UNSUPPORTED_SERVER', distributed && `${distributed} ${UNTESTED}`),
       ],
     }
+  }
+
+  /** Takes one statement. Returns nothing if a transaction may be open, or the server may be an unsupported one. */
+  async #readBriefly(executor: TableExecutor): Promise<Facts | undefined> {
+    try {
+      const facts = await executor.one<Facts>(FACTS, [this.#schema])
+      if (executor.isCommitted) return facts
+    } catch (error) {
+      if (!NOT_UNDERSTOOD.test(codeOf(error))) throw error
+    }
+    this.#isBrief = false
+    return undefined
+  }
+
+  /** Starts with a statement that every server understands, and detects a transaction without the driver's help. */
+  async #readInSteps(executor: TableExecutor): Promise<Facts> {
+    const [transaction, product, versionNumber] = await executor.one<[string, string, number]>(GREETING)
+    assertSupported(executor.location, product, versionNumber)
+    const readFacts = () => executor.one<Facts>(FACTS, [this.#schema])
+    let facts = await readFacts()
+    if (facts.transaction === transaction) facts = await executor.pause(CLOCK_TICK_MS).then(readFacts)
+    // Stop before any statement that could fail and abort the application's transaction.
+    if (facts.transaction === transaction) throw transactionError(executor.location)
+    return facts
   }
 
   /** Returns whether the timeline is readable. If not, grants do without it until the server restarts or changes. */
@@ -165,6 +191,13 @@ export class ServerInspector {
     this.#system = { startedMs, id }
     return id
   }
+}
+
+function assertSupported(location: string, product: string, versionNumber: number): void {
+  if (versionNumber < MIN_VERSION || distributedProduct(product) === 'CockroachDB')
+    throw new StoreUnsafeError(
+      `${location}: unsupported server version ${JSON.stringify(product)}; use PostgreSQL 14 or later`,
+    )
 }
 
 /** Every held key would then look free. */
