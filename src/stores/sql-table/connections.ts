@@ -21,8 +21,8 @@ const FORGET_MS = 60_000
  */
 const CONNECTION_RETRY_MS = [5, 10, 20, 40, 80, 160]
 
-/** Housekeeping waits for at most ten round trips, which covers a run of `once()`. */
-const IDLE_WAIT = { checks: 40, everyLatencies: 1 / 4 }
+/** Housekeeping waits for at most ten round trips, which covers a run of `once()`, and for a release at most five. */
+const IDLE_WAIT = { checks: 40, checksForRelease: 20, everyLatencies: 1 / 4 }
 
 /** A statement that waits this long for a lock may outlast its call, so the following timeouts name the lock. */
 const LONG_LOCK_WAIT = { minMs: 900, explainsMs: 3_000 }
@@ -66,6 +66,8 @@ export class Connections<Reply = unknown> {
   readonly extra: ExtraConnection<Reply> | undefined
   /** Present together with `extra`. */
   readonly heldKeys: HeldKeys | undefined
+  /** Set from a grant until the next release, which follows soon if the work is brief. */
+  expectsRelease = false
   readonly #backend: TableBackend<Reply>
   readonly #limit: ConnectionLimit
   readonly #health: PoolHealth
@@ -109,7 +111,7 @@ export class Connections<Reply = unknown> {
   async whenIdle<T>(start: () => Promise<T>): Promise<T> {
     for (let checks = 0; this.#backend.client.pool && checks < IDLE_WAIT.checks; checks++) {
       await sleep(this.clock, this.latencyMs * IDLE_WAIT.everyLatencies, { keepAlive: true })
-      if (this.#limit.isIdle) break
+      if (this.#limit.isIdle && (!this.expectsRelease || checks >= IDLE_WAIT.checksForRelease)) break
     }
     return start()
   }

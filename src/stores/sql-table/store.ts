@@ -193,6 +193,7 @@ export class TableStore implements Store {
         }
         if (this.#checks.needsGrace(server)) await this.#assertNotRestarted(claim, call)
         this.#poller.onGrant(claim)
+        this.#connections.expectsRelease = true
         this.#connections.heldKeys?.onGrant(claim)
         this.#prune(this.#pruner, (sql, limit) => sql.prune(limit))
         return { ...result, ttlMs: claim.ttlMs }
@@ -260,6 +261,7 @@ export class TableStore implements Store {
   release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
     this.#readAhead.forget(ref.owner)
     this.#poller.onRelease(ref.key)
+    this.#connections.expectsRelease = false
     this.#connections.extra?.onRelease(ref)
     this.#connections.heldKeys?.onEnd(ref)
     return this.#handovers.release(ref, call)

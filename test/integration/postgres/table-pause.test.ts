@@ -22,13 +22,23 @@ const kindOf = (text: string) =>
         : 'other'
 let schemas = 0
 
-/** The store's time limits end only in `advance()`, so that a slow machine cannot change the course of a test. */
-function manualLimits() {
+/**
+ * The store's time limits end only in `advance()`, and its other timers wait while `isPaused()`, so that a slow machine
+ * cannot change the course of a test.
+ */
+function manualLimits(isPaused: () => boolean) {
   const system = systemEnvironment()
   const limits = new Set<{ at: number; fire(): void }>()
   let now = 0
   const timer = (ms, fire, options) => {
-    if (!options?.afterIo) return system.clock.timer(Math.max(ms, 10), fire, options)
+    if (!options?.afterIo) {
+      const tick = () => {
+        if (isPaused()) real = system.clock.timer(10, tick, options)
+        else fire()
+      }
+      let real = system.clock.timer(Math.max(ms, 10), tick, options)
+      return { cancel: () => real.cancel() }
+    }
     const limit = { at: now + ms, fire }
     limits.add(limit)
     return { cancel: () => void limits.delete(limit) }
@@ -61,7 +71,9 @@ async function usedOnce(t: TestContext, { idle = 3, max = 10, driver = pg, port 
     }
   }
   const pool = new driver.Pool({ ...server.config, port, max, idleTimeoutMillis: 0, Client }).on('error', () => {})
-  const { environment, advance } = manualLimits()
+  const { environment, advance } = manualLimits(
+    () => port === server.port && seen.sent.at(-1) === 'other' && pool.idleCount < pool.totalCount,
+  )
   const store = postgresTableStore(pool, { schema, environment })
   const leases = createLeases(store, { ttlMs: 60_000, callTimeoutMs: TIMEOUT_MS })
   t.after(() => leases.close().finally(() => pool.end()))
@@ -106,6 +118,16 @@ test('with a lease every 2 s, the check is repeated after the caller, on the sam
     if (seen.sent.includes('check')) checks++
   }
   assert.deepEqual({ checks, opened: seen.opened }, { checks: 2, opened: 0 })
+})
+
+test('the repeated check leaves the connection free for the release of brief work', async (t) => {
+  const { advance, lease, leases, seen, hasSent } = await usedOnce(t, { idle: 1 })
+  await lease()
+  advance(20_000)
+  seen.sent.length = 0
+  await leases.run('key', () => sleep(25))
+  await hasSent('check')
+  assert.deepEqual(seen.sent, ['other', 'other', 'check'])
 })
 
 test('steady load at a distance gets its work done, and its check is repeated in time', async (t) => {
