@@ -8,15 +8,16 @@ import type { Report, Timings } from './jobs/round-trips.js'
 import { storeName } from './support/store-names.js'
 import { table } from './support/table.js'
 
-export const summary = 'round trips of a lease, once() and the first lease, on an idle client: [KIND...]'
+export const summary = 'round trips of a lease, a lease after a pause, once() and the first lease: [KIND...]'
 
 const ROUND_TRIP_MS = 100
 const TTL_MS = 5_000
 /** The clients mostly wait, so several can run at once. */
-const LANES = 4
+const LANES = 5
 const NETWORK_KINDS: readonly Kind[] = KINDS.filter((kind) => kind !== 'sqlite')
 const COLUMNS: Record<keyof Timings, string> = {
   lease: 'Lease',
+  paused: 'Lease after a pause',
   once: '`once()` with `history: false`',
   historyStart: '`once()`, until the work starts',
   history: '`once()`, until it returns',
@@ -45,8 +46,8 @@ export async function run(args: readonly string[]): Promise<void> {
   const cell = (ms?: number) => (ms === undefined ? '-' : `${Math.floor(ms / ROUND_TRIP_MS)}`)
   const columns = Object.keys(COLUMNS) as (keyof Timings)[]
   const rows = kinds.map((kind) => [storeName(kind), ...columns.map((column) => cell(results.get(kind)?.[column]))])
-  console.log(`Round trips on an idle client, through a relay with a ${ROUND_TRIP_MS} ms round trip.`)
-  console.log("The first lease includes connecting, but not TCP's handshake.\n")
+  console.log(`Round trips of one call at a time, through a relay with a ${ROUND_TRIP_MS} ms round trip.`)
+  console.log("The pause lasts 35 s. Connecting is included where it is needed, but not TCP's handshake.\n")
   console.log(table(['Store', ...Object.values(COLUMNS)], rows))
   if ((loadavg()[0] ?? 0) > 2 * availableParallelism()) console.log('\nThe machine is busy, so counts may be too high.')
 }

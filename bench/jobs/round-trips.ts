@@ -7,7 +7,7 @@ import { openWorkerStore } from '../../src/verification/torture/worker/holdfast-
 import type { Instruction, WorkerConfig } from '../../src/verification/torture/worker/protocol.js'
 import { redirectSockets } from '../../src/verification/torture/worker/redirect.js'
 
-export type Timings = Partial<Record<'lease' | 'once' | 'historyStart' | 'history' | 'first', number>>
+export type Timings = Partial<Record<'lease' | 'paused' | 'once' | 'historyStart' | 'history' | 'first', number>>
 export type Report = Timings | { readonly error: string }
 
 const TRIES = 3
@@ -15,6 +15,8 @@ const TRIES = 3
 const MAX_FAILURES = 5
 /** Lets the background requests of the previous operation finish. */
 const IDLE_MS = 300
+/** Long enough for a pool to close its connections, and for a server check to expire. */
+const PAUSE_MS = 35_000
 
 async function measure(config: WorkerConfig): Promise<Timings> {
   const { ttlMs, namespace } = config
@@ -58,6 +60,17 @@ async function measure(config: WorkerConfig): Promise<Timings> {
   }
   for (let tries = 0; tries < TRIES; tries++) await persist(tryAll)
   await leases.close()
+  // Each try has a client of its own, so that they can share one pause.
+  await persist(async () => {
+    const clients = await Promise.all(Array.from({ length: TRIES }, open))
+    try {
+      for (const [i, client] of clients.entries()) await client.run(`paused-${i}`, () => {})
+      await sleep(PAUSE_MS)
+      for (const [i, client] of clients.entries()) await time('paused', () => client.run(`paused-${i}`, () => {}))
+    } finally {
+      await Promise.all(clients.map((client) => client.close()))
+    }
+  })
   return best
 }
 
