@@ -47,7 +47,7 @@ export async function run(args: readonly string[]): Promise<void> {
   const columns = Object.keys(COLUMNS) as (keyof Timings)[]
   const rows = kinds.map((kind) => [storeName(kind), ...columns.map((column) => cell(results.get(kind)?.[column]))])
   console.log(`Round trips of one call at a time, through a relay with a ${ROUND_TRIP_MS} ms round trip.`)
-  console.log("The pause lasts 35 s. Connecting is included where it is needed, but not TCP's handshake.\n")
+  console.log("The pause lasts at least 35 s. Connecting is included where it is needed, but not TCP's handshake.\n")
   console.log(table(['Store', ...Object.values(COLUMNS)], rows))
   if ((loadavg()[0] ?? 0) > 2 * availableParallelism()) console.log('\nThe machine is busy, so counts may be too high.')
 }

@@ -17,6 +17,8 @@ const MAX_FAILURES = 5
 const IDLE_MS = 300
 /** Long enough for a pool to close its connections, and for a server check to expire. */
 const PAUSE_MS = 35_000
+/** Keeps the start of another store's server from slowing every try. */
+const SPACING_MS = 4_000
 
 async function measure(config: WorkerConfig): Promise<Timings> {
   const { ttlMs, namespace } = config
@@ -66,7 +68,10 @@ async function measure(config: WorkerConfig): Promise<Timings> {
     try {
       for (const [i, client] of clients.entries()) await client.run(`paused-${i}`, () => {})
       await sleep(PAUSE_MS)
-      for (const [i, client] of clients.entries()) await time('paused', () => client.run(`paused-${i}`, () => {}))
+      for (const [i, client] of clients.entries()) {
+        if (i > 0) await sleep(SPACING_MS)
+        await time('paused', () => client.run(`paused-${i}`, () => {}))
+      }
     } finally {
       await Promise.all(clients.map((client) => client.close()))
     }

@@ -127,7 +127,7 @@ test('the repeated check leaves the connection free for the release of brief wor
   seen.sent.length = 0
   await leases.run('key', () => sleep(25))
   await hasSent('check')
-  assert.deepEqual(seen.sent, ['other', 'other', 'check'])
+  assert.deepEqual(seen.sent, ['ping', 'other', 'other', 'check'])
 })
 
 test('steady load at a distance gets its work done, and its check is repeated in time', async (t) => {
