@@ -17,6 +17,8 @@ type NotReady = Extract<AcquireOutcome, { kind: 'not-ready' }>
 const VALID_MS = 30_000
 /** A busy store repeats the check in the background at this age, so that no caller waits for it. */
 const REFRESH_MS = 20_000
+/** An overloaded store is never idle, and its check must not expire. */
+const MAX_REFRESH_DELAY_MS = 2_000
 /** How long callers join a check in flight. Its connection may be dead. */
 const JOIN = { minMs: 1_000, inLatencies: 12 }
 /** How long a check on an untested connection runs alone. */
@@ -71,7 +73,10 @@ export class ServerChecks {
   /** Lets the caller go first. If the check took the only idle connection, the caller would wait for a new login. */
   #refresh(timeoutMs: number | undefined): void {
     this.#isRefreshWanted = true
-    this.#connections.whenIdle(async () => this.#isRefreshWanted && this.fresh(timeoutMs)).catch(() => {})
+    const idle = this.#connections.whenIdle(async () => {})
+    resultWithin(this.#connections.clock, MAX_REFRESH_DELAY_MS, idle)
+      .then(async () => this.#isRefreshWanted && this.fresh(timeoutMs))
+      .catch(() => {})
   }
 
   /** As `recent`, but accepts an account that may only read. */

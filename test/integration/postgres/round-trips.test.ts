@@ -22,8 +22,8 @@ const NAMES = Object.entries({
   write: /insert into \S+lease_records/,
   read: /from \S+lease_records/,
   confirm: /pg_xact_status/,
-  version: /server_version_num/,
   facts: /pg_is_in_recovery/,
+  version: /server_version_num/,
   settings: /idle_session_timeout/,
   'fence table': /has_table_privilege/,
 })
