@@ -82,7 +82,8 @@ function advisory(pool: pg.Pool, { lock, unlock, giveUp }: Steps): Locks {
 }
 
 const inTransaction = (lock: string): Steps => ({ lock: `begin; ${lock}`, unlock: 'commit', giveUp: 'rollback' })
-const TIMEOUTS = `set local lock_timeout = ${LOCK_TIMEOUT_MS}; set local idle_in_transaction_session_timeout = ${TTL_MS}`
+const TIMEOUTS = `set local lock_timeout = ${LOCK_TIMEOUT_MS};
+  set local idle_in_transaction_session_timeout = ${TTL_MS}`
 const XACT = 'select pg_advisory_xact_lock(ID)'
 const SESSION: Steps = { lock: 'select pg_advisory_lock(ID)', unlock: 'select pg_advisory_unlock(ID)' }
 
