@@ -12,7 +12,7 @@ const importing = (paths: readonly string[]): string => paths.map((path) => `imp
  * esbuild writes one chunk for each set of entry points that reach a module. This plugin adds imports, so that the
  * modules that most programs need form only two chunks:
  *
- * - the base, which is the errors and whatever else the fencing guards share with the core;
+ * - the base, which is the errors and whatever else the fencing guards share with the core or the SQL stores;
  * - the rest of the core, with the small helpers that Redis shares with other stores.
  */
 export async function joinCore(root: string, options: BuildOptions): Promise<Plugin> {
@@ -23,7 +23,7 @@ export async function joinCore(root: string, options: BuildOptions): Promise<Plu
   const index = join(root, 'dist/src/index.js')
   const redis = join(root, 'dist/src/stores/redis')
   const [withRedis, guards] = await Promise.all([
-    reachedFrom(index, `${redis}.js`),
+    reachedFrom(index, `${redis}.js`, join(root, 'dist/src/util/table-watch.js')),
     reachedFrom(join(root, 'dist/src/fencing/index.js')),
   ])
   const core = withRedis.filter((path) => !path.startsWith(redis) && path !== index)
@@ -45,6 +45,8 @@ export const dropUnusedChunks = (code: string): string => code.replace(/^import 
 
 /** Returns the module or deepest directory from which most of a chunk comes, or else its largest top directory. */
 function subjectOf({ inputs }: Metafile['outputs'][string]): string {
+  // The jobs take about as much of this chunk as the lease engine does.
+  if ('dist/src/leases.js' in inputs) return 'core'
   const sizes = new Map<string, number>()
   let total = 0
   for (const [input, { bytesInOutput }] of Object.entries(inputs)) {
