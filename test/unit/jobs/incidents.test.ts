@@ -10,6 +10,7 @@ import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { RARELY } from '../../support/dashboard/incidents.js'
 import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+import { callTo, holdBack } from '../../support/simulation/held-calls.js'
 import { until } from '../../support/waiting/until.js'
 
 const START = '2026-03-01T01:58:00Z'
@@ -47,6 +48,7 @@ test("a pause and the job's own run explain a late start", async () => {
     for (const key of ['job', 'paused']) assert.equal((await fleet.history(key)).isLate, undefined, key)
   }
   assert.equal(fleet.starts.filter(({ key }) => key === 'job').length, 2)
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a job that waits for maxRunningJobs is late only after half of its window', async () => {
@@ -58,6 +60,7 @@ test('a job that waits for maxRunningJobs is late only after half of its window'
     return (await Promise.all(['a', 'b'].map((key) => fleet.history(key)))).filter(({ isLate }) => isLate).length
   }
   assert.deepEqual([await lateAt(30 * MINUTE), await lateAt(32 * MINUTE)], [0, 1])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('hung jobs fill maxRunningJobs, and the status of another says so until it starts or is missed', async () => {
@@ -113,6 +116,7 @@ test('a job that has run on another replica does not wait for a place', async ()
   await fleet.until(+TWO + 5 * MINUTE)
   const { state, waitsForPlace } = await fleet.history()
   assert.deepEqual([state, waitsForPlace], ['ok', undefined])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('one of three replicas dies', async () => {
@@ -188,6 +192,7 @@ test('a rerun is refused at every moment of a retry', async () => {
     [results.includes(undefined), results.includes('queued'), results.at(-1)],
     [false, true, 'succeeded'],
   )
+  assert.deepEqual(fleet.warnings, [])
 })
 
 /** A replica whose work fails the first time, and an operator. It is two minutes before `TWO`. */
@@ -208,6 +213,7 @@ test('a time that has run without a history is not rerun', async () => {
   await wait(leases.once('job', { slot: TWO, history: false }, () => {}))
   await fleet.until(+TWO + 5 * MINUTE)
   assert.deepEqual([await rerun(), fleet.starts], ['succeeded', []])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a run keeps its key until its end is stored, so that a rerun does not take it for dead', async () => {
@@ -237,6 +243,7 @@ test('a time that the schedule will still start is not rerun, although a trigger
   assert.equal(await rerun(), 'queued')
   await fleet.until(+TWO + 5 * MINUTE)
   assert.deepEqual(await fleet.outcomes(), ['succeeded', 'failed'])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a rerun is refused while a trigger that has just expired is starting', async () => {
@@ -251,6 +258,7 @@ test('a rerun is refused while a trigger that has just expired is starting', asy
   assert.equal(await rerun(), 'queued')
   await fleet.env.advance(MINUTE)
   assert.deepEqual(await fleet.outcomes(), ['succeeded', 'failed'])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 for (const isAlive of [true, false])
@@ -329,6 +337,120 @@ test('a rerun is refused while the history still shows the failed start of a tri
   assert.deepEqual([fleet.starts.length, (await fleet.outcomes())[0]], [2, 'succeeded'])
 })
 
+const refuse = () => Promise.reject(new StoreError('read-only', 'none'))
+const HISTORY = 'job#holdfast-history'
+
+/**
+ * Starts a rerun, and holds back its last question about the holder of the key while `meanwhile` and 1.5 s pass. The
+ * status of an overdue job asks that question twice before.
+ */
+async function rerunAround(fleet, meanwhile: () => unknown) {
+  const nth = (await fleet.history()).problem === 'overdue' ? 3 : 1
+  const operator = fleet.replica({ ttlMs: MINUTE })
+  const result = operator.leases[OPERATOR_API].rerun('job', TWO, 'ada')
+  const deliver = await holdBack(fleet, callTo('inspect', 'job', operator), nth)
+  await meanwhile()
+  await fleet.env.advance(1_500)
+  deliver()
+  await fleet.env.advance(MINUTE)
+  return result
+}
+
+test('a rerun is refused if a trigger whose start had failed succeeds during the check', async () => {
+  const { fleet, rerun } = await setUpRerun({ catchUpMs: 10 * MINUTE })
+  await fleet.until(+TWO + 15 * MINUTE)
+  fleet.intercept = (call) => isSlotWrite(call) && refuse()
+  assert.equal(await rerun(), undefined)
+  while ((await fleet.outcomes()).length < 2) await fleet.env.advance(SECOND)
+  fleet.intercept = () => {}
+  const recordStart = await holdBack(fleet, callTo('writeRecord', HISTORY))
+  assert.deepEqual([await rerunAround(fleet, recordStart), fleet.starts.length], ['running', 2])
+})
+
+test('a rerun is refused if a late first attempt fails during the check, and will be retried', async () => {
+  const { fleet, replica, leases, wait } = await setUpRerun({ retries: 1 })
+  const holder = await wait(leases.acquire('job'))
+  await fleet.until(+TWO + 56 * SECOND)
+  fleet.intercept = ({ method, args }) => method === 'writeRecord' && args[1].value.includes('"running"') && refuse()
+  await wait(holder.release())
+  await fleet.until(+TWO + 80 * SECOND)
+  assert.deepEqual(await fleet.outcomes(), ['missed'])
+  const obstacle = await rerunAround(fleet, () => {
+    fleet.intercept = (call) => callTo('acquire', 'job')(call) && replica.sleep(2 * SECOND)
+  })
+  assert.deepEqual([obstacle, await fleet.outcomes()], ['running', ['succeeded', 'failed']])
+})
+
+test('a rerun is refused if the missed time runs without a history during the check', async () => {
+  const { fleet, leases, wait } = await setUpRerun()
+  const holder = await wait(leases.acquire('job'))
+  await fleet.until(+TWO + 2 * MINUTE)
+  await wait(holder.release())
+  const obstacle = await rerunAround(fleet, () => wait(leases.once('job', { slot: TWO, history: false }, () => {})))
+  assert.deepEqual([obstacle, fleet.starts], ['running', []])
+})
+
+test('a rerun is refused if the last retry succeeds during any of its reads', async () => {
+  for (const name of ['job', HISTORY])
+    for (const nth of [1, 2, 3]) {
+      const { fleet } = await setUpRerun({ retries: 1 })
+      const retry = await holdBack(fleet, callTo('acquire', 'job'), 2)
+      const operator = fleet.replica({ ttlMs: MINUTE })
+      const result = operator.leases[OPERATOR_API].rerun('job', TWO, 'ada')
+      const deliver = await holdBack(fleet, callTo('peekRecord', name, operator), nth)
+      retry()
+      await fleet.env.advance(2 * SECOND)
+      deliver()
+      assert.deepEqual([await finish(fleet, result), fleet.starts.length, fleet.warnings], ['succeeded', 2, []])
+    }
+})
+
+test('the proof that one run is dead does not count for another that starts during the check', async () => {
+  const fleet = createFleet(START)
+  for (let count = 0; count < 2; count++) fleet.replica().schedule(DAILY, (_lease, _run, self) => self.kill())
+  await fleet.until(+TWO + MINUTE)
+  const operator = fleet.replica({ ttlMs: 4 * MINUTE, callTimeoutMs: 40 * SECOND })
+  const rerun = () => operator.leases[OPERATOR_API].rerun('job', TWO, 'ada')
+  const result = rerun()
+  const deliver = await holdBack(fleet, callTo('peekRecord', 'job', operator), 2)
+  await fleet.env.runUntil(operator.leases.triggerJob('job', { plannedAt: TWO, waitMs: MINUTE }))
+  deliver()
+  assert.deepEqual([await finish(fleet, result), await finish(fleet, rerun())], ['unverified', undefined])
+})
+
+test('a rerun is refused while a slow clock lets a replica start a trigger that has just expired', async () => {
+  const { fleet, replica, leases, wait, rerun } = await setUpRerun()
+  await fleet.until(+TWO + 5 * MINUTE)
+  void replica.kill()
+  const { expiresAt } = await wait(leases.triggerJob('job', { plannedAt: TWO }))
+  await fleet.until(+expiresAt + 1)
+  const obstacle = await rerun()
+  fleet.replica({ skewMs: -4 * SECOND }).schedule(DAILY)
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual([obstacle, await fleet.outcomes(), fleet.warnings], ['queued', ['succeeded', 'failed'], []])
+})
+
+test('a recorded run that holds the key is not taken for a late start of the time that it made miss', async () => {
+  const { fleet, replica, rerun } = await setUpRerun()
+  void replica.connect().once('job', { slot: 'backfill' }, () => replica.sleep(HOUR))
+  await fleet.until(+TWO + 2 * MINUTE)
+  assert.deepEqual([await fleet.outcomes(), await rerun()], [['missed', 'running'], undefined])
+})
+
+test('a reader takes neither run for dead if one ends and the next begins while it asks for the holder', async () => {
+  const fleet = createFleet(START)
+  const [{ leases, sleep }, reader] = [fleet.replica(), fleet.replica({ ttlMs: MINUTE })]
+  const run = (slot: string, ms: number) => leases.once('job', { slot }, () => sleep(ms))
+  void run('a', SECOND).then(() => run('b', MINUTE))
+  await fleet.env.advance(SECOND)
+  const status = reader.leases.history('job')
+  const deliver = await holdBack(fleet, callTo('inspect', 'job'))
+  await fleet.env.advance(2 * SECOND)
+  deliver()
+  const { runs } = await finish(fleet, status)
+  assert.deepEqual([runs.map(({ outcome }) => outcome), fleet.warnings], [['running', 'succeeded'], []])
+})
+
 test('a run whose lease the operator cannot see is not rerun, also after it has caused a miss', async () => {
   const fleet = createFleet(START)
   fleet.replica().schedule({ cron: '*/5 * * * *', catchUpMs: MINUTE }, (_lease, _run, self) => self.sleep(HOUR))
@@ -354,6 +476,7 @@ test('a rerun whose reply is lost is not mistaken for a rival', async () => {
   assert.equal(await finish(fleet, replica.leases[OPERATOR_API].rerun('job', TWO, 'ada')), undefined)
   await fleet.env.advance(MINUTE)
   assert.deepEqual([writes, fleet.starts.length], [2, 2])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('the limit of a survey drops no schedule, and healthy keys before failed or paused ones', async () => {
