@@ -94,6 +94,15 @@ test('a POST needs the same origin, a name from authorize, and one job within th
   assert.match(await (await send('job=a')).text(), /Paused by ada/)
 })
 
+test('Rerun and Withdraw are refused if the trigger has succeeded since the page was shown', async (t) => {
+  const { leases, send } = await setUp(t, { authorize: () => 'ada' })
+  schedule(leases, 'a', RARELY, () => {})
+  await until('it has a schedule', async () => (await leases.history('a')).schedule)
+  const { plannedAt } = await leases.triggerJob('a', { waitMs: Infinity })
+  for (const action of [`trigger&planned-at=${plannedAt.toJSON()}`, 'stop&cancel-triggers=yes'])
+    assert.equal((await send(`job=a&action=${action}`, POST)).status, 409, action)
+})
+
 test('problems come first, and pages and filters cover every job', async (t) => {
   const { leases, keys } = await setUp(t, { expect: ['a', 'zz'] })
   for (let n = 10; n < 70; n++) await leases.once(`job-${n}`, { slot: 's' }, () => assert.ok(n !== 69)).catch(() => {})

@@ -5,6 +5,7 @@ import { Registry } from 'prom-client'
 import { StoreError } from '../../../src/index.js'
 import { prometheus } from '../../../src/integrations/metrics/index.js'
 import { createFleet, DAY, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+import { callTo, holdBack } from '../../support/simulation/held-calls.js'
 
 const fail = () => Promise.reject(new RangeError('secret'))
 const die = (_lease, _run, replica) => replica.kill()
@@ -41,6 +42,7 @@ test('the replica that ran the last attempt reports it once, with its error', as
     [key, attempt, summary, error.message, label, by],
     ['job', 3, 'RangeError', 'secret', runner, runner],
   )
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a failure that a retry makes good is not reported, and one that gets no retry is', async () => {
@@ -119,6 +121,7 @@ test('a job that fails every second has each failure reported once', async () =>
   const times = (list) => list.map(({ plannedAt }) => +plannedAt).sort()
   assert.deepEqual(times(alerts), times(fleet.starts))
   assert.ok(alerts.length > 60)
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a new listener hears nothing of failures that later runs have long replaced', async () => {
@@ -129,6 +132,7 @@ test('a new listener hears nothing of failures that later runs have long replace
   boot({ onAlert: (alert) => heard.push(alert) })
   await fleet.env.advance(MINUTE)
   assert.deepEqual([await fleet.outcomes(), heard], [['succeeded', 'failed', 'failed'], []])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('the replicas share seven calls of a listener that throws or hangs, count them, and go on', async () => {
@@ -273,6 +277,7 @@ test('a listener that is slower than the failures builds no backlog, and stop() 
     own.filter(({ plannedAt }) => !reported.includes(plannedAt)),
     [],
   )
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a crash is reported although the pauses cannot be read', async () => {
@@ -280,4 +285,51 @@ test('a crash is reported although the pauses cannot be read', async () => {
   fleet.intercept = ({ name }) => name.endsWith('#holdfast-control') && Promise.reject(new StoreError('denied', 'none'))
   await fleet.until('2030-01-01T01:05Z')
   assert.deepEqual(heard(), ['unknown 01:00 1'])
+})
+
+const HISTORY = 'job#holdfast-history'
+
+/** The 01:00 run succeeds, but the history refuses its end until `fleet.intercept` is replaced. */
+async function withUnsavedSuccess(count: number) {
+  const world = await setUp({}, (_lease, _run, { sleep }) => sleep(10 * SECOND))
+  const { fleet, replicas } = world
+  for (const replica of replicas.slice(count)) void replica.kill()
+  await fleet.until('2030-01-01T01:00:05Z')
+  fleet.intercept = (call) => callTo('writeRecord', HISTORY)(call) && Promise.reject(new StoreError('full', 'none'))
+  return world
+}
+
+test('a replica does not report its own success as dead if it cannot record the end', async () => {
+  const { fleet, heard } = await withUnsavedSuccess(1)
+  await fleet.env.advance(5 * MINUTE)
+  assert.deepEqual([await fleet.outcomes(), heard()], [['unknown'], []])
+})
+
+test('an answer from before the end of the wait does not prove a run dead, however late it arrives', async () => {
+  const { fleet, replicas, heard } = await withUnsavedSuccess(2)
+  const watcher = replicas.find(({ name }) => name !== fleet.starts[0].replica)
+  for (const [method, name] of [
+    ['release', 'job#holdfast-alerts'],
+    ['inspect', 'job'],
+    ['peekRecord', HISTORY],
+  ]) {
+    const deliver = await holdBack(fleet, callTo(method, name, watcher))
+    deliver()
+  }
+  watcher.clock.pause(10 * SECOND)
+  fleet.intercept = () => {}
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual([await fleet.outcomes(), heard()], [['succeeded'], []])
+})
+
+test('a new listener hears nothing of an expired trigger that was cleared from the history', async () => {
+  const { fleet, boot, replicas, heard } = await setUp({ catchUpMs: MINUTE })
+  const { leases } = fleet.replica()
+  for (const replica of replicas) void replica.kill()
+  await fleet.env.runUntil(leases.triggerJob('job'))
+  await fleet.env.advance(2 * MINUTE)
+  await fleet.env.runUntil(leases.clearHistory('job'))
+  boot()
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual([heard(), fleet.warnings], [[], []])
 })

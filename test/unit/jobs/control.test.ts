@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import { explain, isAbandoned } from '../../../src/display/job-reasons.js'
 import { StoreError } from '../../../src/index.js'
 import { createFleet, DAY, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+import { callTo, holdBack } from '../../support/simulation/held-calls.js'
 
 const HOURLY = { cron: '0 * * * *', onError() {} }
 const isControl = (name: string) => name.endsWith('#holdfast-control')
@@ -72,6 +73,7 @@ test("a pause and a resume take effect a moment before a planned time, whatever 
     await wait(leases.resumeJob('job'))
     await fleet.until('2030-01-01T03:30Z')
     assert.deepEqual([hours(), await fleet.outcomes()], [['03:00'], ['succeeded']], `${skewMs}`)
+    assert.deepEqual(fleet.warnings, [])
   }
 })
 
@@ -86,6 +88,7 @@ test('a pause lets a run go on, ends its retries, and hides its failure only whi
   assert.deepEqual([(await fleet.history()).problem, await fleet.outcomes()], [undefined, ['failed']])
   await fleet.until('2030-01-01T01:50Z')
   assert.deepEqual([hours(), (await fleet.history()).problem], [['01:00'], 'failed'])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 /** The only replica is killed `diesAtMs` into a run, and another starts 30 s later. Resolves with the attempts. */
@@ -166,6 +169,7 @@ test('a trigger starts although a lost pause has to be restored first', async ()
   await fleet.env.advance(10 * SECOND)
   await fleet.restore(snapshotAt)
   assert.equal((await wait(behind.triggerJob('job', { waitMs: 15 * SECOND }))).outcome, 'succeeded')
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('once() skips a paused job without using its slot, and the job stays listed', async () => {
@@ -189,6 +193,7 @@ test('once() skips a paused job without using its slot, and the job stays listed
   assert.equal((await fleet.history()).problem, undefined)
   await fleet.env.advance(DAY + MINUTE)
   assert.deepEqual([(await fleet.history()).problem, (await once('b')).value], ['overdue', 'b'])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a trigger runs once within 15 s, also in a pause, and its success ends a failure', async () => {
@@ -237,6 +242,7 @@ test('a trigger waits for a run in progress, is not retried, and leaves a future
     ],
   )
   assert.ok(fleet.starts[1].at >= fleet.starts[0].at + 5 * MINUTE)
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a trigger waits for a replica during the catch-up window, and then expires', async () => {
@@ -254,6 +260,7 @@ test('a trigger waits for a replica during the catch-up window, and then expires
     fleet.starts.map(({ plannedAt }) => plannedAt),
     waiting.map(({ plannedAt }) => +plannedAt),
   )
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a lost reply to any write of a trigger does not make it run twice', async () => {
@@ -342,6 +349,7 @@ test('a pause takes effect after a loss of data, although an earlier operator ha
   await wait(leases.pauseJob('job'))
   await fleet.until('2030-01-01T01:01Z')
   assert.deepEqual(hours(), [])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('triggerJob() does not take a start that failed for the outcome of the next one', async () => {
@@ -368,6 +376,7 @@ test('seven triggers backfill a 25-minute job, also if its window is short', asy
     for (const day of days) await wait(leases.triggerJob('job', { plannedAt: new Date(`${day}Z`) }))
     await fleet.env.advance(3 * HOUR + 10 * MINUTE)
     assert.deepEqual([fleet.started().slice(-7), (await fleet.history()).state], [days, 'ok'])
+    assert.deepEqual(fleet.warnings, [])
   }
 })
 
@@ -385,6 +394,7 @@ test('triggers expire within a day, and each is a miss until the history is clea
   await wait(leases.clearHistory('job'))
   await fleet.env.advance(10 * MINUTE)
   assert.deepEqual(await fleet.outcomes(), [])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 for (const [event, state, starts] of [
@@ -412,4 +422,90 @@ for (const [event, state, starts] of [
     boot()
     await fleet.until('2030-01-01T01:01Z')
     assert.deepEqual([(await fleet.history()).state, fleet.starts.length], [state, starts])
+  })
+
+const CONTROL = 'job#holdfast-control'
+
+test('after a lost reply, a trigger is listed once, and a resume says that the job was paused', async () => {
+  const { fleet, leases, wait } = await setUp()
+  await wait(Promise.all([leases.pauseJob('job'), leases.acquire('job')]))
+  let writes = 0
+  fleet.intercept = (call) => callTo('writeRecord', CONTROL)(call) && writes++ % 2 === 0 && 'lose-reply'
+  assert.equal(await wait(leases.resumeJob('job')), true)
+  await wait(leases.triggerJob('job'))
+  assert.deepEqual([writes, (await fleet.history()).triggers.length, fleet.warnings], [4, 1, []])
+})
+
+test('a pause is written again if the store answers that the lease on its record has ended', async () => {
+  const { fleet, leases, wait } = await setUp()
+  const paused = leases.pauseJob('job')
+  const deliver = await holdBack(fleet, callTo('writeRecord', CONTROL))
+  await fleet.restore(fleet.now())
+  deliver()
+  await wait(paused)
+  assert.deepEqual([(await fleet.history()).state, fleet.warnings], ['paused', []])
+})
+
+test('a replica that restores a lost pause does not replace one that is stored meanwhile', async () => {
+  const { fleet, replicas, leases, wait } = await setUp(HOURLY, undefined, false)
+  await wait(replicas[1].job.stop())
+  const before = fleet.now()
+  await wait(leases.pauseJob('job', { forMs: 5 * MINUTE }))
+  await fleet.env.advance(10 * SECOND)
+  await fleet.restore(before)
+  const deliver = await holdBack(fleet, callTo('acquire', CONTROL))
+  await wait(leases.pauseJob('job'))
+  deliver()
+  await fleet.until('2030-01-01T01:01Z')
+  assert.deepEqual([fleet.starts, fleet.warnings], [[], []])
+})
+
+test('clearing the history keeps a pause that is stored meanwhile', async () => {
+  const { fleet, replicas, leases, wait } = await setUp()
+  await wait(leases.resumeJob('job'))
+  const cleared = leases.clearHistory('job')
+  const deliver = await holdBack(fleet, callTo('acquire', CONTROL))
+  await wait(replicas[0].leases.pauseJob('job'))
+  deliver()
+  await wait(cleared)
+  assert.deepEqual([(await fleet.history())?.state, fleet.warnings], ['paused', []])
+})
+
+test('triggerJob() does not call a trigger expired because of an answer from before its expiry', async () => {
+  const { fleet, leases, wait } = await setUp({ ...HOURLY, catchUpMs: 15 * SECOND }, undefined, false)
+  const holder = await wait(leases.acquire('job'))
+  const operator = fleet.replica({ ttlMs: 4 * MINUTE, callTimeoutMs: 40 * SECOND })
+  const result = operator.leases.triggerJob('job', { waitMs: MINUTE })
+  const deliver = await holdBack(fleet, callTo('peekRecord', 'job', operator), 2)
+  deliver()
+  operator.clock.pause(30 * SECOND)
+  await wait(holder.release())
+  assert.deepEqual([(await wait(result)).outcome, fleet.warnings], ['succeeded', []])
+})
+
+for (const [next, outcome] of [
+  ['is under way', 'succeeded'],
+  ['ends', 'succeeded'],
+  ['dies', 'failed'],
+])
+  test(`triggerJob() reports ${outcome} if the start after a failed one ${next} during its check`, async () => {
+    const { fleet, replicas, wait } = await setUp()
+    for (const replica of replicas) void replica.kill()
+    const [runner, operator] = [fleet.replica({ ttlMs: MINUTE }), fleet.replica({ ttlMs: MINUTE })]
+    runner.schedule(HOURLY)
+    fleet.intercept = (call) => {
+      if (callTo('writeRecord', 'job')(call) && !call.args[1].value.includes('intent'))
+        throw new StoreError('read-only', 'none')
+    }
+    const result = operator.leases.triggerJob('job', { waitMs: 5 * MINUTE })
+    while ((await fleet.outcomes()).length === 0) await fleet.env.advance(100)
+    fleet.intercept = () => {}
+    const recordStart = await holdBack(fleet, callTo('writeRecord', 'job#holdfast-history'))
+    const ask = await holdBack(fleet, callTo('inspect', 'job', operator))
+    const steps = { 'is under way': [ask, recordStart], ends: [recordStart, ask], dies: [runner.kill, ask] }
+    for (const step of steps[next]) {
+      void step()
+      await fleet.env.advance(SECOND)
+    }
+    assert.deepEqual([(await wait(result)).outcome, fleet.warnings], [outcome, ['HOLDFAST_SCHEDULE_RETRY']])
   })

@@ -170,6 +170,7 @@ test('clearing a job again frees the record of an alert that was being delivered
   await fleet.until(DUE + 70 * DAY)
   const key = { namespace: 'default', name: 'job#holdfast-alerts' }
   assert.deepEqual(await fleet.server.connect().peekRecord(key, { signal: new AbortController().signal }), [])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('they stay while the job is paused, and expire if it is cleared again afterwards', async () => {
@@ -179,6 +180,7 @@ test('they stay while the job is paused, and expire if it is cleared again after
   assert.deepEqual([await records(DUE + 400 * DAY), (await fleet.history()).state], [ALL, 'paused'])
   await wait(operator.resumeJob('job'))
   assert.deepEqual([await wait(operator.clearHistory('job')), await records(DUE + 408 * DAY)], [false, []])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('they outlast a pause with a limit, a waiting trigger and the window of a retry', async () => {

@@ -58,3 +58,9 @@ test('histories for 2,000 new keys warn, but schedules, repeated keys and explic
   await deliver(2_000)
   assert.match(warnings.join('\n'), /^HOLDFAST_MANY_HISTORIES .*2000 new keys.*"webhook:2000".*history: false.*$/)
 })
+
+test('1,500 new histories a day cause no warning', (t) => {
+  const { leases, warnings } = setup(t)
+  for (let id = 0; id < 3_000; id++) leases[JOBS].onceWarnings.noteNewHistory(`${id}`, (id * 86_400_000) / 1_500)
+  assert.deepEqual(warnings, [])
+})

@@ -87,6 +87,7 @@ test('the reason allows for work that has released its lease and goes on', async
   assert.match(await why(), /released the lease and is still running/)
   await fleet.until(at('01:03'))
   assert.deepEqual(await health(), ['ok', undefined])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('an end that the store could not take at once is written soon, and hides no later failure', async () => {
@@ -166,6 +167,7 @@ test('after a loss of data, a replica restores the schedule and the last failure
   boot({ cron: '0 1 * * *' })
   await fleet.until(at('01:02', 2))
   assert.deepEqual(await fleet.outcomes(), ['succeeded', 'failed'])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a deploy that changes the expression runs a shared time, and records any other as missed', async () => {
@@ -284,4 +286,5 @@ test('200 idle schedules send less than one request a second, and each stays con
   t.diagnostic(`requests a minute: at most ${Math.max(...counts)}, ${counts.reduce((a, b) => a + b) / 140} on average`)
   assert.ok(Math.max(...counts) <= 60, String(counts))
   for (const key of keys) assert.ok(fleet.now() - (await fleet.history(key)).confirmedAt < 130 * MINUTE, key)
+  assert.deepEqual(fleet.warnings, [])
 })

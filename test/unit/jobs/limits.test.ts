@@ -29,6 +29,7 @@ test('the limit on starts neither counts running jobs nor makes a short window c
     for (const key of keys(100)) replica.schedule({ ...NIGHTLY, catchUpMs }, lasting(HOUR), key)
     await fleet.until(DUE + 5 * SECOND)
     assert.equal(fleet.starts.length, 100)
+    assert.deepEqual(fleet.warnings, [])
   }
 })
 
@@ -59,6 +60,7 @@ test('a trigger waits for the limit, and a stopped schedule gives up its place',
   assert.deepEqual(started(fleet), ['a'])
   await fleet.until(DUE + 70 * SECOND)
   assert.deepEqual(started(fleet), ['a', 'c'])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a limit that lets eight of ten jobs run does not starve the same two every night', async () => {
@@ -140,6 +142,7 @@ test('with random limits and failures, no replica exceeds its limit and every jo
     }
     await fleet.until(DUE + 3 * MINUTE)
     assert.deepEqual([succeeded.sort(), problems], [keys(10), []], `seed ${seed}`)
+    assert.deepEqual(fleet.warnings, [])
   }
 })
 

@@ -55,6 +55,7 @@ test('a retry that happens causes no alert, whether the new schedule starts it o
     start(fleet.replica(), { ...NIGHTLY, cron }, work)
     await fleet.env.advance(5 * MINUTE)
     assert.deepEqual([await fleet.outcomes(), alerts], [['succeeded', 'failed', 'failed'], []], cron)
+    assert.deepEqual(fleet.warnings, [])
   }
 })
 
@@ -72,5 +73,6 @@ test('during a deploy, Rerun does not repeat a retry that a remaining replica is
     assert.equal(await fleet.env.runUntil(operator.rerun('job', new Date(DUE), 'operator')), 'queued')
     await fleet.env.advance(5 * MINUTE)
     assert.deepEqual([fleet.starts.length, (await fleet.outcomes())[0]], [7, 'succeeded'])
+    assert.deepEqual(fleet.warnings, [])
   }
 })

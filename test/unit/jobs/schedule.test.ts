@@ -123,6 +123,7 @@ test('a job that throws shows its slot, host, times and outcome, but not the mes
   }
   assert.deepEqual([state, runs], ['failed', [{ ...run, outcome: 'failed', error: 'TypeError E_BAD' }]])
   assert.deepEqual(errors, [['password=secret', { plannedAt: slot, attempt: 1 }]])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a job is overdue when every replica is dead, and only its latest time is caught up', async () => {
@@ -185,6 +186,7 @@ test('every night runs once when summer time begins and ends', async () => {
     fleet.replica().schedule({ ...NIGHTLY, timeZone: 'Europe/Berlin' })
     await fleet.env.advance(3 * DAY)
     assert.deepEqual([fleet.started(), await fleet.outcomes()], [expected, Array(3).fill('succeeded')])
+    assert.deepEqual(fleet.warnings, [])
   }
 })
 
@@ -250,6 +252,7 @@ test('lost replies use up neither the slot nor an attempt', async () => {
       method === 'writeRecord' && isHistory(name) === retries > 0 && lost++ < 7 && 'lose-reply'
     await fleet.until(at('12:00'))
     assert.deepEqual([fleet.starts.map(({ attempt }) => attempt), await fleet.outcomes()], [[1], ['succeeded']])
+    assert.deepEqual(fleet.warnings, [])
   }
 })
 
@@ -273,6 +276,7 @@ test('after the store loses its data, replicas repeat nothing and register again
   for (const { clock } of replicas) clock.stepWall(-2 * MINUTE)
   await fleet.until(at('12:00'))
   assert.deepEqual([fleet.started(), (await fleet.history()).nextRunAt], [[TONIGHT], new Date(at('02:30', 2))])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a clock step is noticed within a minute, and a clock that was a year ahead does no lasting harm', async () => {
@@ -306,6 +310,7 @@ test('schedule() and once() exclude each other, and a run without history is no 
   )
   await fleet.until(at('04:00', 4))
   assert.equal((await fleet.history()).state, 'overdue')
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('two schedules for one key warn only if both stay active, and one that returns is new', async () => {
@@ -331,6 +336,7 @@ test('a yearly slot outlasts the default retention', async () => {
   await fleet.until('2030-12-01')
   const result = await fleet.env.runUntil(replica.leases.once('job', { slot: new Date('2030-01-01') }, () => {}))
   assert.deepEqual([result.reason, result.outcome], ['done', 'succeeded'])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a job that runs every second misses nothing at a round trip of 100 ms', async () => {
@@ -370,6 +376,7 @@ test('a job that is resumed during a slow read runs at its next planned time', a
   await fleet.until(at('00:00:08.900'))
   const seconds = fleet.starts.map(({ plannedAt }) => new Date(plannedAt).getUTCSeconds())
   assert.deepEqual(seconds, [1, 2, 3, 7, 8])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('stop() waits for the run without aborting it, and close() limits it', async () => {

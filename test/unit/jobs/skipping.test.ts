@@ -55,6 +55,7 @@ test('a replica that joins during the run, with a clock that is ahead, reports n
   start(20 * SECOND)
   await fleet.until(FIRST + 21 * MINUTE)
   assert.deepEqual([minutesOf(fleet), alerts, await fleet.outcomes()], [[0, 20], [], ['succeeded', 'succeeded']])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a run that hangs is reported at maxHoldMs, and the later times run', async () => {
@@ -128,6 +129,7 @@ test('a time that comes while a run is starting on a distant store is skipped to
     fleet.events.filter(({ outcome }) => outcome !== 'succeeded'),
     [],
   )
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a run that is triggered for now causes skips, but another holder of the key causes misses', async () => {
@@ -186,6 +188,7 @@ test('a time of the previous expression is a rerun too', async () => {
   await rerun(fleet, Date.parse('2029-12-31T12:00Z'))
   await fleet.until(FIRST + 20 * MINUTE)
   assert.deepEqual(fleet.started(), ['2029-12-31T12:00', '2029-12-31T12:00', '2030-01-01T00:05'])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('the time starts elsewhere, or is missed, if the replica of the rerun crashes or stops', async () => {

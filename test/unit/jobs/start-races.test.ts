@@ -1,8 +1,9 @@
-/** A replica chooses what to try before it has the job's key. These tests change the facts before the work begins. */
+/** A replica chooses what to try before it has the job's key. These tests change the facts during a request. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createLeases, StoreError } from '../../../src/index.js'
 import { createFleet, DAY, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+import { callTo, holdBack } from '../../support/simulation/held-calls.js'
 
 const OPTIONS = { cron: '0 2 * * *', catchUpMs: MINUTE, onError() {} }
 const TWO = new Date('2030-01-01T02:00Z')
@@ -54,6 +55,7 @@ test('a trigger that another replica runs just before the grant does not run aga
   await beforeGrant(() => runElsewhere({}))
   await fleet.env.advance(2 * MINUTE)
   assert.deepEqual([fleet.starts.length, startsOfSlow()], [1, 0])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a trigger that is withdrawn just before the grant does not run, also after an earlier one has', async () => {
@@ -67,6 +69,7 @@ test('a trigger that is withdrawn just before the grant does not run, also after
   })
   await fleet.env.advance(2 * MINUTE)
   assert.equal(fleet.starts.length, 1)
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('the start of a trigger that turns out to be withdrawn does not shorten the retention of slots', async () => {
@@ -79,6 +82,7 @@ test('the start of a trigger that turns out to be withdrawn does not shorten the
   await wait(job.stop())
   await fleet.env.advance(20 * DAY)
   assert.deepEqual([fleet.starts.length, await once()], [0, { ran: false, reason: 'done' }])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a trigger that expires just before the grant does not run', async () => {
@@ -199,3 +203,91 @@ for (const [name, read] of Object.entries(HISTORY_READS)) {
     assert.deepEqual([startsOfSlow(), await fleet.outcomes()], [0, ['failed', 'succeeded', 'succeeded']])
   })
 }
+
+const isIntent = ({ method, args }) => method === 'writeRecord' && args[1].value.includes('intent')
+const isHistoryWrite = (text: string) => (call) =>
+  callTo('writeRecord', 'job#holdfast-history')(call) && call.args[1].value.includes(text)
+
+for (const method of ['acquire', 'readRecord'])
+  test(`a time does not start if its schedule stops during ${method}`, async () => {
+    const { fleet, slow, wait } = setUp('2030-01-01T01:59:50Z')
+    const job = slow.schedule(OPTIONS)
+    const deliver = await holdBack(fleet, callTo(method, 'job'))
+    const stopped = job.stop()
+    deliver()
+    await wait(stopped)
+    assert.deepEqual([fleet.starts, fleet.warnings], [[], []])
+  })
+
+test('a trigger is left to another replica if its schedule stops while it announces the start', async () => {
+  const { fleet, job, wait, trigger, startsOfSlow } = await setUpIdle()
+  await trigger()
+  const deliver = await holdBack(fleet, isIntent)
+  const stopped = job.stop()
+  deliver()
+  await wait(stopped)
+  fleet.replica().schedule(OPTIONS)
+  await fleet.env.advance(10 * SECOND)
+  assert.deepEqual([startsOfSlow(), await fleet.outcomes(), fleet.warnings], [0, ['succeeded'], []])
+})
+
+test('a trigger that expires while its start is announced does not repeat the run that replaces it', async () => {
+  const { fleet, operator, wait, trigger } = await setUpIdle()
+  const holder = await wait(operator.acquire('job'))
+  const { expiresAt } = await trigger()
+  await fleet.until(+expiresAt - 10 * SECOND)
+  await wait(holder.release())
+  const deliver = await holdBack(fleet, isIntent)
+  await fleet.until(+expiresAt + 6 * SECOND)
+  await trigger()
+  deliver()
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual([await fleet.outcomes(), fleet.warnings], [['succeeded', 'missed'], ['HOLDFAST_TRIGGER_EXPIRED']])
+})
+
+test('a run that ends while it reports that it is alive stays a success', async () => {
+  const { fleet, slow } = setUp('2030-01-01T01:59:50Z')
+  slow.schedule({ ...OPTIONS, retries: 1 }, () => slow.sleep(16 * SECOND))
+  const deliver = await holdBack(fleet, isHistoryWrite('aliveAt'))
+  await fleet.env.advance(2 * SECOND)
+  deliver()
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual([await fleet.outcomes(), fleet.warnings], [['succeeded'], []])
+})
+
+test('a pause that ends while one time waits for its slots does not drop the next time', async () => {
+  const { fleet, slow, operator, wait } = setUp('2030-01-01T01:59:55Z')
+  slow.schedule({ cron: '*/10 * * * * *', idlePollMs: Infinity })
+  await fleet.env.advance(SECOND)
+  await wait(operator.pauseJob('job'))
+  const deliver = await holdBack(fleet, callTo('readRecord', 'job'))
+  await fleet.env.advance(2 * SECOND)
+  await wait(operator.resumeJob('job'))
+  await fleet.until(+TWO + 11 * SECOND)
+  deliver()
+  await fleet.env.advance(5 * SECOND)
+  assert.deepEqual([fleet.starts.map(({ plannedAt }) => plannedAt - +TWO), fleet.warnings], [[10 * SECOND], []])
+})
+
+test('a time that came during a run elsewhere is skipped, although the history is slow to show that run', async () => {
+  const { fleet, slow, operator, wait, beforeGrant } = setUp('2030-01-01T01:59:50Z')
+  slow.schedule({ ...OPTIONS, skipWhileRunning: true, maxHoldMs: MINUTE })
+  await fleet.until(+TWO - 2 * SECOND)
+  const run = operator.once('job', { slot: 'backfill' }, () => slow.sleep(4 * SECOND))
+  await beforeGrant(async () => {
+    await wait(run)
+    fleet.intercept = (call) => callTo('peekRecord', 'job#holdfast-history')(call) && slow.sleep(SECOND)
+  })
+  await fleet.env.advance(2 * MINUTE)
+  assert.deepEqual([fleet.starts, fleet.warnings], [[], []])
+})
+
+test('once() rejects if the store reports an earlier loss of the lease while the success is recorded', async () => {
+  const { fleet, operator, slow, wait } = setUp('2030-01-01T12:00Z')
+  const result = operator.once('job', { slot: 'a', ttlMs: 9 * SECOND }, () => slow.sleep(2 * SECOND))
+  const rejected = assert.rejects(result, { code: 'ERR_LEASE_LOST' })
+  await fleet.env.advance(SECOND)
+  fleet.loseData()
+  await holdBack(fleet, isHistoryWrite('succeeded'))
+  await wait(rejected)
+})

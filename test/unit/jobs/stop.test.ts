@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
 import { createFleet, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+import { callTo, holdBack } from '../../support/simulation/held-calls.js'
 
 const untilAborted = (lease) => once(lease.signal, 'abort')
 const fail = () => Promise.reject(new RangeError())
@@ -42,6 +43,7 @@ test('work that ignores the request keeps its lease, and its success counts', as
   assert.deepEqual([(await stop()).outcome, (await fleet.history()).stop.by], ['asked', 'ana'])
   await fleet.env.advance(3 * MINUTE)
   assert.deepEqual([await fleet.outcomes(), (await fleet.history()).stop], [['succeeded'], undefined])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a run whose process dies before it reads the request is not retried', async () => {
@@ -68,6 +70,7 @@ test('a pending retry is shown until it is cancelled, paused or too late', async
     assert.equal((await fleet.history()).retry, undefined)
     await fleet.env.advance(3 * MINUTE)
     assert.equal(fleet.starts.length, count)
+    assert.deepEqual(fleet.warnings, [])
   }
 })
 
@@ -148,6 +151,7 @@ test('a stopped time of once() is recorded at the end of its work if the store r
   assert.equal((await stop('export')).outcome, 'ended')
   assert.equal((await wait(result)).ran, true)
   assert.deepEqual(await wait(leases.once('export', options, () => 1)), { ran: false, reason: 'done' })
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a cancelled retry stays cancelled when a triggered run is stopped', async () => {
@@ -162,6 +166,7 @@ test('a cancelled retry stays cancelled when a triggered run is stopped', async 
   assert.deepEqual([(await stop()).outcome, (await fleet.history()).retry], ['stopped', undefined])
   await fleet.env.advance(5 * MINUTE)
   assert.equal(fleet.starts.length, count)
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test("on a test's clock, the polls for a stop end with the run", async () => {
@@ -172,4 +177,57 @@ test("on a test's clock, the polls for a stop end with the run", async () => {
   fleet.intercept = ({ name }) => name.endsWith('inbox') && polls++
   await fleet.until('2030-01-11T12:00Z')
   assert.ok(polls > 0 && polls < 10, `${polls} polls`)
+  assert.deepEqual(fleet.warnings, [])
+})
+
+for (const [when, method, name] of [
+  ['has begun', 'acquire', 'job'],
+  ['is being counted', 'writeRecord', 'job#holdfast-history'],
+])
+  test(`a stop of a pending retry also stops the retry that ${when} when the request is stored`, async () => {
+    const fleet = createFleet('2030-01-01T00:09:50Z')
+    const replica = fleet.replica({ ttlMs: MINUTE })
+    replica.schedule({ cron: '*/10 * * * *', retries: 9, onError() {} }, (lease, { attempt }) =>
+      attempt === 1 ? fail() : lease.held && untilAborted(lease),
+    )
+    while (!(await fleet.history())?.retry) await fleet.env.advance(100)
+    const retry = await holdBack(fleet, callTo(method, name))
+    const result = replica.leases.stopJob('job', { by: 'ana', waitMs: 10 * SECOND })
+    const store = await holdBack(fleet, callTo('writeRecord', 'job#holdfast-control'))
+    for (const deliver of method === 'acquire' ? [retry, store] : [store, retry]) {
+      deliver()
+      await fleet.env.advance(SECOND)
+    }
+    await fleet.env.advance(MINUTE)
+    const [{ attempt, stoppedBy }] = (await fleet.history()).runs
+    assert.deepEqual([attempt, stoppedBy, fleet.warnings], [2, 'ana', []])
+    assert.equal((await result).outcome, method === 'acquire' ? 'stopped' : 'retry-cancelled')
+  })
+
+test('a stop that arrives while a failure is recorded does not use up the time of once()', async () => {
+  const fleet = createFleet('2030-01-01T00:00Z')
+  const { leases, sleep } = fleet.replica({ ttlMs: MINUTE })
+  const run = (work) => leases.once('job', { everyMs: 60 * MINUTE, retry: true }, work)
+  const failed = assert.rejects(
+    run(() => sleep(10 * SECOND).then(fail)),
+    RangeError,
+  )
+  const deliver = await holdBack(fleet, callTo('writeRecord', 'job#holdfast-history'), 2)
+  await fleet.env.runUntil(leases.stopJob('job'))
+  await fleet.env.advance(SECOND)
+  deliver()
+  await fleet.env.runUntil(failed)
+  assert.deepEqual([await fleet.env.runUntil(run(() => 1)), fleet.warnings], [{ ran: true, value: 1 }, []])
+})
+
+test('a cancelled retry stays cancelled if the store loses its data', async () => {
+  const { fleet, leases, wait, stop } = await setUp(fail)
+  const holder = await wait(leases.acquire('job', { waitMs: MINUTE }))
+  assert.equal((await stop()).outcome, 'retry-cancelled')
+  await fleet.env.advance(10 * SECOND)
+  const { length } = fleet.starts
+  fleet.loseData()
+  await wait(holder.release())
+  await fleet.env.advance(3 * MINUTE)
+  assert.equal(fleet.starts.length, length)
 })

@@ -55,6 +55,7 @@ test('jitter delays neither a trigger nor a retry', async () => {
   await fleet.until(at('03:01'))
   const [triggered, first, retry] = fleet.starts
   assert.ok(triggered.at - triggered.plannedAt < 6 * SECOND && retry.at - first.at < 3 * SECOND)
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('the default poll comes before a connection needs a check', async () => {
@@ -110,6 +111,7 @@ test('a trigger is refused if it would expire before a replica wakes', async () 
   await trigger()
   await fleet.until(at('02:31'))
   assert.deepEqual(await fleet.outcomes(), ['succeeded', 'succeeded'])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a silent schedule reports a trigger that expires behind its run', async () => {
@@ -121,6 +123,7 @@ test('a silent schedule reports a trigger that expires behind its run', async ()
   await trigger()
   await fleet.until(at('02:35'))
   assert.deepEqual(alerts, [['missed', true]])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a replica that polls makes the job accept triggers again', async () => {
@@ -134,6 +137,7 @@ test('a replica that polls makes the job accept triggers again', async () => {
   await trigger()
   await fleet.until(at('12:04'))
   assert.deepEqual(await fleet.outcomes(), ['succeeded'])
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('replicas with a long interval wake together, and repeat a poll that fails', async () => {
@@ -164,6 +168,7 @@ test('a silent schedule that was replaced neither raises an alarm nor hides one'
   void hourly.kill()
   await fleet.until(at('22:01'))
   assert.equal((await fleet.history()).problem, 'overdue')
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('bad values throw at once', () => {

@@ -1,7 +1,9 @@
 /** What `schedule()` logs without listeners, in virtual time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { StoreError } from '../../../src/index.js'
 import { createFleet, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+import { callTo, holdBack } from '../../support/simulation/held-calls.js'
 
 const START = '2030-01-01T00:00:30Z'
 const MINUTELY = { cron: '* * * * *' }
@@ -97,4 +99,115 @@ test('a restart grace period causes one warning, and a later outage the others',
   const later = await play()
   for (const code of ['SCHEDULE_RETRY', 'HISTORY', 'STORE_FAILING', 'SCHEDULE_MISSED'])
     assert.ok(later.includes(code), code)
+})
+
+const HISTORY = 'job#holdfast-history'
+const HOURLY = { cron: '1 * * * *', catchUpMs: 20 * SECOND }
+const FIRST = new Date('2030-01-01T00:01Z')
+
+/** The job is registered for `FIRST`, and has no replica. */
+async function setUpAbandoned() {
+  const fleet = createFleet(START)
+  const { leases, schedule } = fleet.replica()
+  const wait = (promise) => fleet.env.runUntil(promise)
+  const job = schedule(HOURLY)
+  await fleet.env.advance(SECOND)
+  await wait(job.stop())
+  return { fleet, leases, wait }
+}
+
+test('a time that has run without a history is no miss for the next replica', async () => {
+  const { fleet, leases, wait } = await setUpAbandoned()
+  await wait(leases.once('job', { slot: FIRST, history: false }, () => {}))
+  await fleet.env.advance(2 * MINUTE)
+  fleet.replica().schedule(HOURLY)
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual([await fleet.outcomes(), fleet.warnings], [['unrecorded'], []])
+})
+
+test('a time that runs while a replica prepares to record it as missed is no miss', async () => {
+  const { fleet, leases, wait } = await setUpAbandoned()
+  await fleet.env.advance(2 * MINUTE)
+  fleet.replica().schedule(HOURLY)
+  const deliver = await holdBack(fleet, callTo('acquire', HISTORY))
+  await wait(leases.once('job', { slot: FIRST }, () => {}))
+  deliver()
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual([await fleet.outcomes(), fleet.warnings], [['succeeded'], []])
+})
+
+test('a replica does not judge a time by slots that it read before the window closed', async () => {
+  const { fleet, leases, wait } = await setUpAbandoned()
+  await fleet.until(+FIRST - SECOND)
+  const replica = fleet.replica({ ttlMs: MINUTE })
+  replica.schedule({ ...HOURLY, catchUpMs: SECOND })
+  const deliver = await holdBack(fleet, callTo('acquire', HISTORY))
+  await wait(leases.once('job', { slot: FIRST, history: false }, () => {}))
+  await fleet.until(+FIRST + 3_100)
+  deliver()
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual([await fleet.outcomes(), fleet.warnings], [['unrecorded'], []])
+})
+
+test('a paused time is no miss for a replica that has had no notice of the pause', async () => {
+  const { fleet, leases, wait } = await setUpAbandoned()
+  fleet.replica().schedule({ ...HOURLY, idlePollMs: Infinity })
+  await wait(leases.acquire('job'))
+  await fleet.until(+FIRST + 15 * SECOND)
+  await wait(leases.pauseJob('job'))
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual([await fleet.outcomes(), fleet.warnings], [[], []])
+})
+
+test('a miss is counted once if its write has to be repeated', async () => {
+  const { fleet } = await setUpAbandoned()
+  await fleet.env.advance(2 * MINUTE)
+  let writes = 0
+  fleet.intercept = (call) => {
+    if (callTo('writeRecord', HISTORY)(call) && writes++ === 0) throw new StoreError('busy', 'none')
+  }
+  fleet.replica().schedule(HOURLY)
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual([writes, fleet.events.map(({ outcome }) => outcome)], [2, ['missed']])
+})
+
+test('a new replica does not warn of a trigger that expired before it started', async () => {
+  const { fleet, leases, wait } = await setUpAbandoned()
+  const { expiresAt } = await wait(leases.triggerJob('job'))
+  await fleet.until(+expiresAt + SECOND)
+  fleet.replica().schedule(HOURLY)
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual([await fleet.outcomes(), fleet.warnings], [['succeeded', 'missed'], []])
+})
+
+test('a read of the history that fails after stop() causes no warning', async () => {
+  const fleet = createFleet(START)
+  const job = fleet.replica().schedule(HOURLY)
+  await holdBack(fleet, callTo('peekRecord', HISTORY))
+  await fleet.env.runUntil(job.stop())
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual(fleet.warnings, [])
+})
+
+test('a call of once() just before the next period is not called early if the job is paused', async () => {
+  const { fleet, leases, wait } = await setUpAbandoned()
+  await wait(leases.pauseJob('job'))
+  await fleet.until(+FIRST - SECOND)
+  const { reason } = await wait(leases.once('job', { everyMs: MINUTE }, assert.fail))
+  assert.deepEqual([reason, fleet.warnings], ['paused', []])
+})
+
+test('a miss as the latest entry is not taken for the run of an old replica', async () => {
+  const { fleet, leases, wait } = await setUpAbandoned()
+  await fleet.env.advance(2 * MINUTE)
+  fleet.replica().schedule(HOURLY)
+  await fleet.env.advance(MINUTE)
+  await wait(leases.pauseJob('job'))
+  assert.deepEqual(fleet.warnings, ['HOLDFAST_SCHEDULE_MISSED'])
+})
+
+test('a second caller of once() in the middle of a period is not called early', async () => {
+  const fleet = createFleet(START)
+  const call = () => fleet.env.runUntil(fleet.replica().leases.once('job', { everyMs: MINUTE }, () => {}))
+  assert.deepEqual([(await call()).ran, (await call()).reason, fleet.warnings], [true, 'done', []])
 })

@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { createLeases, StoreError } from '../../../src/index.js'
 import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
 import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+import { callTo, holdBack } from '../../support/simulation/held-calls.js'
 
 const OPTIONS = { cron: '0 0 * * *', catchUpMs: 5 * MINUTE, onError() {} }
 const NIGHT = new Date('2030-01-01T00:00Z')
@@ -51,6 +52,7 @@ test('a plain stop names the waiting triggers, which still run', async () => {
   await release()
   await fleet.env.advance(MINUTE)
   assert.equal(fleet.starts.length, 1)
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a withdrawal is final while another caller holds the key, and ends the wait for the run', async () => {
@@ -78,6 +80,7 @@ test('one call stops the run and withdraws the trigger behind it', async () => {
     [result.outcome, fates(result), fleet.starts.length, alerts],
     ['stopped', ['withdrawn'], 1, ['failed']],
   )
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a withdrawn trigger that makes room for another is not taken for lost', async () => {
@@ -108,6 +111,7 @@ test('a replica restores a withdrawal that the store has lost', async () => {
   void replica.kill()
   fleet.replica().schedule(OPTIONS)
   await assertNothingFollows()
+  assert.deepEqual(fleet.warnings, [])
 })
 
 test('a replica that cannot read the mark does not start, and a start that failed is no failure', async () => {
@@ -196,4 +200,54 @@ test('a trigger that starts during the call is withdrawn or stopped', async () =
     seen.add(`${result.outcome} ${fates(result)} ${fleet.starts.length}`)
   }
   assert.deepEqual([...seen], ['not-running withdrawn 0', 'stopped  1'])
+})
+
+test('a trigger that is stored during the call is withdrawn too', async () => {
+  const { fleet, leases, wait, trigger, whileHeld, assertNothingFollows } = await setUp()
+  const release = await whileHeld(trigger)
+  const result = leases.stopJob('job', { cancelTriggers: true })
+  const deliver = await holdBack(fleet, callTo('acquire', 'job#holdfast-control'))
+  await wait(fleet.replica().leases.triggerJob('job'))
+  deliver()
+  assert.deepEqual(fates(await wait(result)), ['withdrawn', 'withdrawn'])
+  await release()
+  await assertNothingFollows()
+  assert.deepEqual(fleet.warnings, [])
+})
+
+test('a withdrawal is final if the key has passed from the replica that announced a start to another', async () => {
+  const { fleet, replica, leases, wait, trigger, cancel } = await setUp()
+  await trigger()
+  await holdBack(fleet, callTo('writeRecord', 'job'), 2)
+  void replica.kill()
+  await wait(leases.acquire('job', { waitMs: MINUTE }))
+  assert.deepEqual(fates(await cancel()), ['withdrawn'])
+})
+
+test('the wait for a trigger goes on if it is withdrawn too late', async () => {
+  const { fleet, leases, wait, cancel } = await setUp()
+  const result = leases.triggerJob('job', { waitMs: MINUTE })
+  const deliver = await holdBack(fleet, callTo('writeRecord', 'job'), 2)
+  fleet.intercept = (call) => callTo('writeRecord', 'job')(call) && Promise.reject(new StoreError('busy', 'none'))
+  assert.deepEqual(fates(await cancel()), ['starting'])
+  fleet.intercept = () => {}
+  deliver()
+  assert.deepEqual([(await wait(result)).outcome, fleet.warnings], ['succeeded', []])
+})
+
+test('a run that has used its slot is stopped once it reaches the history', async () => {
+  const { fleet, replica, trigger, cancel } = await setUp((lease) => once(lease.signal, 'abort'))
+  await trigger()
+  const deliver = await holdBack(fleet, callTo('writeRecord', 'job#holdfast-history'))
+  void replica.sleep(900).then(deliver)
+  assert.deepEqual([(await cancel()).outcome, fleet.warnings], ['stopped', []])
+})
+
+test('a replica that has not heard of a withdrawal does not warn when the trigger expires', async () => {
+  const { fleet, replica, trigger, cancel, whileHeld } = await setUp()
+  await whileHeld(trigger)
+  replica.clock.pause(6 * MINUTE)
+  assert.deepEqual(fates(await cancel()), ['withdrawn'])
+  await fleet.env.advance(7 * MINUTE)
+  assert.deepEqual([fleet.starts, fleet.warnings], [[], []])
 })
