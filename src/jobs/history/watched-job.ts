@@ -44,7 +44,8 @@ export class WatchedJob {
     if (!isAlive) this.dead = run
     else {
       this.#alive = run
-      if (matches(run, this.dead)) this.dead = undefined
+      // The verdict may rest on a death that did not happen.
+      if (matches(run, this.dead)) this.dead = this.#verdict = undefined
     }
   }
 
