@@ -74,7 +74,9 @@ const DRIVER_PARAMETERS = [
   'idle_in_transaction_session_timeout',
 ]
 
-const SOCKET = refused("rename it to host, and give only the socket's directory, without /.s.PGSQL.5432")
+const SOCKET = refused(
+  "rename it to host, and give only the socket's directory. Put the number after .s.PGSQL. in the parameter port",
+)
 const ALIASES: Aliases = {
   ...SQL_ALIASES,
   ...ignored(`search_path currentSchema supa workaround prepare max idle_timeout query_timeout pool_max_conns

@@ -49,7 +49,7 @@ export const postgresAdapter: StoreAdapter<PostgresDescription> = {
   schemes: { postgres: parsePostgresUrl, postgresql: parsePostgresUrl },
   parameters: PARAMETERS,
   mistakes: [
-    [/^(?:pg|pgsql|psql):/i, 'for PostgreSQL write postgres://user:password@host/database'],
+    [/^(?:pg|pgsql|psql):/i, 'for PostgreSQL write postgres://'],
     [/^prisma/i, "use the database's direct postgres:// or mysql:// URL"],
   ],
   restartGrace: true,

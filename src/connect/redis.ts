@@ -46,7 +46,8 @@ export const redisAdapter: StoreAdapter<AnyRedis> = {
     [/^rediss:.*#insecure$/i, 'replace #insecure with the parameter tls-verify=no'],
     [
       /^redis:\/\/(?:[^@/]*@)?%2F[^@]*$/i,
-      'for a Unix socket, write its path with plain slashes, as in redis+unix:///run/redis.sock',
+      'for a Unix socket, write its path with plain slashes and its database as a parameter, ' +
+        'as in redis+unix://:password@/run/redis.sock?db=0',
     ],
   ],
   restartGrace: true,

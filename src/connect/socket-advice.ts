@@ -5,7 +5,11 @@ import { decode, formatQuery, invalidUrl } from './url-parts.js'
 const ADDRESS = /^\w+:\/\/(?:[^@/?#]*@)?([\w.:%/~+-]+)(?:(\?)[^@]*)?$/
 const IN_HOST = /^(%2F[^/]*?)(?::(\d+))?(\/[^/]*)?$/i
 /** A database's name can contain a slash, so other paths count only if they are absolute and follow no host. */
-const SOCKET_PATH = /^\/\/.+\/|^[^/]*\/+(?:(?:var\/)?run\/postgresql(?:\/|$)|cloudsql\/[^/]*:|.+\/.+\.sock(?:\/|$))/
+const SOCKET_PATH =
+  /^\/\/.+\/|^[^/]*\/+(?:(?:var\/)?run\/postgresql(?::\d+)?(?:\/|$)|cloudsql\/[^/]*:|.+\/(?:.+\.sock|\.s\.PGSQL\.\d+)(?:\/|$))/
+/** Anything else before the path may be credentials whose `@` is missing or encoded. */
+const HOST = /^[\w.-]*(?::\d{1,5})?\//
+const PORT = /:(\d+)(?=\/|$)/
 const WITHOUT_DATABASE = /(?:\.sock|\/run\/postgresql|\.s\.PGSQL\.\d+|:[^/]*)$/
 
 /**
@@ -29,9 +33,12 @@ export function rejectMisplacedSocket(
 
 /** Returns the socket, the port, and the database with its slash. */
 function splitPath(address: string): (string | undefined)[] {
-  if (!SOCKET_PATH.test(address)) return []
-  const port = /^[^/]*:(\d+)\//.exec(address)?.[1]
-  const path = address.replace(/^[^/]*\/+/, '/')
+  if (!HOST.test(address) || !SOCKET_PATH.test(address)) return []
+  const port = PORT.exec(address)?.[1]
+  const path = address
+    .replace(PORT, '')
+    .replace(/^[^/]*\/+/, '/')
+    .replace(/\/$/, '')
   const slash = path.lastIndexOf('/')
   return WITHOUT_DATABASE.test(path) ? [path, port] : [path.slice(0, slash), port, path.slice(slash)]
 }

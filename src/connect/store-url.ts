@@ -124,7 +124,8 @@ function adviceOnOtherText(text: string): string {
     return `pass only the URL, without the command${/ --tls\b/.test(text) ? ', and write rediss:// for --tls' : ''}`
   if (/(?:^|[ ;])(?:host|server|dbname|database)=/i.test(text))
     return 'write the settings as scheme://user:password@host:port/database, and those for TLS as parameters'
-  if (ADDRESS.test(text)) return `it must begin with a scheme; ${AS_URL}`
+  if (ADDRESS.test(text) || /^\/\/[^/]*[:@]|^\d+(?:\.\d+){3}$/.test(text))
+    return `it must begin with a scheme; ${AS_URL}`
   if (text.endsWith('.sock'))
     return "it must begin with a scheme; for Redis's socket, put redis+unix:// before the path"
   return 'it must begin with a scheme; for a file, use sqlite:path'

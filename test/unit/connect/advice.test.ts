@@ -19,6 +19,9 @@ test('the advice on a socket keeps the user, the database and the kind of lock',
     'postgres://app@//run/postgresql/shop?locks=table': 'postgres://app@/shop?locks=table&host=/run/postgresql',
     'postgres://app:secret@//cloudsql/p:r:i/shop': 'postgres://app:secret@/shop?host=/cloudsql/p:r:i',
     'postgres:///var/run/postgresql/shop': 'postgres:///shop?host=/var/run/postgresql',
+    'postgres:///run/postgresql/shop/': 'postgres:///shop?host=/run/postgresql',
+    'postgres:///run/postgresql:5433/shop': 'postgres:///shop?host=/run/postgresql&port=5433',
+    'postgres:///tmp/.s.PGSQL.5433/shop': 'postgres:///shop?host=/tmp&port=5433',
     'postgres:////tmp/.s.PGSQL.5433/shop': 'postgres:///shop?host=/tmp&port=5433',
     'postgres://app@%2Ftmp:5433/shop?locks=table': 'postgres://app@/shop?host=/tmp&port=5433&locks=table',
     'mysql://app:secret@//cloudsql/p:r:i/shop': 'mysql://app:secret@/shop?socket=/cloudsql/p:r:i',
@@ -27,6 +30,15 @@ test('the advice on a socket keeps the user, the database and the kind of lock',
     const [, from = '', to = ''] = /replace "(.*)" with "(.*)"/.exec(refusalOf(url)) ?? []
     assert.deepEqual(parseStoreUrl(url.replace(from, to)), parseStoreUrl(meant))
   }
+})
+
+test('the advice on a socket quotes no password whose @ is missing or encoded', () => {
+  for (const url of [
+    'postgres://app:secret/run/postgresql/shop',
+    'postgres://app:secret%40/cloudsql/p:r:i/shop',
+    'mysql://app:secret%40localhost/tmp/mysql.sock/shop',
+  ])
+    assert.match(refusalOf(url), /URL \w+:\/\/\*\*\*:/)
 })
 
 test('a name that only resembles a mistake is accepted', () => {
@@ -75,7 +87,12 @@ test('other connection strings get advice for their own form', () => {
     ['redis-cli --tls -u redis://default:secret@h', /only the URL.*rediss:/],
     ['host=h dbname=db password=secret', /scheme:\/\/user:password@host/],
     ['h.example:6380,password=secret,ssl=True', /scheme:\/\/user:password@host.*rediss/],
-    ['app:secret@tcp(h:3306)/db', /without tcp\(/],
+    ['app:secret@tcp(h:3306)/db', /remove tcp\(.*keep the rest/],
+    ['pg://app:secret@h/db?locks=table', /write postgres:\/\/ /],
+    ['redis://:secret@%2Frun%2Fredis.sock/2', /:password@\/run.*db=/],
+    ['postgres:///db?unix_sock=/tmp/.s.PGSQL.5433', /parameter port/],
+    ['//app:secret@h/db', /scheme:\/\/user:password@host/],
+    ['10.0.0.1', /scheme:\/\/user:password@host/],
     ['mssql://app:secret@h/db', /no store for that database/],
     ['redis://$HOST:6379', /not expanded/],
     ['rediss://:secret@h/0#insecure', /tls-verify=no/],
