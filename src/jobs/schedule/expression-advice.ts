@@ -82,8 +82,9 @@ const nameWeekdays = (field: string): string =>
     .replace(/(?<=\d)L$/i, '#L')
     .replace(/(?<=^|[,-])[1-7](?!\d)/g, (day) => WEEKDAYS[Number(day) - 1] ?? day)
 
-/** Takes an expression that ends with the day of the week. */
-export const fromQuartz = (cron: string): string => cron.replace(/\S+$/, nameWeekdays)
+/** Takes an expression that ends with the day of the week. Quartz has no day 0, so such a field stays as it is. */
+export const fromQuartz = (cron: string): string =>
+  cron.replace(/\S+$/, (field) => (/(?:^|[,-])0(?!\d)/.test(field) ? field : nameWeekdays(field)))
 
 const noteOnYear = (year = '*'): string =>
   year === '*' ? '' : '. The job then runs in every year, so let it check the year'
@@ -148,6 +149,14 @@ export function adviceOnLongStep(fields: readonly string[], index: number): stri
   return `For that interval, counted from 1970 in UTC, write "@every ${step}${unit}" instead of all the time fields`
 }
 
+/** Not every `cron(…)` has EventBridge's fields. Dropping the last of any others would change the times. */
+function adviceOnUnwrapped(cron: string, isValid: IsValid): string {
+  const mayEndWithYear = /^(?:[^ ?]+ ){5}(?:\*|\d{4}\S*)$/.test(cron)
+  if (isFromEventBridge(cron) || mayEndWithYear) return adviceOnEventBridge(cron, isValid)
+  if (isValid(cron)) return `Instead, write "${cron}"`
+  return `Also, ${adviceOnYear(cron, isValid) ?? FORMS}`
+}
+
 function adviceOnForeignForm(cron: string, isValid: IsValid): string | undefined {
   if (/^@reboot$/i.test(cron)) return 'it names no time. To keep one process running among several hosts, use elect'
   if (/^(?:@?(?:biweekly|fortnightly)|every (?:second|other) (?:week|[a-z]{3,6}day))\b|%2(?:\+1)?$/i.test(cron))
@@ -157,8 +166,11 @@ function adviceOnForeignForm(cron: string, isValid: IsValid): string | undefined
     return 'a schedule always repeats. For a single run, start the work at that time with once() or holdfast run'
   if (/(?:^| )(?:[HR](?:[ /(]|$)|\d*~)/.test(cron)) return NO_RANDOM_VALUES
   const inner = /^cron\((.*)\)$/i.exec(cron)?.[1]
-  if (inner) return `it must be written without "cron(" and ")". ${adviceOnEventBridge(inner, isValid)}`
-  if (isFromEventBridge(cron)) return adviceOnEventBridge(cron, isValid)
+  if (inner) return `it must be written without "cron(" and ")". ${adviceOnUnwrapped(inner, isValid)}`
+  return isFromEventBridge(cron) ? adviceOnEventBridge(cron, isValid) : adviceOnYear(cron, isValid)
+}
+
+function adviceOnYear(cron: string, isValid: IsValid): string | undefined {
   const [, times = '', year] = /^((?:\S+ ){5}\S+) ((?:\*|\d{4})[\d,/-]*)$/.exec(cron) ?? []
   if (year === undefined || /, /.test(cron)) return undefined
   // Quartz requires a question mark. Other schedulers with a year number the weekdays as cron does.
@@ -195,7 +207,11 @@ export function adviceOnInvalid(cron: string, field: string | undefined, isValid
   const [, times = '', zone] = /^(.*) (UTC|[A-Z][a-z]+\/[A-Z][\w/+-]+)$/.exec(cron) ?? []
   if (zone && isValid(times)) return `the zone comes first, so write "CRON_TZ=${zone} ${times}"`
   // Spring has the same form as Quartz, but numbers the weekdays as cron does.
-  if (field === 'dayOfWeek' && /^(?:\S+ ){3}\? \S+ (?:L|\d-\d)$/i.test(cron) && isValid(respell(fromQuartz(cron))))
+  if (
+    field === 'dayOfWeek' &&
+    /^(?:\S+ ){3}\? \S+ (?:L|\S*\d-\d\S*)$/i.test(cron) &&
+    isValid(respell(fromQuartz(cron)))
+  )
     return `check the day of week field. If the expression is from Quartz, write "${respell(fromQuartz(cron))}"`
   const rewritten = fromPeriod(cron) ?? respell(fromTimeOfDay(cron) ?? cron)
   return isValid(rewritten) ? `write "${rewritten}"` : adviceOnField(cron, field)

@@ -89,11 +89,17 @@ test("the expression that replaces another scheduler's has the times that were m
     '0 15 10 ? * 6L': '15 10 * * 5L',
     '0 15 10 ? * L': '15 10 * * 6',
     '0 15 10 ? * 6-2': '15 10 * * 0,1,5,6',
+    '0 15 10 ? * 6-2,4': '15 10 * * 0,1,3,5,6',
+    '0 15 10 ? * 6-2/2': '15 10 * * 0,5',
     '0 15 10 ? * 1-3': '15 10 * * 0-2',
     '0 15 10 ? * 6#3 *': '15 10 * * 5#3',
     '0 15 10 ? * 2/2 *': '15 10 * * 1,3,5',
     // supercronic
     '0 15 10 * * 6 *': '15 10 * * 6',
+    // cron() with the seconds first, or with five fields
+    'cron(0 0 12 * * ?)': '0 12 * * *',
+    'cron(0 0 12 ? * MON *)': '0 12 * * 1',
+    'cron(0 12 * * 1)': '0 12 * * 1',
     // EventBridge
     'cron(0 18 ? * 2-6 *)': '0 18 * * 1-5',
     '0 18 ? * MON-FRI *': '0 18 * * 1-5',
@@ -119,6 +125,8 @@ test("the expression that replaces another scheduler's has the times that were m
     assert.deepEqual(await messagesOf(advised), [], message)
     assert.deepEqual(times(advised), times(meant), message)
   }
+  const [fromDayZero = ''] = suggestionsIn((await messagesOf('0 15 10 ? * 0-4 *'))[0])
+  assert.deepEqual(times(fromDayZero), times('15 10 * * 0-4'))
   const [, fromSpring = ''] = suggestionsIn((await messagesOf('0 15 10 ? * 1-5'))[0])
   assert.deepEqual([times(fromSpring), await messagesOf(fromSpring)], [times('15 10 * * 1-5'), []])
 })
