@@ -5,8 +5,8 @@ import { decode, formatQuery, invalidUrl } from './url-parts.js'
 const ADDRESS = /^\w+:\/\/(?:[^@/?#]*@)?([\w.:%/~+-]+)(?:(\?)[^@]*)?$/
 const IN_HOST = /^(%2F[^/]*?)(?::(\d+))?(\/[^/]*)?$/i
 /** A database's name can contain a slash, so other paths count only if they are absolute and follow no host. */
-const SOCKET_PATH =
-  /^\/\/.+\/|^[^/]*\/+(?:(?:var\/)?run\/postgresql(?::\d+)?(?:\/|$)|cloudsql\/[^/]*:|.+\/(?:.+\.sock|\.s\.PGSQL\.\d+)(?:\/|$))/
+const SOCKET_PATH = /^\/\/.+\/|^[^/]*\/+(?:(?:var\/)?run\/postgresql(?::\d+)?(?:\/|$)|cloudsql\/[^/]*:)/
+const SOCKET_FILE = /^[^/]*\/.+\/(?:.+\.sock|\.s\.PGSQL\.\d+)(?:\/|$)/
 /** Anything else before the path may be credentials whose `@` is missing or encoded. */
 const HOST = /^[\w.-]*(?::\d{1,5})?\//
 const PORT = /:(\d+)(?=\/|$)/
@@ -33,7 +33,7 @@ export function rejectMisplacedSocket(
 
 /** Returns the socket, the port, and the database with its slash. */
 function splitPath(address: string): (string | undefined)[] {
-  if (!HOST.test(address) || !SOCKET_PATH.test(address)) return []
+  if (!HOST.test(address) || !(SOCKET_PATH.test(address) || SOCKET_FILE.test(address))) return []
   const port = PORT.exec(address)?.[1]
   const path = address
     .replace(PORT, '')
