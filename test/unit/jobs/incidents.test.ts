@@ -108,6 +108,19 @@ test('hung jobs fill maxRunningJobs, and a trigger of another names the limit un
   assert.match(await pendingAfter(2 * MINUTE), /waiting for a host/)
 })
 
+test('a trigger does not blame the limit of a replica that died while an overdue time was waiting', async () => {
+  const fleet = createFleet(START)
+  const replica = fleet.replica({ maxRunningJobs: 1 })
+  replica.schedule(DAILY, () => replica.sleep(HOUR), 'long')
+  replica.schedule({ cron: '1 2 * * *', catchUpMs: 5 * MINUTE })
+  await fleet.until(+TWO + 3 * MINUTE)
+  await fleet.env.runUntil(replica.leases.triggerJob('job'))
+  void replica.kill()
+  assert.match(describePending(await fleet.history()).join(), /waiting for a place/)
+  await fleet.until(+TWO + 7 * MINUTE)
+  assert.match(describePending(await fleet.history()).join(), /waiting for a host/)
+})
+
 test('a job that has run on another replica does not wait for a place', async () => {
   const fleet = createFleet(START)
   const full = fleet.replica({ maxRunningJobs: 1 })
