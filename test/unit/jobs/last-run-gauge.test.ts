@@ -148,6 +148,17 @@ test('a failure of once() counts at once, and during the next attempt', async ()
   assert.deepEqual(values, [0, 1, 1, 0])
 })
 
+test('once() does not take a crashed run for alive because another caller has the key', async () => {
+  const fleet = createFleet('2030-01-01T02:29Z')
+  const [crashed, ...callers] = [fleet.replica(), fleet.replica(), fleet.replica()]
+  const options = { everyMs: HOUR, overdueAfterMs: HOUR }
+  void crashed.leases.once('job', options, crashed.kill)
+  await fleet.env.advance(MINUTE)
+  const call = async (replica) => [(await replica.leases.once('job', options, fail)).reason, gaugeOf(replica)]
+  const results = await fleet.env.runUntil(Promise.all(callers.map(call)))
+  assert.deepEqual(Object.fromEntries(results), { done: 1, held: undefined })
+})
+
 test('stopping a trigger raises the gauge only if it was for a planned time, and never lowers it', async () => {
   const { fleet, boot, operate, seen } = await setUp({ cron: '@monthly' }, untilStopped)
   const triggerAndStop = async (plannedAt?: Date) => {
