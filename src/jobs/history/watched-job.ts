@@ -20,8 +20,8 @@ export function openRunOf({ runs }: HistoryRecord): StoredRun | undefined {
 const matches = (a: OpenRun | undefined, b: OpenRun | undefined): boolean => !!a && !!b && isSameRun(a, b)
 
 export class WatchedJob {
-  /** Absent for `once()`, and for a schedule of 0.8.0 or older. */
-  schedule: ScheduleOutlook | undefined
+  /** Newest first. It is empty for `once()`, and for a schedule of 0.8.0 or older. */
+  schedules: readonly ScheduleOutlook[] = []
   /** The history as last read or written. */
   record: HistoryRecord | undefined
   /** The run without a recorded end that was last found not to hold the key. */
@@ -77,7 +77,7 @@ export class WatchedJob {
     const open = openRunOf(record)
     const running = matches(open, this.dead) ? undefined : open
     const last = record.runs.find(({ attempt, slot }) => attempt > 0 && typeof slot === 'number')
-    const closesAt = last?.retry && this.schedule?.retriesUntil(Number(last.slot))
+    const closesAt = last?.retry && this.schedules[0]?.retriesUntil(Number(last.slot))
     const isUnfinished = last && (last === running || pendingRetry(record, last, control, wallMs, closesAt))
     const retried = isUnfinished ? last.slot : undefined
     // Only the attempts of a schedule have `retry`.
@@ -94,6 +94,6 @@ export class WatchedJob {
   /** Returns whether an operator has stopped a trigger for no planned time, which leaves nothing undone. */
   #isStoppedExtra({ trigger, stoppedBy }: StoredRun, { runs }: HistoryRecord): boolean {
     if (!trigger || stoppedBy === undefined) return false
-    return !this.schedule?.plans(trigger.plannedAt) && !runs.some(({ slot }) => slot === trigger.plannedAt)
+    return !this.schedules[0]?.plans(trigger.plannedAt) && !runs.some(({ slot }) => slot === trigger.plannedAt)
   }
 }
