@@ -36,7 +36,8 @@ function formatScript(dialect: SqlDialect, statements: readonly string[]): strin
   const transaction = `${['BEGIN', ...statements, 'COMMIT'].join(';\n\n')};\n`
   // By default, the sqlite3 shell continues after an error.
   if (dialect === 'sqlite') return `.bail on\n${transaction}`
-  if (dialect === 'postgres') return transaction
+  // In an ORM's migration, COMMIT would end the tool's own transaction, and a single statement does not need it.
+  if (dialect === 'postgres') return statements.length === 1 ? `${statements[0]};\n` : transaction
   // The mysql client ends a statement at the first semicolon, even inside a trigger, unless the delimiter is changed.
   const terminate = (each: string) => (each.includes(';') ? `DELIMITER //\n${each} //\nDELIMITER ;\n` : `${each};\n`)
   return statements.map(terminate).join('\n')

@@ -180,3 +180,16 @@ for (const locks of ['session', 'table'])
       await apply()
       await eventually('a job has run', () => runs > 0, 30_000)
     })
+
+test("postgres: the printed SQL leaves a migration tool's transaction open", async () => {
+  await postgres.sql('create database rolled_back')
+  const sql = (text) => postgres.sql(text, { database: 'rolled_back' })
+  const store = `postgres://postgres@127.0.0.1:${postgres.port}/rolled_back?locks=table`
+  for (const [table, ...args] of [
+    ['holdfast_fences', 'fence', 'sql', '--dialect', 'postgres'],
+    ['holdfast.leases', 'schema', '--store', store],
+  ]) {
+    await sql(`begin;\n${(await cli.run(args)).stdout}\nselect from ${table}; rollback`)
+    await assert.rejects(sql(`select from ${table}`), /does not exist/)
+  }
+})
