@@ -80,6 +80,7 @@ export function parseStoreUrl(text: string): ParsedStoreUrl {
   if (text.length > MAX_URL_LENGTH)
     throw new InputError(`the store URL has ${text.length} characters, but the limit is ${MAX_URL_LENGTH}`)
   const url = unwrapUrl(text)
+  if (url === '') throw new InputError('the store is not a URL: it is empty, so check that its variable is set')
   if (!url.isWellFormed()) throw new InputError('the store URL is not well-formed Unicode; percent-encode it as UTF-8')
   if (/^["'`\u201c\u2018]/.test(url))
     throw new InputError('the store URL has unmatched or typographic quotes; remove them')

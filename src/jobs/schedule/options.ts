@@ -38,7 +38,8 @@ export interface ScheduleOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
    */
   readonly catchUpMs?: number
   /**
-   * How often a run that failed, lost its lease or died is started again, by any replica. Default 0. At most 1,000.
+   * How many times a run that failed, lost its lease or died is started again, by any replica. Default 0. At most
+   * 1,000.
    *
    * If a deploy removes the failed time from `cron`, or lowers `retries` or `catchUpMs` so far that a pending retry is
    * no longer allowed, holdfast gives up the retry and calls `onAlert`.

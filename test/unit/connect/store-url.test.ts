@@ -228,7 +228,7 @@ describe('parses store URLs', () => {
 
 describe('rejects invalid URLs with exit code 64 and hides the password', () => {
   const cases: [string, RegExp][] = [
-    ['', /is not a URL/],
+    ['', /is not a URL: it is empty/],
     ['leases.db', /is not a URL.*sqlite:path/],
     ['secret@h:6379', /is not a URL/],
     ['redsi://secret@h', /unknown store URL scheme "redsi"; did you mean redis\?/],
