@@ -23,7 +23,7 @@ type Connection = MysqlConnectionLike &
     connect(callback: Callback): void
     query(text: string, callback: Callback): void
   }
-type PoolConnection = Connection & { _removeFromPool(): void; _realEnd(callback: () => void): void }
+type PoolConnection = Connection & { destroy(): void; _removeFromPool?(): void; _realEnd?(callback: () => void): void }
 type AuthPlugin = (context: object) => (data: Buffer) => Buffer | null
 
 /** These plugins send the password itself, encrypted with the server's RSA key or by TLS. */
@@ -174,8 +174,10 @@ function closeIdleConnections(pool: EventEmitter): void {
     inRootContext(() => timers.set(connection, clock.timer(ms, action)))
   // The server would log destroy() as an aborted connection, and in older drivers end() only returns it to the pool.
   const logOut = (connection: PoolConnection) => {
-    connection._removeFromPool()
-    connection._realEnd(() => {})
+    if (connection._removeFromPool && connection._realEnd) {
+      connection._removeFromPool()
+      connection._realEnd(() => {})
+    } else connection.destroy()
     schedule(connection, LOGOUT_TIMEOUT_MS, () => connection.stream.destroy())
   }
   pool

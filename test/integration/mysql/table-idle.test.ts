@@ -1,6 +1,7 @@
 /** The table's own pool closes idle connections, so that a serverless database can pause. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import mysql from 'mysql2'
 import { connect } from '../../../src/connect/index.js'
 import { sleep, systemEnvironment } from '../../../src/index.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
@@ -51,4 +52,17 @@ test('idle connections log out after three minutes, and tryRun() then works at 1
 
   proxy.delay(50)
   assert.deepEqual(await leases.tryRun('a', (lease) => lease.held), { ran: true, value: true })
+
+  await t.test('a driver that lacks the private method for logging out closes them too', async (t) => {
+    const { prototype } = (mysql as unknown as { PoolConnection: { prototype: { _realEnd: unknown } } }).PoolConnection
+    const { _realEnd } = prototype
+    t.after(() => Object.assign(prototype, { _realEnd }))
+    prototype._realEnd = undefined
+    proxy.heal()
+    await until('every connection is closed', async () => {
+      await skip(180_000)
+      return (await sessions()).length === 0
+    })
+    assert.equal(await leases.run('b', (lease) => lease.held), true)
+  })
 })
