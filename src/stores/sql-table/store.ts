@@ -179,7 +179,8 @@ export class TableStore implements Store {
         const halfwayAt = clock.now() + (call.timeoutMs ?? Number.POSITIVE_INFINITY) / 2
         const server = await this.#checks.recent(call.timeoutMs)
         // After a pause, a new login and the check can leave a distant server too little time for the grant.
-        if (clock.now() > halfwayAt) call.reportProgress?.()
+        // A call that waits has the rest of its `waitMs` for that.
+        if (call.waitMs === undefined && clock.now() > halfwayAt) call.reportProgress?.()
         const notReady = this.#checks.notReady(server, claim)
         if (notReady) return notReady
         const ask = () => send(this.#turns.claimOf(claim), submission)

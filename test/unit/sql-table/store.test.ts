@@ -270,3 +270,18 @@ test('a grant gets more time only if the login and the server check took over ha
     assert.equal(await environment.runUntil(outcome), expected)
   }
 })
+
+test('a slow server check does not extend a wait beyond waitMs and one call timeout', async () => {
+  for (const waitMs of [100, 5_000]) {
+    const { environment, clock, server, delays, open } = setUp()
+    const leases = open()
+    await environment.runUntil(leases.run('first', () => {}))
+    await environment.advance(200_000)
+    delays.checkMs = 900
+    server.latencyMs = 60_000
+    const startedAt = clock.now()
+    await environment.runUntil(assert.rejects(leases.acquire('k', { waitMs }), { code: 'ERR_LEASE_UNAVAILABLE' }))
+    const waitedMs = clock.now() - startedAt
+    assert.ok(waitedMs <= waitMs + 1_667, `waited ${waitedMs} ms with a waitMs of ${waitMs}`)
+  }
+})
