@@ -8,6 +8,7 @@ import { checkPresses, newPressTally } from '../support/simulation/job-press-rul
 import { checkJob, newTally } from '../support/simulation/job-rules.js'
 
 const HISTORIES = IS_SAMPLE ? 50 : 200
+const PRESS_HISTORIES = IS_SAMPLE ? 8 : 24
 
 test(`in ${HISTORIES} random histories, jobs --check agrees with what happened`, async () => {
   // The hooks of the test runner would double the time.
@@ -35,12 +36,12 @@ test('a run that a shutdown has interrupted is reported truthfully', async () =>
   for (const seed of [424, 614, 674, 677]) assert.deepEqual(await checkJob(seed), [])
 })
 
-test('in 24 random histories, no Rerun is offered for a time that has succeeded, or repeats one', async () => {
+test(`in ${PRESS_HISTORIES} histories, no Rerun is offered for a time that has succeeded, or repeats one`, async () => {
   const tally = newPressTally()
-  for (let seed = 101; seed <= 124; seed++) assert.deepEqual(await checkPresses(seed, tally), [])
+  for (let seed = 101; seed <= 100 + PRESS_HISTORIES; seed++) assert.deepEqual(await checkPresses(seed, tally), [])
   const { redoneElsewhere, ...counts } = tally
   assert.ok(
-    Object.values(counts).every((count) => count > 10),
+    Object.values(counts).every((count) => count > (10 * PRESS_HISTORIES) / 24),
     JSON.stringify(counts),
   )
 })
