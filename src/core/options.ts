@@ -51,9 +51,6 @@ export interface LeasesOptions {
    * and MySQL, and 8 on other stores. With `locks=table`, allow 20 on MySQL, and 24 on either server if the pool has
    * only one or two connections. The first call after a freeze, as on AWS Lambda, may also have to reconnect. At a
    * round trip of 200 ms, set about 3,000 for that, and give a quorum the same `memberTimeoutMs`.
-   *
-   * With `locks=table`, a call that does not wait, such as `tryRun()`, gets twice this time if connecting and checking
-   * the server took over half of it.
    */
   readonly callTimeoutMs?: number
   /** The largest relative difference between the store's clock rate and the local one. Default 0.01. */

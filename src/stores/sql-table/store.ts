@@ -175,12 +175,7 @@ export class TableStore implements Store {
     const attempt = this.#run(call, (submission) =>
       this.#grants.acquire(claim, predecessor, async (send): Promise<AcquireOutcome> => {
         if (after) await after
-        const { clock } = this.#connections
-        const halfwayAt = clock.now() + (call.timeoutMs ?? Number.POSITIVE_INFINITY) / 2
         const server = await this.#checks.recent(call.timeoutMs)
-        // After a pause, a new login and the check can leave a distant server too little time for the grant.
-        // A call that waits has the rest of its `waitMs` for that.
-        if (call.waitMs === undefined && clock.now() > halfwayAt) call.reportProgress?.()
         const notReady = this.#checks.notReady(server, claim)
         if (notReady) return notReady
         const ask = () => send(this.#turns.claimOf(claim), submission)

@@ -250,29 +250,8 @@ test('a streak ends with a pause even if each handover takes two writes', async 
   }
 })
 
-test('a grant gets more time only if the login and the server check took over half of the call timeout', async () => {
-  for (const [checkMs, expected] of [
-    [900, true],
-    [800, 'ERR_LEASE_UNAVAILABLE'],
-  ] as const) {
-    const { environment, server, delays, open } = setUp()
-    const leases = open()
-    await environment.runUntil(leases.run('first', () => {}))
-    await environment.advance(200_000)
-    delays.checkMs = checkMs
-    server.latencyMs = 1_000
-    const outcome = leases
-      .tryRun('k', () => {})
-      .then(
-        ({ ran }) => ran,
-        ({ code }) => code,
-      )
-    assert.equal(await environment.runUntil(outcome), expected)
-  }
-})
-
 test('a slow server check does not extend a wait beyond waitMs and one call timeout', async () => {
-  for (const waitMs of [100, 5_000]) {
+  for (const waitMs of [0, 100, 5_000]) {
     const { environment, clock, server, delays, open } = setUp()
     const leases = open()
     await environment.runUntil(leases.run('first', () => {}))
