@@ -9,10 +9,10 @@ describe('random faults never break mutual exclusion or token order', () => {
   for (const members of [3, 5]) {
     for (const memory of ['kept', 'lost'] as const) {
       // The mutants use this setting, so the unmodified code must pass every seed that catches one.
-      const schedules = members === 3 && memory === 'lost' ? 500 : 50
-      // The quick tests run the first 300 of these.
+      // The quick tests run the first 300 of those 500 seeds.
+      const [schedules, firstSeed] = members === 3 && memory === 'lost' ? [200, 301] : [50, 1]
       test(`${members} members, data ${memory} on restart: ${schedules} schedules`, async () => {
-        const { leases, refused, overlaps } = await simulate({ members, memory }, schedules)
+        const { leases, refused, overlaps } = await simulate({ members, memory }, schedules, firstSeed)
         assert.ok(leases > 5 * schedules && refused > schedules / 5, 'the schedules exercised too little')
         assert.equal(overlaps, 0)
       })

@@ -3,10 +3,10 @@ import { replayCommand } from '../../../src/cli/simulate/options.js'
 import type { Setting, Tally } from '../../../src/verification/simulation/index.js'
 import { runInWorker } from '../processes/run-in-worker.js'
 
-/** Simulates the seeds from 1 to `schedules`. On a violation, fails with the command that reproduces it. */
-export async function simulate(setting: Setting, schedules: number): Promise<Tally> {
+/** Simulates that many consecutive seeds. On a violation, fails with the command that reproduces it. */
+export async function simulate(setting: Setting, schedules: number, firstSeed = 1): Promise<Tally> {
   const simulation = new URL('../../../src/verification/simulation/index.js', import.meta.url)
-  const tally = await runInWorker<Tally>(simulation, 'campaign', setting, 1, schedules)
+  const tally = await runInWorker<Tally>(simulation, 'campaign', setting, firstSeed, schedules)
   const [first] = tally.failures
   const command = replayCommand(setting, first?.seed ?? 1)
   assert.equal(first, undefined, `${JSON.stringify(first?.violations, null, 2)}\n${command}`)
