@@ -53,7 +53,7 @@ test('the hourly line of the crontab skips a repeat silently', withFaketime, asy
   const [, args = ''] = /^0 .* holdfast (.*) -- /m.exec(exampleText('crontab')) ?? []
   // Without this line, the first run would mail a warning.
   assert.match(exampleText('crontab'), /^HOLDFAST_STORE=sqlite:/m)
-  const HOLDFAST_STORE = `sqlite:${cli.db}`
+  const HOLDFAST_STORE = `sqlite:${cli.directory}/hourly.db`
   const runAt = async (time: string) => {
     const env = { LD_PRELOAD: faketime, FAKETIME: `@2026-12-01 ${time}`, FAKETIME_DONT_FAKE_MONOTONIC: '1', TZ: 'UTC' }
     const { code, stdout, stderr } = await cli.run([...args.split(' '), '--', 'printf', 'ran'], {
