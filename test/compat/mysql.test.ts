@@ -9,7 +9,8 @@ import { storeChecks } from './store-checks.js'
 import { tableChecks } from './table-checks.js'
 import { bothOrders, current, type Order, orderName, releasesBefore } from './versions.js'
 
-const server = await mariadbServer()
+// Each release has its own databases, whose pools stay open until the end.
+const server = await mariadbServer(['max-connections=1000'])
 const pools = new Map<string, Pool>()
 
 function poolFor(database: string, user = server.config.user): Pool {
