@@ -310,7 +310,8 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
 
 test('mutant, pressed twice: a Rerun ignores a success', async (t) => {
   const code = await codeWith(t, { file: 'jobs/control/rerun.js', from: "return 'succeeded'", to: 'return undefined' })
-  for (let seed = 101; seed <= 124; seed++)
+  // These are the histories that CI plays.
+  for (let seed = 101; seed <= 108; seed++)
     if ((await checkPresses(seed, newPressTally(), { code })).some((each) => each.startsWith('pressed twice'))) return
   assert.fail('the mutant survived')
 })
