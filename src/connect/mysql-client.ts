@@ -43,6 +43,8 @@ interface Mysql {
 /** An open connection keeps a serverless database from pausing. */
 const IDLE_TIMEOUT_MS = 180_000
 const LOGOUT_TIMEOUT_MS = 5_000
+/** The login tokens of AWS, Azure and Google Cloud. Once one has expired, only the open connections still work. */
+const EXPIRING_TOKEN = /X-Amz-Signature=|^eyJ[\w-]+\.eyJ|^ya29\./
 
 const LOOPBACK = /^(?:localhost|127(?:\.\d+){3}|::1)$/i
 
@@ -205,7 +207,7 @@ export function createPool(description: MysqlDescription, warn: Warn): { pool: P
     .on('connection', (connection: Connection) => connection.query('SET autocommit = 1', () => {}))
     .on('acquire', (connection: Connection) => connection.stream.ref())
     .on('release', (connection: Connection) => connection.stream.unref())
-  closeIdleConnections(core)
+  if (!EXPIRING_TOKEN.test(description.credentials?.password ?? '')) closeIdleConnections(core)
   if (tls) {
     const borrow = core.getConnection.bind(core)
     core.getConnection = (done) =>

@@ -66,3 +66,31 @@ test('idle connections log out after three minutes, and tryRun() then works at 1
     assert.equal(await leases.run('b', (lease) => lease.held), true)
   })
 })
+
+test('a connection that logged in with a token stays open, and works after the token has expired', async (t) => {
+  const server = await mariadbServer()
+  const admin = server.pool({ connectionLimit: 1 })
+  t.after(() => admin.end().finally(() => server.end()))
+  const tokens = {
+    aws: 'db.example.com:3306/?Action=connect&DBUser=aws&X-Amz-Expires=900&X-Amz-Signature=0a1b',
+    azure: 'eyJhbGciOiJSUzI1NiJ9.eyJleHAiOjF9.c2lnbmF0dXJl',
+    google: 'ya29.example',
+  }
+  for (const [user, token] of Object.entries(tokens)) {
+    await admin.query("GRANT ALL ON test.* TO ?@'127.0.0.1' IDENTIFIED BY ?", [user, token])
+    const login = `${user}:${encodeURIComponent(token)}`
+    const url = `mysql://${login}@127.0.0.1:${server.port}/test?locks=table&trust-restart=yes`
+    await using leases = await connect(url, { ttlMs: 30_000, onWarning() {} })
+    await leases.check()
+    // A background statement that is in flight when the clock jumps would count as unanswered.
+    await until('the connections are idle', async () => {
+      const busy = "SELECT id FROM information_schema.processlist WHERE user = ? AND (command <> 'Sleep' OR time < 1)"
+      for (let look = 0; look < 3; look++, await sleep(clock, 50))
+        if (((await admin.query(busy, [user]))[0] as unknown[]).length > 0) return false
+      return true
+    })
+    await admin.query("ALTER USER ?@'127.0.0.1' IDENTIFIED BY 'expired'", [user])
+    await skip(600_000)
+    assert.deepEqual(await leases.tryRun(user, (lease) => lease.held), { ran: true, value: true })
+  }
+})
