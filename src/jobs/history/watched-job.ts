@@ -4,7 +4,7 @@ import type { Control } from '../control/format.js'
 import type { ScheduleOutlook } from './events.js'
 import type { StoredRun } from './format.js'
 import type { HistoryRecord } from './record.js'
-import { isSameRun, type OpenRun, pendingRetry } from './status.js'
+import { isSameRun, type JobStatus, type OpenRun, pendingRetry } from './status.js'
 
 /** Whether the job had failed, and the success and the clearing that its history had then. */
 interface Verdict extends Pick<HistoryRecord, 'lastSuccessAt' | 'cleared'> {
@@ -47,6 +47,12 @@ export class WatchedJob {
       // The verdict may rest on a death that did not happen.
       if (matches(run, this.dead)) this.dead = this.#verdict = undefined
     }
+  }
+
+  /** Counts the last run that ended as failed if it died before its start reached `record`. */
+  noteUnrecordedDeath({ lastSuccessAt, cleared }: HistoryRecord, status: JobStatus | null): void {
+    const last = status?.runs.find(({ outcome }) => outcome !== 'missed' && outcome !== 'running')
+    if (last?.outcome === 'unknown' && !last.attempt) this.#verdict = { hasFailed: true, lastSuccessAt, cleared }
   }
 
   /** Returns whether a run has failed for good since the last success, or `undefined` if this process cannot tell. */

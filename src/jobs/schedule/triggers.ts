@@ -34,6 +34,16 @@ export class Triggers {
     return open[0]
   }
 
+  /** Returns whether an expired trigger may have run since the last success, and died without a history entry. */
+  mayHaveDied(): boolean {
+    const { jobs, key, history } = this.#context
+    const { record } = history
+    const since = Math.max(record?.lastSuccessAt ?? 0, record?.completeSince ?? 0)
+    const isUnexplained = (trigger: StoredTrigger) =>
+      trigger.expiresAt > since && trigger.expiresAt < jobs.clock.wall() && !record?.runsOf(triggerSlot(trigger)).length
+    return jobs.controls.known(key).triggers.some(isUnexplained)
+  }
+
   #hasExpired(trigger: StoredTrigger): boolean {
     if (this.#context.jobs.clock.wall() <= trigger.expiresAt) return false
     this.#finished.add(trigger.id)

@@ -159,6 +159,48 @@ test('once() does not take a crashed run for alive because another caller has th
   assert.deepEqual(Object.fromEntries(results), { done: 1, held: undefined })
 })
 
+/** Kills the next replica that writes a start to the history, so that only the slot record shows its run. */
+function crashBeforeEntry(fleet): void {
+  fleet.intercept = ({ method, args, replica }) => {
+    if (method !== 'writeRecord' || !args[1].value.includes('"running"')) return
+    fleet.intercept = () => {}
+    return replica.kill()
+  }
+}
+
+for (const onAlert of [() => {}, undefined])
+  test(`${onAlert ? 'with' : 'without'} onAlert, a trigger that dies before its entry counts until a success`, async () => {
+    const { fleet, boot, replicas, operate } = await setUp({ onAlert, catchUpMs: 5 * MINUTE }, () => {})
+    const living = () => replicas.filter(({ isAlive }) => isAlive).map((replica) => gaugeOf(replica))
+    await fleet.until(TIME + MINUTE)
+    crashBeforeEntry(fleet)
+    await operate('triggerJob')
+    assert.deepEqual(living(), [0], 'the run still holds the key')
+    await fleet.until(TIME + 30 * MINUTE)
+    assert.deepEqual([await fleet.outcomes(), living()], [['unknown', 'succeeded'], [1]])
+    const next = boot()
+    await fleet.env.advance(10 * SECOND)
+    assert.deepEqual(living(), [1, 1])
+    await fleet.until(TIME + HOUR + 3 * MINUTE)
+    const last = boot()
+    await fleet.env.advance(MINUTE)
+    assert.deepEqual([living(), next.values.slice(-2), last.values], [[0, 0, 0], [1, 0], [0]])
+  })
+
+for (const retry of [undefined, false])
+  test(`with retry: ${retry}, a run of once() that dies before its entry counts until a success`, async () => {
+    const fleet = createFleet('2030-01-01T02:29Z')
+    const [crashed, caller] = [fleet.replica(), fleet.replica()]
+    const call = (replica, slot) => replica.leases.once('job', { slot, retry, overdueAfterMs: HOUR }, () => {})
+    const gaugeAfter = (slot) => fleet.env.runUntil(call(caller, slot)).then(() => gaugeOf(caller))
+    assert.equal(await gaugeAfter('first'), 0)
+    await fleet.env.advance(MINUTE)
+    crashBeforeEntry(fleet)
+    void call(crashed, 'second')
+    await fleet.env.advance(MINUTE)
+    assert.deepEqual([await gaugeAfter('second'), await gaugeAfter('third'), await gaugeAfter('second')], [1, 0, 0])
+  })
+
 test('stopping a trigger raises the gauge only if it was for a planned time, and never lowers it', async () => {
   const { fleet, boot, operate, seen } = await setUp({ cron: '@monthly' }, untilStopped)
   const triggerAndStop = async (plannedAt?: Date) => {
