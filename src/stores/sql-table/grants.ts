@@ -30,6 +30,18 @@ interface InFlight {
 }
 
 /**
+ * The unfinished releases of one key. Every call that times out adds some, and a statement carries only one of them.
+ * After an outage, they would hold up the release of the next real lease until it had expired.
+ */
+interface Backlog {
+  size: number
+  /** The releases up to this number began before a request that was granted, so their owners do not hold the key. */
+  obsoleteUpTo: number
+}
+
+const OBSOLETE = new Error('the key has been granted again')
+
+/**
  * Sends acquire and release statements. A pool does not keep them in order, so a release is repeated after any acquire
  * statement that it may have overtaken. The key would otherwise stay locked for a TTL without a holder.
  */
@@ -43,6 +55,8 @@ export class Grants {
   readonly #keeps: PoolBatcher<KeepRequest, boolean>
   readonly #handoverWrites: HandoverWrites
   readonly #inFlight = new Map<string, Set<InFlight>>()
+  readonly #backlogs = new Map<string, Backlog>()
+  #releaseCount = 0
 
   constructor(backend: TableBackend, connections: Connections, rowLocks: RowLocks) {
     this.#rowLocks = rowLocks
@@ -85,11 +99,14 @@ export class Grants {
         assertNotReleased()
         request.wasSent = true
       }
+      const earlierReleases = this.#releaseCount
       const handed =
         predecessor && (await this.#handoverWrites.send(predecessor, each, { ...submission, assertWanted }))
       const result =
         handed ??
         (await this.#rowLocks.run(claim.key, submission, (retry) => this.#sendClaim(each, { ...retry, assertWanted })))
+      const backlog = result.kind === 'granted' && this.#backlogs.get(keyId(claim.key))
+      if (backlog) backlog.obsoleteUpTo = Math.max(backlog.obsoleteUpTo, earlierReleases)
       assertNotReleased()
       return result
     }
@@ -134,9 +151,23 @@ export class Grants {
   }
 
   /** A release is sent even after its timeout, because the key would otherwise stay locked without a holder. */
-  #release({ key, owner }: ClaimRef, keepMs: number, timeoutMs: number | undefined): Promise<boolean> {
-    return this.#rowLocks.run(key, { timeoutMs }, (each) =>
-      keepMs > 0 ? this.#keeps.submit({ key, owner, keepMs }, each) : this.#releases.submit({ key, owner }, each),
-    )
+  async #release({ key, owner }: ClaimRef, keepMs: number, timeoutMs: number | undefined): Promise<boolean> {
+    const id = keyId(key)
+    const number = ++this.#releaseCount
+    const backlog = this.#backlogs.get(id) ?? { size: 0, obsoleteUpTo: 0 }
+    if (backlog.size++ === 0) this.#backlogs.set(id, backlog)
+    const assertWanted = () => {
+      if (number <= backlog.obsoleteUpTo) throw OBSOLETE
+    }
+    try {
+      return await this.#rowLocks.run(key, { timeoutMs, assertWanted }, (each) =>
+        keepMs > 0 ? this.#keeps.submit({ key, owner, keepMs }, each) : this.#releases.submit({ key, owner }, each),
+      )
+    } catch (error) {
+      if (error === OBSOLETE) return false
+      throw error
+    } finally {
+      if (--backlog.size === 0) this.#backlogs.delete(id)
+    }
   }
 }

@@ -183,6 +183,20 @@ test('a request that timed out in the queue is never sent', async () => {
   assert.deepEqual(claimed, ['warm-up', 'first', 'second'])
 })
 
+test('after an outage, a release does not wait behind those of the calls that timed out', async () => {
+  const { environment, server, open } = setUp()
+  const [leases, rival] = [open(), open()]
+  await environment.runUntil(leases.run('k', () => {}))
+  server.latencyMs = 8_000
+  for (let calls = 0; calls < 1_000; calls++) {
+    void leases.tryRun('k', () => {}).catch(() => {})
+    await environment.advance(100)
+  }
+  server.latencyMs = 60
+  await environment.runUntil(leases.run('k', WAIT, () => {}))
+  assert.ok(await environment.runUntil(rival.tryAcquire('k')))
+})
+
 test('a restart that the pool hides starts the grace period if commits are not durable', async () => {
   const { environment, clock, server, warnings, open } = setUp('fsync is off')
   const leases = open()
