@@ -169,7 +169,7 @@ function crashBeforeEntry(fleet): void {
 }
 
 for (const onAlert of [() => {}, undefined])
-  test(`${onAlert ? 'with' : 'without'} onAlert, a trigger that dies before its entry counts until a success`, async () => {
+  test(`${onAlert ? 'with' : 'without'} onAlert, a trigger that dies before its entry raises the gauge`, async () => {
     const { fleet, boot, replicas, operate } = await setUp({ onAlert, catchUpMs: 5 * MINUTE }, () => {})
     const living = () => replicas.filter(({ isAlive }) => isAlive).map((replica) => gaugeOf(replica))
     await fleet.until(TIME + MINUTE)
