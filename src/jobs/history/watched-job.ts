@@ -49,7 +49,7 @@ export class WatchedJob {
     }
   }
 
-  /** Counts the last run that ended as failed if it died before its start reached `record`. */
+  /** If the last run died before its start reached the history, the job counts as failed until it next succeeds. */
   noteUnrecordedDeath({ lastSuccessAt, cleared }: HistoryRecord, status: JobStatus | null): void {
     const last = status?.runs.find(({ outcome }) => outcome !== 'missed' && outcome !== 'running')
     if (last?.outcome === 'unknown' && !last.attempt) this.#verdict = { hasFailed: true, lastSuccessAt, cleared }

@@ -150,7 +150,10 @@ export class Grants {
     this.#preparation.close()
   }
 
-  /** A release is sent even after its timeout, because the key would otherwise stay locked without a holder. */
+  /**
+   * A release is sent even after its timeout, because the key would otherwise stay locked without a holder. It is
+   * dropped only if a later request of this store has been granted the key.
+   */
   async #release({ key, owner }: ClaimRef, keepMs: number, timeoutMs: number | undefined): Promise<boolean> {
     const id = keyId(key)
     const number = ++this.#releaseCount
