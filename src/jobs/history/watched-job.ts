@@ -28,13 +28,22 @@ export class WatchedJob {
   dead: OpenRun | undefined
   /** Set until the job's pauses and stops have first been read, if the verdict can depend on them. */
   awaitsControl = false
+  /** Set until a new schedule can tell whether an earlier trigger has died before its start reached the history. */
+  mayHideRun = false
   #alive: OpenRun | undefined
-  /** The run that had no end at the first read. It may have died long before. */
+  /** The run without an end that began before the first read. It may have died long before. */
   #inherited: OpenRun | undefined
+  /** The time of a schedule's first read. It is set until the history accounts for every planned time before it. */
+  #behindSince: number | undefined
   #verdict: Verdict | undefined
 
   accept(record: HistoryRecord, control: Control, wallMs: number): void {
-    if (!this.record) this.#inherited = openRunOf(record)
+    const open = openRunOf(record)
+    if (!this.record && this.schedules.length > 0) this.#behindSince = wallMs
+    // An entry without a start was added for a run that only the slot record showed.
+    if (!this.record || (this.#behindSince && open && open.startedAt === undefined)) this.#inherited = open
+    const next = record.schedules[0]?.next
+    if (next === undefined || next > Math.min(this.#behindSince ?? wallMs, wallMs)) this.#behindSince = undefined
     this.record = record
     // The entry that decides can leave the history before the next scrape.
     this.hasFailed(control, wallMs)
@@ -44,6 +53,8 @@ export class WatchedJob {
     if (!isAlive) this.dead = run
     else {
       this.#alive = run
+      // No other run can have begun while this one holds the key.
+      this.#behindSince = undefined
       // The verdict may rest on a death that did not happen.
       if (matches(run, this.dead)) this.dead = this.#verdict = undefined
     }
@@ -64,7 +75,7 @@ export class WatchedJob {
     const hasFailed = this.#judge(record, control, wallMs) ?? earlier
     if (hasFailed === undefined || (!hasFailed && this.#isInDoubt(openRunOf(record)))) return undefined
     this.#verdict = { hasFailed, lastSuccessAt: record.lastSuccessAt, cleared: record.cleared }
-    return hasFailed
+    return !hasFailed && this.mayHideRun ? undefined : hasFailed
   }
 
   /** Returns the last verdict, unless a success or a clearing has followed. A loss of the history is neither. */
@@ -75,6 +86,7 @@ export class WatchedJob {
   }
 
   #isInDoubt(open: OpenRun | undefined): boolean {
+    if (!open) return this.#behindSince !== undefined
     return matches(open, this.#inherited) && !matches(open, this.#alive) && !matches(open, this.dead)
   }
 

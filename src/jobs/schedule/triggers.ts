@@ -34,14 +34,13 @@ export class Triggers {
     return open[0]
   }
 
-  /** Returns whether an expired trigger may have run since the last success, and died without a history entry. */
-  mayHaveDied(): boolean {
+  /** Returns the triggers that may have run since the last success, and died without a history entry. */
+  unexplained(): StoredTrigger[] {
     const { jobs, key, history } = this.#context
     const { record } = history
     const since = Math.max(record?.lastSuccessAt ?? 0, record?.completeSince ?? 0)
-    const isUnexplained = (trigger: StoredTrigger) =>
-      trigger.expiresAt > since && trigger.expiresAt < jobs.clock.wall() && !record?.runsOf(triggerSlot(trigger)).length
-    return jobs.controls.known(key).triggers.some(isUnexplained)
+    const { triggers } = jobs.controls.known(key)
+    return triggers.filter((trigger) => trigger.expiresAt > since && !record?.runsOf(triggerSlot(trigger)).length)
   }
 
   #hasExpired(trigger: StoredTrigger): boolean {

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
 import { jobGaugeValues } from '../../../src/integrations/metrics/job-table.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const TIME = Date.parse('2030-01-01T02:30Z')
@@ -184,7 +185,56 @@ for (const onAlert of [() => {}, undefined])
     await fleet.until(TIME + HOUR + 3 * MINUTE)
     const last = boot()
     await fleet.env.advance(MINUTE)
-    assert.deepEqual([living(), next.values.slice(-2), last.values], [[0, 0, 0], [1, 0], [0]])
+    assert.deepEqual([living(), next.values, last.values], [[0, 0, 0], [1, 0], [0]])
+  })
+
+const IDLE_POLLS = [undefined, HOUR, Number.POSITIVE_INFINITY]
+
+const STARTS = {
+  trigger: ({ operate }) => operate('triggerJob'),
+  'planned run': ({ fleet }) => fleet.until(TIME + HOUR + 10 * SECOND),
+}
+
+for (const [name, start] of Object.entries(STARTS))
+  for (const idlePollMs of IDLE_POLLS)
+    test(`idlePollMs ${idlePollMs}: a new replica never reports 0 if a ${name} died before its entry`, async () => {
+      // The catch-up window is still open after two minutes, and a further time is missed after 65.
+      for (const minutes of [2, 30, 65])
+        for (const onAlert of [() => {}, undefined]) {
+          const setup = await setUp({ catchUpMs: 3 * MINUTE }, () => {}, 1)
+          const { fleet, boot } = setup
+          await fleet.until(TIME + MINUTE)
+          crashBeforeEntry(fleet)
+          await start(setup)
+          await fleet.env.advance(minutes * MINUTE)
+          const next = boot({ idlePollMs, onAlert })
+          await fleet.env.advance(15 * SECOND)
+          assert.deepEqual(next.values, [1], `after ${minutes} minutes`)
+        }
+    })
+
+test('a new replica reports 0 soon after it has caught up on a time, or has recorded it as missed', async () => {
+  for (const minutes of [2, 30]) {
+    const { fleet, boot, replicas } = await setUp({ catchUpMs: 3 * MINUTE }, () => {}, 1)
+    await fleet.until(TIME + MINUTE)
+    void replicas[0].kill()
+    await fleet.until(TIME + HOUR + minutes * MINUTE)
+    const next = boot()
+    await fleet.env.advance(2 * SECOND)
+    assert.deepEqual([next.values, (await fleet.outcomes())[0]], [[0], minutes === 2 ? 'succeeded' : 'missed'])
+  }
+})
+
+for (const idlePollMs of IDLE_POLLS)
+  test(`idlePollMs ${idlePollMs}: a healthy job soon has a value, also if its schedule is declared late`, async () => {
+    const { fleet, boot, operate } = await setUp({}, () => {}, 1)
+    await operate('triggerJob')
+    await fleet.until(TIME + MINUTE)
+    const next = boot({ idlePollMs })
+    await fleet.env.advance(5 * SECOND)
+    schedule(next.leases, 'late', { cron: '15 * * * *', idlePollMs }, () => {})
+    await fleet.env.advance(6 * SECOND)
+    assert.deepEqual([next.values, gaugeOf(next, 'late')], [[0], 0])
   })
 
 for (const retry of [undefined, false])
