@@ -1,6 +1,7 @@
 /** Decides `holdfast_job_last_run_failed` for a job that this process runs. See `docs/internals/jobs.md`. */
 
 import type { Control } from '../control/format.js'
+import { takenOverAt } from './deadline.js'
 import type { ScheduleOutlook } from './events.js'
 import type { StoredRun } from './format.js'
 import type { HistoryRecord } from './record.js'
@@ -16,6 +17,14 @@ export function openRunOf({ runs }: HistoryRecord): StoredRun | undefined {
   const latest = runs.find(({ attempt }) => attempt > 0)
   return latest?.outcome === 'running' ? latest : undefined
 }
+
+/** Returns whether a time that was due at `since` has no entry. Nobody may ever account for an older schedule's. */
+const lacksTime = ({ schedules }: HistoryRecord, since: number, wallMs: number): boolean =>
+  schedules.some(
+    (each, index) =>
+      each.next <= Math.min(since, wallMs, takenOverAt(each, schedules, wallMs)) &&
+      (index === 0 || wallMs < each.laterDue),
+  )
 
 const matches = (a: OpenRun | undefined, b: OpenRun | undefined): boolean => !!a && !!b && isSameRun(a, b)
 
@@ -42,8 +51,7 @@ export class WatchedJob {
     if (!this.record && this.schedules.length > 0) this.#behindSince = wallMs
     // An entry without a start was added for a run that only the slot record showed.
     if (!this.record || (this.#behindSince && open && open.startedAt === undefined)) this.#inherited = open
-    const next = record.schedules[0]?.next
-    if (next === undefined || next > Math.min(this.#behindSince ?? wallMs, wallMs)) this.#behindSince = undefined
+    if (this.#behindSince && !lacksTime(record, this.#behindSince, wallMs)) this.#behindSince = undefined
     this.record = record
     // The entry that decides can leave the history before the next scrape.
     this.hasFailed(control, wallMs)

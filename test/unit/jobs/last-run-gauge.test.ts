@@ -213,6 +213,40 @@ for (const [name, start] of Object.entries(STARTS))
         }
     })
 
+test('a changed expression does not hide such a crash, and leaves a healthy job its 0', async () => {
+  for (const hasCrashed of [true, false]) {
+    const { fleet, boot, replicas } = await setUp({ catchUpMs: 3 * MINUTE }, () => {}, 1)
+    await fleet.until(TIME + MINUTE)
+    if (hasCrashed) crashBeforeEntry(fleet)
+    await fleet.until(TIME + HOUR + MINUTE)
+    void replicas[0].kill()
+    const next = boot({ cron: '@daily' })
+    await fleet.until(TIME + 2 * HOUR + MINUTE)
+    const last = boot({ cron: '@daily' })
+    await fleet.env.advance(10 * SECOND)
+    assert.deepEqual([next.values, last.values], [[+hasCrashed], [+hasCrashed]])
+  }
+})
+
+test('triggers that have succeeded do not delay the gauges of a new replica with many jobs', async () => {
+  const fleet = createFleet('2030-01-01T02:29Z')
+  const keys = Array.from({ length: 300 }, (_, index) => `job-${index}`)
+  const boot = () => {
+    const replica = fleet.replica({ hasSteadyWall: false })
+    for (const key of keys) replica.schedule({ cron: '@daily' }, () => {}, key)
+    return replica
+  }
+  const first = boot()
+  await fleet.env.advance(5 * SECOND)
+  await fleet.env.runUntil(Promise.all(keys.map((key) => first.leases.triggerJob(key))))
+  await fleet.env.advance(MINUTE)
+  void first.kill()
+  const { leases } = boot()
+  await fleet.env.advance(2 * SECOND)
+  const values = jobGaugeValues('lastRunFailed', [new WeakRef(leases)])
+  assert.deepEqual([fleet.starts.length, values.size, new Set(values.values())], [300, 300, new Set([0])])
+})
+
 test('a new replica reports 0 soon after it has caught up on a time, or has recorded it as missed', async () => {
   for (const minutes of [2, 30]) {
     const { fleet, boot, replicas } = await setUp({ catchUpMs: 3 * MINUTE }, () => {}, 1)
