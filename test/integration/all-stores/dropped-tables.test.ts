@@ -73,8 +73,9 @@ for (const [dialect, server] of Object.entries(SERVERS)) {
         )
         const [{ leases, dropped }, ...others] = clients
         for (const other of others) await other.leases.close()
-        for (const _ of [1, 2]) {
-          await drop()
+        // The store may still be pruning. If both its tables went at once, the warning could then name either.
+        for (const tables of [first, server.tables[locks]]) {
+          await drop(tables)
           assert.equal(await leases.run('k', () => 'done'), 'done')
           assert.deepEqual(dropped, [first])
         }
