@@ -18,13 +18,9 @@ export function openRunOf({ runs }: HistoryRecord): StoredRun | undefined {
   return latest?.outcome === 'running' ? latest : undefined
 }
 
-/** Returns whether a time that was due at `since` has no entry. Nobody may ever account for an older schedule's. */
+/** Returns whether a planned time that was due at `since` has no entry, under any of the job's expressions. */
 const lacksTime = ({ schedules }: HistoryRecord, since: number, wallMs: number): boolean =>
-  schedules.some(
-    (each, index) =>
-      each.next <= Math.min(since, wallMs, takenOverAt(each, schedules, wallMs)) &&
-      (index === 0 || wallMs < each.laterDue),
-  )
+  schedules.some((each) => each.next <= Math.min(since, wallMs, takenOverAt(each, schedules, wallMs)))
 
 const matches = (a: OpenRun | undefined, b: OpenRun | undefined): boolean => !!a && !!b && isSameRun(a, b)
 
@@ -38,7 +34,7 @@ export class WatchedJob {
   /** Set until the job's pauses and stops have first been read, if the verdict can depend on them. */
   awaitsControl = false
   /** Set until a new schedule can tell whether an earlier trigger has died before its start reached the history. */
-  mayHideRun = false
+  awaitsTriggers = false
   #alive: OpenRun | undefined
   /** The run without an end that began before the first read. It may have died long before. */
   #inherited: OpenRun | undefined
@@ -83,7 +79,7 @@ export class WatchedJob {
     const hasFailed = this.#judge(record, control, wallMs) ?? earlier
     if (hasFailed === undefined || (!hasFailed && this.#isInDoubt(openRunOf(record)))) return undefined
     this.#verdict = { hasFailed, lastSuccessAt: record.lastSuccessAt, cleared: record.cleared }
-    return !hasFailed && this.mayHideRun ? undefined : hasFailed
+    return !hasFailed && this.awaitsTriggers ? undefined : hasFailed
   }
 
   /** Returns the last verdict, unless a success or a clearing has followed. A loss of the history is neither. */

@@ -228,6 +228,31 @@ test('a changed expression does not hide such a crash, and leaves a healthy job 
   }
 })
 
+test('an older expression that this version cannot parse does not withhold the gauge for ever', async () => {
+  const { fleet, boot, replicas } = await setUp({ catchUpMs: 3 * MINUTE }, () => {}, 1)
+  fleet.intercept = ({ method, args }) => {
+    if (method === 'writeRecord') args[1].value = args[1].value.replaceAll('30 * * * *', '@unknown')
+  }
+  await fleet.until(TIME + 10 * SECOND)
+  void replicas[0].kill()
+  await fleet.until(TIME + HOUR + MINUTE)
+  const next = boot({ cron: '@daily' })
+  await fleet.env.advance(MINUTE)
+  assert.deepEqual(next.values, [])
+  await fleet.until(TIME + 3 * HOUR)
+  assert.deepEqual(next.values, [0])
+})
+
+test('a new replica keeps its 0 when a long run ends and the next time is still due', async () => {
+  const work = (_lease, { plannedAt }, { sleep }) => +plannedAt === TIME && sleep(HOUR + 2 * MINUTE)
+  const { fleet, boot, replicas } = await setUp({}, work, 1)
+  await fleet.until(TIME + HOUR + MINUTE)
+  void replicas[0].job.stop()
+  const next = boot({ jitterMs: 50 * MINUTE })
+  await fleet.env.advance(5 * MINUTE)
+  assert.deepEqual([fleet.starts.length, (await fleet.outcomes())[0], next.values], [1, 'succeeded', [0]])
+})
+
 test('triggers that have succeeded do not delay the gauges of a new replica with many jobs', async () => {
   const fleet = createFleet('2030-01-01T02:29Z')
   const keys = Array.from({ length: 300 }, (_, index) => `job-${index}`)
