@@ -5,6 +5,7 @@ import { inRootContext } from '../runtime/async-context.js'
 import { systemEnvironment, type Timer } from '../runtime/environment.js'
 import { registeredModules } from '../runtime/optional-module.js'
 import { hasRequestTimers } from '../runtime/request-clock.js'
+import { logOut } from '../stores/mysql/table/login.js'
 import type { MysqlConnect, MysqlConnectionLike } from '../stores/mysql.js'
 import { dedicatedPools } from '../stores/sql-table/client.js'
 import type { Warn } from '../util/warnings.js'
@@ -19,11 +20,11 @@ type Callback = (error: unknown, connection?: Connection) => void
 type Connection = MysqlConnectionLike &
   EventEmitter & {
     readonly stream: Socket
-    readonly config: ConnectionSettings
+    readonly config: ConnectionSettings & { readonly connectTimeout?: number }
+    end(callback: Callback): void
     connect(callback: Callback): void
     query(text: string, callback: Callback): void
   }
-type PoolConnection = Connection & { destroy(): void; _removeFromPool?(): void; _realEnd?(callback: () => void): void }
 type AuthPlugin = (context: object) => (data: Buffer) => Buffer | null
 
 /** These plugins send the password itself, encrypted with the server's RSA key or by TLS. */
@@ -127,7 +128,14 @@ function configure(
     ...driverOptions,
     ...(ssl && { ssl: sslOptions(transport, warn) }),
   }
-  return { mysql, config, tls: prefersTls ? new PreferredTls(parameters.connectTimeoutMs) : undefined }
+  const onFallback = () =>
+    warn(
+      'HOLDFAST_TLS_FALLBACK',
+      `mysql at ${server?.host} offers TLS, but only a login without it has worked, so the connections are not ` +
+        'encrypted; check the TLS settings of the server, and of any proxy on the way to it',
+    )
+  const hooks = { createConnection: () => mysql.createConnection(config), onFallback }
+  return { mysql, config, tls: prefersTls ? new PreferredTls(hooks, parameters.connectTimeoutMs) : undefined }
 }
 
 export function createConnect(
@@ -162,6 +170,7 @@ export function createConnect(
     connect: tls ? () => tls.connect(logIn) : create,
     async close() {
       isClosed = true
+      tls?.close()
       for (const socket of loggingIn) socket.destroy()
     },
   }
@@ -174,18 +183,14 @@ function closeIdleConnections(pool: EventEmitter): void {
   const cancel = (connection: Connection) => timers.get(connection)?.cancel()
   const schedule = (connection: Connection, ms: number, action: () => void) =>
     inRootContext(() => timers.set(connection, clock.timer(ms, action)))
-  // The server would log destroy() as an aborted connection, and in older drivers end() only returns it to the pool.
-  const logOut = (connection: PoolConnection) => {
-    if (connection._removeFromPool && connection._realEnd) {
-      connection._removeFromPool()
-      connection._realEnd(() => {})
-    } else connection.destroy()
+  const close = (connection: Connection) => {
+    logOut(connection)
     schedule(connection, LOGOUT_TIMEOUT_MS, () => connection.stream.destroy())
   }
   pool
     .on('connection', (connection: Connection) => connection.stream.once('close', () => cancel(connection)))
     .on('acquire', cancel)
-    .on('release', (connection: PoolConnection) => schedule(connection, IDLE_TIMEOUT_MS, () => logOut(connection)))
+    .on('release', (connection: Connection) => schedule(connection, IDLE_TIMEOUT_MS, () => close(connection)))
 }
 
 export function createPool(description: MysqlDescription, warn: Warn): { pool: Pool; close(): Promise<void> } {
@@ -207,7 +212,9 @@ export function createPool(description: MysqlDescription, warn: Warn): { pool: P
     .on('connection', (connection: Connection) => connection.query('SET autocommit = 1', () => {}))
     .on('acquire', (connection: Connection) => connection.stream.ref())
     .on('release', (connection: Connection) => connection.stream.unref())
-  if (!EXPIRING_TOKEN.test(description.credentials?.password ?? '')) closeIdleConnections(core)
+  // Without `connect-timeout`, the next call would have to log in within its own timeout.
+  const mayPause = description.parameters.connectTimeoutMs !== undefined
+  if (mayPause && !EXPIRING_TOKEN.test(description.credentials?.password ?? '')) closeIdleConnections(core)
   if (tls) {
     const borrow = core.getConnection.bind(core)
     core.getConnection = (done) =>
@@ -215,6 +222,10 @@ export function createPool(description: MysqlDescription, warn: Warn): { pool: P
   }
   const pool = core.promise()
   dedicatedPools.add(pool)
-  // If a socket is destroyed without an error during a TLS handshake, mysql2 emits an error that nobody can handle.
-  return { pool, close: () => sockets.close(pool.end(), new Error('the store is closed')) }
+  const close = () => {
+    tls?.close()
+    // If a socket is destroyed without an error during a TLS handshake, mysql2 emits an error that nobody can handle.
+    return sockets.close(pool.end(), new Error('the store is closed'))
+  }
+  return { pool, close }
 }

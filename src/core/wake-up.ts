@@ -8,7 +8,8 @@ import type { Probe, Store } from '../store.js'
 import { CallContext, type LazyAbortController } from '../util/cancellation.js'
 import { errorMessage } from '../util/error-message.js'
 import { optionName } from '../util/message-style.js'
-import { type Silence, silenceOf } from '../util/timeout-error.js'
+import { type Silence, silenceOf, slowLoginAdvice } from '../util/timeout-error.js'
+import { CallTimeoutError } from './store-errors.js'
 
 /** A store that this process has not used for this long may have gone to sleep. */
 export const IDLE_MS = 60_000
@@ -20,17 +21,19 @@ const FOREIGN_TIMEOUT = /no response|did not respond|timed out|ETIMEDOUT|connect
 export const classifySilence = (error: unknown): Silence | undefined =>
   silenceOf(error) ?? (FOREIGN_TIMEOUT.test(errorMessage(error)) ? 'unexplained' : undefined)
 
-/** Says how to give a store that has never responded more time. */
+/** Says how to give a store more time to log in, or to wake up if it has never responded. */
 export function slowStartAdvice(
   { store, wasReached }: { readonly store: Store; readonly wasReached: boolean },
   error: unknown,
   canWait: boolean,
 ): string {
   const { option, ms } = store.tuning?.connectTimeout ?? {}
-  if (wasReached || store.traits.scope !== 'network' || classifySilence(error) !== 'unexplained') return ''
+  if (store.traits.scope !== 'network' || classifySilence(error) !== 'unexplained') return ''
+  const login = error instanceof CallTimeoutError && error.ms !== ms ? slowLoginAdvice() : ''
+  if (wasReached) return login
   const wait = canWait && `set ${optionName('waitForStore')} and ${optionName('waitMs')}`
   const remedy = option ? `${ms === undefined ? 'set' : 'raise'} the store's ${optionName(option)}` : wait
-  return remedy ? `; if the server needs time to wake up, ${remedy}` : ''
+  return remedy ? `${login}; if the server needs time to wake up, ${remedy}` : login
 }
 
 interface Limits {

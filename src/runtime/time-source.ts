@@ -42,3 +42,6 @@ export function timeSource(): TimeSource {
 /** As a promise callback, passes on its value once no other promise callback is ready, and before any timer or I/O. */
 export const afterMicrotasks = <T>(value: T): Promise<T> =>
   new Promise((resolve) => timeSource().nextTick(() => resolve(value)))
+
+/** Cancels a timer that a database driver has set. */
+export const cancelDriverTimer = (timer: NodeJS.Timeout): void => clearTimeout(timer)

@@ -1,4 +1,5 @@
 import { StoreError } from '../errors.js'
+import { forAudience } from './message-style.js'
 
 /** A store call that ran out of time, as opposed to one that the store or the network rejected. */
 export class StoreTimeoutError extends StoreError {}
@@ -11,6 +12,10 @@ export function explainTimeout(store: { explainTimeout?(): string | undefined })
     return undefined
   }
 }
+
+/** A call's timeout includes any login that it needs. The CLI has no option for it. */
+export const slowLoginAdvice = (): string =>
+  forAudience({ library: '; if the server is distant or its logins are slow, raise callTimeoutMs', cli: '' })
 
 /** `explained` means that the message already names a cause or a remedy, such as a full pool. */
 export type Silence = 'explained' | 'unexplained'

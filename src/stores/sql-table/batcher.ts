@@ -1,6 +1,9 @@
 import type { Connections } from './connections.js'
 import type { TableDialect } from './dialect.js'
 
+/** How often a growing queue is cleared of the requests that are no longer wanted. */
+const SWEEP_MS = 1_000
+
 export interface BatchPolicy<Request, Result> {
   /** Returns one result per request, in order. */
   send(dialect: TableDialect, batch: readonly Request[]): Promise<readonly Result[]>
@@ -21,8 +24,10 @@ export interface Submission {
   readonly timeoutMs?: number | undefined
   /** Puts the request in a smaller batch, with other requests that have the same limit. */
   readonly maxSize?: number | undefined
-  /** Runs just before sending, and drops the request by throwing. */
+  /** Runs while the request is queued and just before it is sent, and drops it by throwing. */
   assertWanted?(): void
+  /** Runs when the request has been put in a batch. */
+  onSend?(): void
 }
 
 interface Queued<Request, Result> {
@@ -58,6 +63,7 @@ export class PoolBatcher<Request, Result> {
   /** Set while a batch is waiting for its connection. */
   #next: object | undefined
   #sentAt = Number.NEGATIVE_INFINITY
+  #sweptAt = Number.NEGATIVE_INFINITY
 
   constructor(connections: Connections, policy: BatchPolicy<Request, Result>) {
     this.#connections = connections
@@ -66,9 +72,17 @@ export class PoolBatcher<Request, Result> {
 
   submit(request: Request, submission: Submission = {}): Promise<Result> {
     return new Promise((resolve, reject) => {
+      if (this.#queue.size > 0) this.#sweep()
       this.#queue.add({ request, id: this.#policy.idOf?.(request), submission, resolve, reject })
       this.#schedule()
     })
+  }
+
+  #sweep(): void {
+    const now = this.#connections.clock.now()
+    if (now < this.#sweptAt + SWEEP_MS) return
+    this.#sweptAt = now
+    for (const item of this.#queue) if (rejectIfUnwanted(item)) this.#queue.delete(item)
   }
 
   #schedule(): void {
@@ -127,14 +141,21 @@ export class PoolBatcher<Request, Result> {
       const maxSize = item.submission.maxSize ?? this.#policy.maxSize
       if (batch.has(item.id) || maxSize !== (limit ?? maxSize)) continue
       this.#queue.delete(item)
-      try {
-        item.submission.assertWanted?.()
-        batch.set(item.id ?? item, item)
-        limit = maxSize
-      } catch (error) {
-        item.reject(error)
-      }
+      if (rejectIfUnwanted(item)) continue
+      item.submission.onSend?.()
+      batch.set(item.id ?? item, item)
+      limit = maxSize
     }
     return [...batch.values()]
+  }
+}
+
+function rejectIfUnwanted({ submission, reject }: Pick<Queued<unknown, unknown>, 'submission' | 'reject'>): boolean {
+  try {
+    submission.assertWanted?.()
+    return false
+  } catch (error) {
+    reject(error)
+    return true
   }
 }

@@ -1,5 +1,7 @@
 /** The application's database client, as the shared layer of the table stores sees it. */
 
+import type { Login } from './login.js'
+
 /** Runs one statement. Rejects with the driver's error. */
 export type Query<Reply> = (text: string, values: string[]) => Promise<Reply>
 
@@ -16,11 +18,13 @@ export interface ConnectionPool<Reply> {
   readonly size: number
   /** Whether only the store uses the pool. */
   readonly isDedicated: boolean
+  /** The number of idle connections that nobody has asked for. */
   idleCount(): number
   /** Whether the pool is open, and has neither an idle connection nor room for a new one. */
   isFull(): boolean
   hasEnded?(): boolean
-  checkOut(): Promise<PooledConnection<Reply>>
+  /** Calls `onLogin` if the pool begins a login for this very request. The caller must then enforce its timeout. */
+  checkOut(onLogin?: (login: Login) => void): Promise<PooledConnection<Reply>>
   /** Creates a pool of one with this pool's settings and hooks. Absent if they cannot be copied. */
   createExtra?(connectTimeoutMs: number): ExtraPool<Reply>
 }

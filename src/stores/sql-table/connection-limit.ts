@@ -5,11 +5,16 @@ import type { ConnectionPool } from './client.js'
 /** The store takes half of a shared pool, within these bounds. */
 const SHARE = { min: 4, max: 8 }
 
+interface Waiter {
+  isWanted(): boolean
+  resolve(isAdmitted: boolean): void
+}
+
 /** One slot is kept for renewals, which also go ahead of other work. */
 export class ConnectionLimit {
   readonly size: number
-  readonly #renewals: (() => void)[] = []
-  readonly #others: (() => void)[] = []
+  readonly #renewals: Waiter[] = []
+  readonly #others: Waiter[] = []
   #taken = 0
   #takenByOthers = 0
 
@@ -29,10 +34,14 @@ export class ConnectionLimit {
     return Math.min(this.size - this.#taken, this.size - 1 - this.#takenByOthers)
   }
 
-  take(isRenewal: boolean): Promise<void> {
+  /** Resolves with `false` if the task was dropped from the queue, which would otherwise grow during an outage. */
+  take(isRenewal: boolean, isWanted: () => boolean): Promise<boolean> {
     return new Promise((resolve) => {
       const queue = isRenewal ? this.#renewals : this.#others
-      queue.push(resolve)
+      for (const waiter of queue.splice(0))
+        if (waiter.isWanted()) queue.push(waiter)
+        else waiter.resolve(false)
+      queue.push({ isWanted, resolve })
       this.#admit()
     })
   }
@@ -48,9 +57,9 @@ export class ConnectionLimit {
       const renewal = this.#renewals.shift()
       const other = !renewal && this.#takenByOthers < this.size - 1 && this.#others.shift()
       if (other) this.#takenByOthers++
-      const admit = renewal || other
-      if (!admit) return
-      admit()
+      const next = renewal || other
+      if (!next) return
+      next.resolve(true)
     }
   }
 }

@@ -1,8 +1,9 @@
 import { StoreError } from '../../errors.js'
 import { type Clock, type Environment, sleep, type Timer } from '../../runtime/environment.js'
+import { deferred } from '../../util/async.js'
 import { errorMessage } from '../../util/error-message.js'
 import { formatMs, storeOption } from '../../util/message-style.js'
-import { markSilence, silenceError } from '../../util/timeout-error.js'
+import { markSilence, silenceError, slowLoginAdvice } from '../../util/timeout-error.js'
 import { type ConnectionPool, onReturn, type PooledConnection, type Query } from './client.js'
 import { ConnectionLimit } from './connection-limit.js'
 import { isWrongServer, type TableBackend, type TableDialect } from './dialect.js'
@@ -40,6 +41,8 @@ export interface Task<T> {
   readonly skipsPing?: boolean | undefined
   /** Read before each statement. */
   readonly timeoutMs?: number | undefined
+  /** If this returns `false`, the task may fail instead of waiting for its turn. */
+  isWanted?(): boolean
   /** Called when a connection is ready. Its statements must follow one another. */
   run(dialect: TableDialect): Promise<T>
   /** Called once, when the task has ended or is overdue. */
@@ -70,8 +73,8 @@ export class Connections<Reply = unknown> {
   expectsRelease = false
   readonly #backend: TableBackend<Reply>
   readonly #limit: ConnectionLimit
-  readonly #health: PoolHealth
-  #hasReplied = false
+  readonly #health: PoolHealth<Reply>
+  #nextReply: { readonly promise: Promise<void>; resolve(): void } | undefined
   #overdue = 0
   /** The number of tasks in the pool's queue, and of those that have one of its connections. */
   #waiting = 0
@@ -83,7 +86,7 @@ export class Connections<Reply = unknown> {
     this.#backend = backend
     const { pool } = backend.client
     this.#limit = new ConnectionLimit(pool)
-    this.#health = new PoolHealth(clock, pool)
+    this.#health = new PoolHealth(clock, pool, this.#limit.size)
     this.extra = pool?.createExtra && !pool.isDedicated ? new ExtraConnection(pool, this.#health, clock) : undefined
     this.heldKeys = this.extra && new HeldKeys(clock)
     this.stalledCommits = new StalledCommits(backend, this, random.id())
@@ -104,6 +107,23 @@ export class Connections<Reply = unknown> {
     return Boolean(this.#backend.client.pool?.idleCount()) && this.#limit.room >= 2
   }
 
+  /** Whether the server has stopped answering. The pool may then be full, but that is not the cause of any delay. */
+  get isServerSilent(): boolean {
+    const { pool, isPoolHeld } = this.#backend.client
+    return pool !== undefined && (this.#health.checkouts?.isSilent || (this.#health.isSilent && !isPoolHeld?.()))
+  }
+
+  /** Resolves when the server next answers a statement. */
+  nextReply(): Promise<void> {
+    this.#nextReply ??= deferred()
+    return this.#nextReply.promise
+  }
+
+  close(): void {
+    this.extra?.close()
+    this.#health.checkouts?.close()
+  }
+
   /**
    * Starts housekeeping once no task is running. It would otherwise take the idle connection between two statements of
    * a caller, who would then wait for a new one.
@@ -116,22 +136,26 @@ export class Connections<Reply = unknown> {
     return start()
   }
 
-  /** Names a lock, the backend's own work or the application's pool, if it may be what a call is waiting for. */
+  /** Names a lock, the backend's own work, the server or the application's pool, if a call may be waiting for it. */
   explainTimeout(): string | undefined {
     if (this.clock.now() < this.#lockedAt + LONG_LOCK_WAIT.explainsMs)
       return ['another transaction has locked a lease table', this.#backend.lockHint].filter(Boolean).join('. ')
     const ownWork = this.#backend.explainTimeout?.()
     if (ownWork) return ownWork
     const { pool, isPoolExhausted } = this.#backend.client
+    const { checkouts, repliedAt } = this.#health
+    // The core has advice for a server that has never replied.
+    if (this.isServerSilent)
+      return repliedAt === undefined ? undefined : `the server is not answering${slowLoginAdvice()}`
     if (pool) {
       const isCause = !pool.isDedicated && pool.isFull() && this.#waiting > 0 && this.#borrowed < pool.size
-      return isCause ? describeFull(pool) : undefined
+      return isCause && !checkouts?.isLoggingIn ? describeFull(pool) : undefined
     }
     const isExhausted = isPoolExhausted()
     if (isExhausted) return `the connection pool is exhausted. ${POOL_REMEDY}`
     if (isExhausted === false) return undefined
     const guess = `if the server is responding, the client's connection pool may be exhausted. ${POOL_REMEDY}`
-    if (this.#hasReplied) return guess
+    if (repliedAt !== undefined) return guess
     const option = storeOption('connectTimeoutMs', 'connect-timeout')
     return `${guess}; if the server needs time to wake up, raise the store's ${option}`
   }
@@ -167,8 +191,10 @@ export class Connections<Reply = unknown> {
     }
   }
 
-  async #takeSlot({ isRenewal = false }: Task<unknown>, onOverdue: () => void): Promise<Slot> {
-    await this.#limit.take(isRenewal)
+  async #takeSlot(task: Task<unknown>, onOverdue: () => void, isNeeded = (): boolean => true): Promise<Slot> {
+    const { isRenewal = false } = task
+    if (!(await this.#limit.take(isRenewal, () => isNeeded() && task.isWanted?.() !== false)))
+      throw new StoreError(`${this.#backend.location}: the request was cancelled before it was sent`, 'none')
     let state: 'running' | 'overdue' | 'vacated' = 'running'
     let forgetTimer: Timer | undefined
     const leave = (next: typeof state) => {
@@ -214,7 +240,7 @@ export class Connections<Reply = unknown> {
   async #borrow(pool: ConnectionPool<Reply>, task: Task<unknown>, onOverdue: () => void) {
     if (!this.extra || !task.isForHolder) return this.#checkOut(pool, task, await this.#takeSlot(task, onOverdue))
     const fromPool = async (isWanted: () => boolean) => {
-      const slot = await this.#takeSlot(task, onOverdue)
+      const slot = await this.#takeSlot(task, onOverdue, isWanted)
       return isWanted() ? this.#checkOut(pool, task, slot) : void slot.vacate()
     }
     return this.extra.borrow(fromPool, task.timeoutMs ?? DEFAULT_TIMEOUT_MS, task.isRenewal === true)
@@ -224,8 +250,7 @@ export class Connections<Reply = unknown> {
     const wasFull = pool.isFull() && !pool.isDedicated
     this.#waiting++
     try {
-      const checkOut = () => this.#watch(task, this.#health.checkOut(pool, task.skipsPing), slot.markOverdue)
-      const connection = await this.#retryIfFull(checkOut)
+      const connection = await this.#retryIfFull(() => this.#awaitConnection(task, slot))
       this.#borrowed++
       return onReturn(connection, () => {
         this.#borrowed--
@@ -235,7 +260,7 @@ export class Connections<Reply = unknown> {
       slot.vacate()
       // An error of the server or the network has a code, by which the dialect recognises it.
       const { code = 'POOL_' } = cause as { code?: string }
-      if (!wasFull || !pool.isFull() || !String(code).startsWith('POOL_')) throw cause
+      if (!wasFull || !pool.isFull() || this.isServerSilent || !String(code).startsWith('POOL_')) throw cause
       throw markSilence(
         new Error(`${errorMessage(cause).replace(/\.$/, '')}; ${describeFull(pool)}`, { cause }),
         'explained',
@@ -243,6 +268,17 @@ export class Connections<Reply = unknown> {
     } finally {
       this.#waiting--
     }
+  }
+
+  /** A task that waits for the store's own logins keeps its slot, because another task could do no better. */
+  #awaitConnection(task: Task<unknown>, slot: Slot): Promise<PooledConnection<Reply>> {
+    const ms = this.#health.patienceMs(task.timeoutMs ?? DEFAULT_TIMEOUT_MS)
+    const onLate = () => {
+      if (this.#health.checkouts?.isLoggingIn) timer = this.clock.timer(ms, onLate, { afterIo: true })
+      else slot.markOverdue()
+    }
+    let timer = this.clock.timer(ms, onLate, { afterIo: true })
+    return this.#health.borrow(task.isRenewal, task.skipsPing).finally(() => timer.cancel())
   }
 
   async #runOnConnection<T>(pool: ConnectionPool<Reply>, task: Task<T>, onOverdue: () => void): Promise<T> {
@@ -296,7 +332,8 @@ export class Connections<Reply = unknown> {
       if (now - sentAt >= LONG_LOCK_WAIT.minMs && this.#backend.isLockWait(error)) this.#lockedAt = now
       throw error
     })
-    this.#hasReplied = true
+    this.#nextReply?.resolve()
+    this.#nextReply = undefined
     this.#health.onReply(sentAt, connection)
     return result
   }

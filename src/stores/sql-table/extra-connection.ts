@@ -23,7 +23,7 @@ type Source<Reply> = (isWanted: () => boolean) => Promise<PooledConnection<Reply
  */
 export class ExtraConnection<Reply> {
   readonly #shared: ConnectionPool<Reply>
-  readonly #health: PoolHealth
+  readonly #health: PoolHealth<Reply>
   readonly #clock: Clock
   /** The expiry times of the leases that have been renewed since the connection was opened. */
   readonly #leases = new Map<string, number>()
@@ -40,7 +40,7 @@ export class ExtraConnection<Reply> {
   #retryAt = Number.NEGATIVE_INFINITY
   #isClosed = false
 
-  constructor(shared: ConnectionPool<Reply>, health: PoolHealth, clock: Clock) {
+  constructor(shared: ConnectionPool<Reply>, health: PoolHealth<Reply>, clock: Clock) {
     this.#shared = shared
     this.#health = health
     this.#clock = clock

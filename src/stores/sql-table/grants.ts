@@ -1,9 +1,11 @@
 import { StoreError } from '../../errors.js'
-import type { ClaimRef } from '../../store.js'
+import type { Cancellation, Claim, ClaimRef } from '../../store.js'
 import { deferred } from '../../util/async.js'
+import { cancelledError } from '../../util/cancellation.js'
 import { resultWithin } from '../../util/within.js'
 import { keyId } from '../shared/key-id.js'
 import { PoolBatcher, type Submission, type Submit, twoQueues } from './batcher.js'
+import { isLoginTimeout } from './checkouts.js'
 import type { Connections } from './connections.js'
 import {
   claimId,
@@ -14,6 +16,7 @@ import {
   type TableGrant,
 } from './dialect.js'
 import { HandoverWrites, type Predecessor } from './handover-writes.js'
+import { PossibleLeases } from './possible-leases.js'
 import { Preparation } from './preparation.js'
 import type { RowLocks } from './row-locks.js'
 
@@ -39,6 +42,11 @@ interface Backlog {
   obsoleteUpTo: number
 }
 
+interface ReleaseCall {
+  readonly timeoutMs?: number | undefined
+  readonly signal?: Cancellation
+}
+
 const OBSOLETE = new Error('the key has been granted again')
 
 /**
@@ -46,6 +54,7 @@ const OBSOLETE = new Error('the key has been granted again')
  * statement that it may have overtaken. The key would otherwise stay locked for a TTL without a holder.
  */
 export class Grants {
+  readonly possible: PossibleLeases
   readonly #location: string
   readonly #connections: Connections
   readonly #rowLocks: RowLocks
@@ -59,6 +68,7 @@ export class Grants {
   #releaseCount = 0
 
   constructor(backend: TableBackend, connections: Connections, rowLocks: RowLocks) {
+    this.possible = new PossibleLeases(connections.clock)
     this.#rowLocks = rowLocks
     this.#location = backend.location
     this.#handoverWrites = new HandoverWrites(backend, connections)
@@ -80,7 +90,7 @@ export class Grants {
    * timeout, keeps it from being sent.
    */
   async acquire<T>(
-    claim: ClaimRef,
+    claim: Claim,
     predecessor: Predecessor | undefined,
     attempt: (send: (claim: TableClaim, submission: Submission) => Promise<TableGrant>) => Promise<T>,
   ): Promise<T> {
@@ -89,6 +99,7 @@ export class Grants {
     const request: InFlight = { settled, wasSent: false }
     const requests = this.#inFlight.get(id) ?? new Set()
     this.#inFlight.set(id, requests.add(request))
+    let isRefused = false
     const assertNotReleased = () => {
       if (request.release)
         throw new StoreError(`${this.#location}: the request was released before it completed`, 'released')
@@ -97,14 +108,17 @@ export class Grants {
       const assertWanted = () => {
         submission.assertWanted?.()
         assertNotReleased()
+      }
+      const onSend = () => {
         request.wasSent = true
       }
+      const hooks = { assertWanted, onSend }
       const earlierReleases = this.#releaseCount
-      const handed =
-        predecessor && (await this.#handoverWrites.send(predecessor, each, { ...submission, assertWanted }))
+      const handed = predecessor && (await this.#handoverWrites.send(predecessor, each, { ...submission, ...hooks }))
       const result =
         handed ??
-        (await this.#rowLocks.run(claim.key, submission, (retry) => this.#sendClaim(each, { ...retry, assertWanted })))
+        (await this.#rowLocks.run(claim.key, submission, (retry) => this.#sendClaim(each, { ...retry, ...hooks })))
+      isRefused = result.kind === 'held'
       const backlog = result.kind === 'granted' && this.#backlogs.get(keyId(claim.key))
       if (backlog) backlog.obsoleteUpTo = Math.max(backlog.obsoleteUpTo, earlierReleases)
       assertNotReleased()
@@ -113,11 +127,12 @@ export class Grants {
     try {
       return await attempt(send)
     } finally {
+      if (request.wasSent && !isRefused) this.possible.add(claim)
       if (request.wasSent && request.release) {
         // The caller's release goes first, because it would report a loss if it found the key free.
         await request.release.ended
         // If this fails too, the lease expires.
-        await this.#release(claim, request.release.keepMs, undefined).catch(() => {})
+        await this.#release(claim, request.release.keepMs, {}).catch(() => {})
       }
       requests.delete(request)
       if (requests.size === 0) this.#inFlight.delete(id)
@@ -134,13 +149,14 @@ export class Grants {
   }
 
   /** Sends no statement if `handedOver` reports that a successor has ended the lease. */
-  async release(ref: ClaimRef, keepMs: number, timeoutMs?: number, handedOver?: Promise<boolean>): Promise<boolean> {
-    const send = () => this.#release(ref, keepMs, timeoutMs)
+  async release(ref: ClaimRef, keepMs: number, call: ReleaseCall, handedOver?: Promise<boolean>): Promise<boolean> {
+    const send = () => this.#release(ref, keepMs, call)
     const released = handedOver?.then((wasEnded) => wasEnded || send()) ?? send()
     const requests = [...(this.#inFlight.get(claimId(ref)) ?? [])]
     for (const request of requests) request.release = { keepMs, ended: released.catch(() => {}) }
     const overtaken = requests.filter(({ wasSent }) => wasSent).map(({ settled }) => settled)
     const wasHeld = await released
+    this.possible.delete(ref)
     if (!wasHeld && overtaken.length > 0)
       await resultWithin(this.#connections.clock, OVERTAKEN_WAIT_MS, Promise.all(overtaken))
     return wasHeld
@@ -151,21 +167,29 @@ export class Grants {
   }
 
   /**
-   * A release is sent even after its timeout, because the key would otherwise stay locked without a holder. It is
-   * dropped only if a later request of this store has been granted the key.
+   * If the owner may hold the key, its release is sent even after the call has ended, because the key would otherwise
+   * stay locked without a holder.
    */
-  async #release({ key, owner }: ClaimRef, keepMs: number, timeoutMs: number | undefined): Promise<boolean> {
+  async #release(ref: ClaimRef, keepMs: number, { timeoutMs, signal }: ReleaseCall): Promise<boolean> {
+    const { key, owner } = ref
     const id = keyId(key)
     const number = ++this.#releaseCount
     const backlog = this.#backlogs.get(id) ?? { size: 0, obsoleteUpTo: 0 }
     if (backlog.size++ === 0) this.#backlogs.set(id, backlog)
     const assertWanted = () => {
       if (number <= backlog.obsoleteUpTo) throw OBSOLETE
+      if (signal?.aborted && !this.possible.has(ref)) throw cancelledError(signal)
     }
+    const submit = (each: Submission) =>
+      keepMs > 0 ? this.#keeps.submit({ key, owner, keepMs }, each) : this.#releases.submit({ key, owner }, each)
+    const send = (): Promise<boolean> =>
+      this.#rowLocks.run(key, { timeoutMs, assertWanted }, submit).catch((error: unknown) => {
+        if (!signal?.aborted || !isLoginTimeout(error)) throw error
+        // More logins for this release alone would keep the process running for as long as the TTL.
+        return this.#connections.nextReply().then(send)
+      })
     try {
-      return await this.#rowLocks.run(key, { timeoutMs, assertWanted }, (each) =>
-        keepMs > 0 ? this.#keeps.submit({ key, owner, keepMs }, each) : this.#releases.submit({ key, owner }, each),
-      )
+      return await send()
     } catch (error) {
       if (error === OBSOLETE) return false
       throw error

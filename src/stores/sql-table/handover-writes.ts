@@ -44,6 +44,7 @@ export class HandoverWrites {
         timeoutMs: submission.timeoutMs,
         run: async (sql) => {
           submission.assertWanted?.()
+          submission.onSend?.()
           wasSent = true
           return this.#connections.stalledCommits.guard(sql, () => sql.handOver(ref, claim))
         },

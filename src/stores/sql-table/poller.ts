@@ -161,7 +161,12 @@ export class Poller {
     const due = batch.filter((watched) => watched.turn.isDue(watched))
     const keys = [...batch.map(({ key }) => key), ...due.map(({ key }) => reservationKey(key))]
     const isForHolder = batch.some(({ key }) => this.#connections.heldKeys?.needsLease(key))
-    const rows = await this.#connections.run({ isForHolder, run: (sql) => sql.poll?.(keys) ?? sql.read(keys) })
+    const isWanted = () => this.#environment.clock.now() < sentAt + POLL_TIMEOUT_MS
+    const rows = await this.#connections.run({
+      isForHolder,
+      isWanted,
+      run: (sql) => sql.poll?.(keys) ?? sql.read(keys),
+    })
     const intervals = batch.map((watched, i) => this.#onRead(watched, rows[i] ?? null, sentAt))
     for (const [i, watched] of due.entries()) {
       if (this.#keys.get(keyId(watched.key)) === watched) watched.turn.update(watched, rows[batch.length + i] ?? null)

@@ -1,7 +1,9 @@
 import type { Clock } from '../../runtime/environment.js'
 import { resultWithin } from '../../util/within.js'
 import { IDLE_MS } from '../shared/responsiveness.js'
+import { Checkouts } from './checkouts.js'
 import type { ConnectionPool, PooledConnection } from './client.js'
+import type { Login } from './login.js'
 
 const PING = { minMs: 400, inLatencies: 4 }
 /**
@@ -14,9 +16,12 @@ const SMOOTHING = 1 / 8
 const MIN_PURGE_GAP_MS = 1_000
 
 /** Measures the server's latency, decides when a connection counts as dead, and keeps dead ones out of use. */
-export class PoolHealth {
+export class PoolHealth<Reply> {
+  readonly checkouts: Checkouts<Reply> | undefined
+  /** When the server last answered a statement. */
+  repliedAt: number | undefined
   readonly #clock: Clock
-  readonly #pool: ConnectionPool<unknown> | undefined
+  readonly #pool: ConnectionPool<Reply> | undefined
   readonly #usedAt = new WeakMap<object, number>()
   /** The value of `#generation` when each connection was first requested. */
   readonly #generations = new WeakMap<object, number>()
@@ -26,9 +31,16 @@ export class PoolHealth {
   /** The latest silence, and the patience for statements that follow it closely. */
   #silence = { at: Number.NEGATIVE_INFINITY, backoffMs: 0 }
 
-  constructor(clock: Clock, pool: ConnectionPool<unknown> | undefined) {
+  constructor(clock: Clock, pool: ConnectionPool<Reply> | undefined, share: number) {
     this.#clock = clock
     this.#pool = pool
+    this.checkouts =
+      pool && new Checkouts({ ...pool, checkOut: (onLogin) => this.checkOut(pool, onLogin) }, share, this, clock)
+  }
+
+  /** Whether a statement has gone unanswered since the last reply. */
+  get isSilent(): boolean {
+    return this.#silence.at > (this.repliedAt ?? Number.NEGATIVE_INFINITY)
   }
 
   /** The average duration of a statement. */
@@ -44,6 +56,7 @@ export class PoolHealth {
 
   onReply(sentAt: number, connection: PooledConnection<unknown> | undefined): void {
     const now = this.#clock.now()
+    this.repliedAt = now
     const previousMs = this.#latencyMs ?? now - sentAt
     this.#latencyMs = previousMs + (now - sentAt - previousMs) * SMOOTHING
     if (connection) this.#usedAt.set(connection.id, now)
@@ -64,11 +77,7 @@ export class PoolHealth {
     const now = this.#clock.now()
     if (now < this.#purgedAt + MIN_PURGE_GAP_MS) return
     this.#purgedAt = now
-    for (let idle = this.#pool?.idleCount() ?? 0; idle > 0; idle--)
-      this.#pool
-        ?.checkOut()
-        .then((connection) => connection.discard())
-        .catch(() => {})
+    this.checkouts?.purge()
   }
 
   /** Also marks the busy connections, so that the pool does not end up divided between two servers. */
@@ -81,10 +90,14 @@ export class PoolHealth {
     return this.#generations.get(id) !== this.#generation
   }
 
-  async checkOut<Reply>(pool: ConnectionPool<Reply>, skipsPing = false): Promise<PooledConnection<Reply>> {
+  /** Takes a connection directly from a pool, without testing it. */
+  async checkOut(pool: ConnectionPool<Reply>, onLogin?: (login: Login) => void): Promise<PooledConnection<Reply>> {
     const generation = this.#generation
-    const connection = await this.#checkOutResponsive(pool, skipsPing)
+    const wasIdle = pool.idleCount() > 0
+    const connection = await pool.checkOut(onLogin)
     if (!this.#generations.has(connection.id)) this.#generations.set(connection.id, generation)
+    // A connection that has just logged in, or that another caller has just returned, needs no ping.
+    if (!wasIdle) this.#usedAt.set(connection.id, this.#clock.now())
     return connection
   }
 
@@ -98,14 +111,14 @@ export class PoolHealth {
     return true
   }
 
-  async #checkOutResponsive<Reply>(pool: ConnectionPool<Reply>, skipsPing: boolean): Promise<PooledConnection<Reply>> {
-    const wasIdle = pool.idleCount() > 0
-    const connection = await pool.checkOut()
+  /** Takes a connection from the store's pool, and replaces it if it has died while it was idle. */
+  async borrow(isRenewal = false, skipsPing = false): Promise<PooledConnection<Reply>> {
+    const checkouts = this.checkouts as Checkouts<Reply>
+    const connection = await checkouts.take(isRenewal)
     // A pool's last connection is always tested, because a dead one would leave no room for a second attempt.
-    if (skipsPing && !pool.isFull()) return connection
-    if (!wasIdle || (await this.isResponsive(connection))) return connection
-    connection.discard()
+    if ((skipsPing && !this.#pool?.isFull()) || (await this.isResponsive(connection))) return connection
     this.purge()
-    return pool.checkOut()
+    connection.discard()
+    return checkouts.take(isRenewal)
   }
 }

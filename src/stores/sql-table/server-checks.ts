@@ -1,7 +1,9 @@
 import { StoreError, StoreUnsafeError } from '../../errors.js'
 import type { AcquireOutcome, Claim, Finding, Probe, ProbeOptions } from '../../store.js'
+import { cancellationOf } from '../../util/cancellation.js'
 import { optionMs, optionName } from '../../util/message-style.js'
 import { markPermanent } from '../../util/permanent-error.js'
+import { markSilence } from '../../util/timeout-error.js'
 import { skipsGrace } from '../../util/trial.js'
 import type { Warn } from '../../util/warnings.js'
 import { resultWithin } from '../../util/within.js'
@@ -21,6 +23,8 @@ const REFRESH_MS = 20_000
 const MAX_REFRESH_DELAY_MS = 2_000
 /** How long callers join a check in flight. Its connection may be dead. */
 const JOIN = { minMs: 1_000, inLatencies: 12 }
+/** How long a check waits for a connection. It keeps the calls that have joined it in memory. */
+const QUEUED = { minMs: 10_000, inTimeouts: 3 }
 /** How long a check on an untested connection runs alone. */
 const HEAD_START = { ms: 100, plusLatencies: 1.5 }
 
@@ -36,6 +40,7 @@ export class ServerChecks {
   #pending: { readonly server: Promise<TableServer>; readonly at: number } | undefined
   #readableUntil = Number.NEGATIVE_INFINITY
   #isRefreshWanted = false
+  #longestTimeoutMs = 0
 
   constructor(location: string, connections: Connections, settings: TableSettings, warn: Warn) {
     this.#location = location
@@ -63,6 +68,7 @@ export class ServerChecks {
    * @throws StoreUnsafeError if the server is refused.
    */
   async recent(timeoutMs: number | undefined): Promise<TableServer> {
+    this.#longestTimeoutMs = Math.max(this.#longestTimeoutMs, timeoutMs ?? 0)
     const cached = this.#cached
     const ageMs = cached ? this.#now() - cached.at : VALID_MS
     if (!cached || ageMs >= VALID_MS) return this.#joinable() ?? this.#replaceExpired(timeoutMs)
@@ -90,7 +96,17 @@ export class ServerChecks {
 
   /** As `recent`, but the check starts after this call. */
   fresh(timeoutMs: number | undefined): Promise<TableServer> {
-    return this.#track(this.#checks.submit(null, { timeoutMs }))
+    return this.#track(this.#submit(timeoutMs))
+  }
+
+  #submit(timeoutMs: number | undefined): Promise<TableServer> {
+    const queuedAt = this.#now()
+    const assertWanted = () => {
+      const limitMs = Math.max(QUEUED.minMs, QUEUED.inTimeouts * this.#longestTimeoutMs)
+      if (timeoutMs !== undefined && this.#now() > queuedAt + limitMs)
+        throw markSilence(new StoreError(`${this.#location}: the request got no connection in time`, 'none'))
+    }
+    return this.#checks.submit(null, { timeoutMs, assertWanted })
   }
 
   #replaceExpired(timeoutMs: number | undefined): Promise<TableServer> {
@@ -107,7 +123,7 @@ export class ServerChecks {
     const first = this.#connections.run({ timeoutMs, skipsPing: true, isForHolder: heldKeys?.hasAny, run: inspect })
     const server = await resultWithin(clock, HEAD_START.ms + HEAD_START.plusLatencies * latencyMs, first)
     if (server) return server
-    const second = this.#checks.submit(null, { timeoutMs })
+    const second = this.#submit(timeoutMs)
     return Promise.race([first.catch(() => second), second])
   }
 
@@ -166,10 +182,11 @@ export class ServerChecks {
   }
 
   /** A brief probe may use the extra connection, so that a full pool is not taken for a sleeping server. */
-  async probe({ timeoutMs, brief }: ProbeOptions): Promise<Probe> {
+  async probe(call: ProbeOptions): Promise<Probe> {
     const server = await this.#connections.run({
-      timeoutMs,
-      isForHolder: brief,
+      timeoutMs: call.timeoutMs,
+      isForHolder: call.brief,
+      isWanted: () => !cancellationOf(call).aborted,
       run: (sql) => sql.inspectServer('probe'),
     })
     const { id, incarnation, version, serverTimeMs, refusal } = server

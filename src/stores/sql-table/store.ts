@@ -199,7 +199,9 @@ export class TableStore implements Store {
   }
 
   async renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome> {
-    const outcome = await this.#runOnRow(held.key, call, (each) => this.#renewals.submit(this.#limitTtl(held), each))
+    const limited = this.#limitTtl(held)
+    this.#grants.possible.add(limited)
+    const outcome = await this.#runOnRow(held.key, call, (each) => this.#renewals.submit(limited, each))
     if (outcome.kind === 'renewed') this.#connections.extra?.onRenewed(held)
     else this.#connections.heldKeys?.onEnd(held)
     this.#others.onUse(held.key)
@@ -213,6 +215,7 @@ export class TableStore implements Store {
       // A crash may have undone an earlier adoption whose holder is still running.
       const notReady = this.#checks.notReady(server, adoption)
       if (notReady) throw new StoreError(`${this.location}: ${notReady.why}`, 'none')
+      this.#grants.possible.add({ ...adoption, owner: adoption.newOwner })
       await this.#singleWrite(submission, (sql) => sql.transfer(adoption))
       return this.#confirmAdoption(adoption, this.#checks.needsGrace(server), call).catch((cause: unknown) => {
         throw new StoreError(errorMessage(cause), 'unknown', { cause })
@@ -266,7 +269,8 @@ export class TableStore implements Store {
   #release(ref: ClaimRef, call: ReleaseOptions, handedOver?: Promise<boolean>): Promise<ReleaseOutcome> {
     return this.#run(call, async ({ timeoutMs }) => {
       const keepMs = Math.ceil(call.keepMs ?? 0)
-      if (!(await this.#grants.release(ref, keepMs, timeoutMs, handedOver))) return ABSENT
+      if (!(await this.#grants.release(ref, keepMs, { timeoutMs, signal: cancellationOf(call) }, handedOver)))
+        return ABSENT
       this.#turns.onRelease(ref.key)
       if (keepMs > 0 || (await handedOver)) return RELEASED
       // A handover has counted its release. A second count could call for a pause that comes too late.
@@ -348,7 +352,7 @@ export class TableStore implements Store {
     this.#checks.close()
     this.#poller.close()
     this.#grants.close()
-    this.#connections.extra?.close()
+    this.#connections.close()
     await Promise.all([this.#pruner.finish(), this.#recordPruner.finish(), this.#turns.finish(), this.#others.finish()])
   }
 

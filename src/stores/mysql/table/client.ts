@@ -16,6 +16,7 @@ import {
 import { formatLocation } from '../driver.js'
 import { serverErrno } from '../errors.js'
 import { MARIADB_PREFIX } from './lock-waits.js'
+import { type CoreConnection, logOut, MysqlLogin } from './login.js'
 
 /**
  * A `mysql2` pool or connection in either style, a Prisma client, or an object whose `query(text, values)` resolves to
@@ -69,7 +70,7 @@ interface CorePool extends Client, EventEmitter {
 }
 
 interface PoolConnection {
-  readonly connection: { readonly stream?: Parameters<typeof abortSocket>[0] }
+  readonly connection: CoreConnection
   query(text: string, values: string[]): Promise<unknown>
   release(): void
   destroy(): void
@@ -106,13 +107,15 @@ export function adaptClient(given: unknown): TableClient<TableReply> {
 
 const isExported = (prototype: object): boolean => Object.hasOwn(prototype, 'promise')
 
+const hasOriginalCheckOuts = (...pools: Client[]): boolean =>
+  pools.every((each) => hasOriginalCheckOut(each, 'getConnection', isExported))
+
 function whyNoCopy(given: Client, promised: Client, inner: Client): string | undefined {
   if (typeof promised.getConnection !== 'function') return 'the client is not a mysql2 pool'
   const settings = inner.config?.connectionConfig
   if (!settings || !inner._freeConnections || !inner._allConnections) return 'the pool hides its settings or its state'
   if (!hasOriginalQuery(given, 'getConnection', isExported)) return "the pool's query method has been replaced"
-  if (![promised, inner].every((each) => hasOriginalCheckOut(each, 'getConnection', isExported)))
-    return "the pool's getConnection method has been replaced"
+  if (!hasOriginalCheckOuts(promised, inner)) return "the pool's getConnection method has been replaced"
   return typeof settings.stream === 'object' ? "the pool's stream carries only one connection" : undefined
 }
 
@@ -121,15 +124,27 @@ function adaptPool(promised: Client, inner: Client, canCopy = false): Connection
   const getConnection = promised.getConnection?.bind(promised)
   if (!getConnection || !idle) return undefined
   const size = config?.connectionLimit || Number.POSITIVE_INFINITY
+  const isDedicated = dedicatedPools.has(promised)
+  // A replacement could open a connection for another caller, or use it before it lends it.
+  const isOriginal = isDedicated || hasOriginalCheckOuts(promised, inner)
   return {
     size,
-    isDedicated: dedicatedPools.has(promised),
+    isDedicated,
     idleCount: () => idle.length,
     isFull: () => !inner._closed && idle.length === 0 && (inner._allConnections?.length ?? 0) >= size,
     hasEnded: () => inner._closed === true,
     ...(canCopy && { createExtra: (timeoutMs) => createExtra(inner as CorePool, timeoutMs) }),
-    async checkOut() {
-      const lent = await untraced(getConnection)
+    async checkOut(onLogin) {
+      const count = inner._allConnections?.length ?? 0
+      const lending = untraced(getConnection)
+      const added = isOriginal && onLogin ? inner._allConnections?.get?.(count) : undefined
+      const login = added?.stream && new MysqlLogin(added, added.stream)
+      if (login) onLogin?.(login)
+      const lent = await lending.catch((error: unknown) => {
+        // A pool that has ended no longer knows of this connection.
+        if (login?.isAside) login.close()
+        throw error
+      })
       const discard = () => {
         abortSocket(lent.connection.stream)
         // destroy() drops pending commands without an error, so a pool.end() in progress would never settle.
@@ -143,7 +158,7 @@ function adaptPool(promised: Client, inner: Client, canCopy = false): Connection
       return {
         id: lent.connection,
         query: (text) => untraced(() => lent.query(text, [])).then((result) => toReply(text, result), onError),
-        release: () => (isBroken ? discard() : lent.release()),
+        release: () => (isBroken ? discard() : login?.isAside ? logOut(lent.connection) : lent.release()),
         discard,
       }
     },

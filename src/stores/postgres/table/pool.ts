@@ -12,6 +12,7 @@ import {
   ownerOf,
   type PooledConnection,
 } from '../../sql-table/client.js'
+import { closeLogin, type Login, watchLookup } from '../../sql-table/login.js'
 import { unconfirmedCommit } from '../replication.js'
 import type { Send } from './messages.js'
 
@@ -61,9 +62,16 @@ interface PgPool extends EventEmitter {
   readonly waitingCount: number
   readonly ending?: boolean
   readonly Client?: unknown
-  readonly _clients?: readonly { readonly readyForQuery?: boolean }[]
-  readonly options?: { readonly max?: number; readonly password?: unknown; readonly stream?: unknown }
+  readonly _clients?: readonly (PgClient & { readonly readyForQuery?: boolean })[]
+  readonly options?: {
+    readonly max?: number
+    readonly connectionTimeoutMillis?: number
+    readonly password?: unknown
+    readonly stream?: unknown
+  }
 }
+
+const MAX_LOGIN_GAP_MS = 1_750
 
 const isExported = (prototype: object): boolean => /BoundPool/.test(prototype.constructor?.name)
 
@@ -85,13 +93,39 @@ export function adaptPool(given: object, send: Send): ConnectionPool<TableReply>
 
 function lender(pool: PgPool, send: Send): ConnectionPool<TableReply> {
   const size = Number(pool.options?.max) || 10
+  let postponed = 0
+  const waitingCount = () => (pool.waitingCount || 0) + postponed
   return {
     size,
     isDedicated: dedicatedPools.has(pool),
-    idleCount: () => pool.idleCount,
-    isFull: () => !pool.ending && pool.totalCount - pool.idleCount + pool.waitingCount >= size,
+    idleCount: () => Math.max(pool.idleCount - waitingCount(), 0),
+    isFull: () => !pool.ending && pool.totalCount - pool.idleCount + waitingCount() >= size,
     hasEnded: () => pool.ending === true,
-    checkOut: () => untraced(() => checkOut(pool, send)),
+    async checkOut(onLogin) {
+      // The pool lends its idle connections in the next tick. It would begin this login then, among those of others.
+      if (onLogin && pool.idleCount > 0 && pool.waitingCount >= pool.idleCount) {
+        postponed++
+        await new Promise((resolve) => process.nextTick(resolve))
+        postponed--
+      }
+      return untraced(() => checkOut(pool, send, onLogin))
+    },
+  }
+}
+
+function adaptLogin(pool: PgPool, client: PgClient | undefined): Login | undefined {
+  const socket = client?.connection?.stream
+  if (!socket) return undefined
+  const isLookingUp = watchLookup(socket)
+  let isLoggedIn = false
+  client.once('connect', () => {
+    isLoggedIn = true
+  })
+  return {
+    maxGapMs: MAX_LOGIN_GAP_MS,
+    timeoutMs: () => (isLoggedIn ? undefined : Number(pool.options?.connectionTimeoutMillis) || undefined),
+    stage: () => (isLoggedIn ? 'hooks' : isLookingUp() ? 'lookup' : 'login'),
+    close: () => closeLogin(client.connection?.stream),
   }
 }
 
@@ -99,15 +133,22 @@ function lender(pool: PgPool, send: Send): ConnectionPool<TableReply> {
  * The server's notice that it is closing a connection can arrive in the packet that made the connection available. Only
  * a callback is early enough to listen for that error, which would otherwise end the process.
  */
-async function checkOut(pool: PgPool, send: Send): Promise<PooledConnection<TableReply>> {
+async function checkOut(
+  pool: PgPool,
+  send: Send,
+  onLogin?: (login: Login) => void,
+): Promise<PooledConnection<TableReply>> {
   if (!hasOriginalCheckOut(pool, 'connect', isExported)) return adaptConnection(await pool.connect(), send)
   return new Promise((resolve, reject) => {
     const accept = (client?: PgPoolClient) => client && resolve(adaptConnection(client, send))
+    const count = pool.totalCount
     // A wrapper or an imitation of the pool may ignore the callback.
     pool
       .connect((error, client) => (error ? reject(error) : accept(client)))
       ?.then?.(accept)
       .catch(reject)
+    const login = onLogin && adaptLogin(pool, pool._clients?.[count])
+    if (login) onLogin(login)
   })
 }
 

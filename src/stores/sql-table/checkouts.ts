@@ -1,0 +1,281 @@
+/** Borrows a pool's connections while some logins may never be answered. Tested in `test/unit/sql-table`. */
+
+import type { Clock, Timer } from '../../runtime/environment.js'
+import { formatMs } from '../../util/message-style.js'
+import { silenceError } from '../../util/timeout-error.js'
+import { resultWithin } from '../../util/within.js'
+import { type ConnectionPool, onReturn, type PooledConnection } from './client.js'
+import type { Login } from './login.js'
+
+const TICK_MS = 125
+/** When a login is late. It must also have lasted some ticks, so that a pause of this process is not held against it. */
+const LATE = { minMs: 750, inLatencies: 8, beforeFirstReplyMs: 1_500, ticks: 4 }
+/** Logins follow each other quickly while that can still save a lease with the default TTL. Then the gap grows. */
+const BACKOFF = { afterMs: 7_500, silenceShare: 1 / 4 }
+/** When a login is closed at the latest, unless the pool allows it more time. */
+const CLOSE = { afterMs: 120_000, afterOvertakenMs: 10_000 }
+
+const loginTimeouts = new WeakSet<object>()
+
+/** Whether a request was not sent because the server did not answer a login. */
+export const isLoginTimeout = (error: unknown): boolean =>
+  error instanceof Error && (loginTimeouts.has(error) || loginTimeouts.has(error.cause as object))
+
+function loginTimeoutError(ms: number): Error {
+  const error = silenceError(`the server is not answering: a login timed out after ${formatMs(ms)}`)
+  loginTimeouts.add(error)
+  return Object.assign(error, { code: 'ETIMEDOUT' })
+}
+
+/** What the store has learned from its statements. */
+export interface Replies {
+  readonly latencyMs: number
+  readonly repliedAt: number | undefined
+}
+
+interface Waiter<Reply> {
+  /** Waiters and requests are numbered in one sequence. */
+  readonly number: number
+  readonly isRenewal: boolean
+  resolve(connection: PooledConnection<Reply>): void
+  reject(error: unknown): void
+}
+
+interface Attempt {
+  readonly login: Login
+  readonly number: number
+  readonly startedAt: number
+  /** When the lookup of the server's name ended. */
+  sentAt: number
+  ticks: number
+  closeAt: number
+  /** Whether a later login has been answered. */
+  isOvertaken: boolean
+  /** A login that is `leaving` has been closed, but still has its place in the pool. */
+  state: 'new' | 'late' | 'leaving' | 'aside'
+}
+
+/**
+ * A login that begins during a failover may never be answered, but it looks like a slow one until a later login has
+ * overtaken it. While work is waiting, a late login is therefore joined by others, one at a time, and the work takes
+ * whichever connection is ready first. If there is no room, a late login other than the oldest gives up its place.
+ *
+ * Only a login that the pool begins at once is known to be the store's own. No other is ever touched.
+ */
+export class Checkouts<Reply> {
+  readonly #pool: ConnectionPool<Reply>
+  readonly #share: number
+  readonly #replies: Replies
+  readonly #clock: Clock
+  /** Oldest first. */
+  readonly #attempts = new Set<Attempt>()
+  /** In the order in which they are served. */
+  #waiters: Waiter<Reply>[] = []
+  /** The number of connections that the store has borrowed or asked for, including its logins. */
+  #used = 0
+  #purging = 0
+  #count = 0
+  #timer: Timer | undefined
+  #isClosed = false
+
+  constructor(pool: ConnectionPool<Reply>, share: number, replies: Replies, clock: Clock) {
+    this.#pool = pool
+    this.#share = share
+    this.#replies = replies
+    this.#clock = clock
+  }
+
+  /** Whether work is waiting for one of the store's own logins. */
+  get isLoggingIn(): boolean {
+    return this.#waiters.length > 0 && this.#attempts.size > 0
+  }
+
+  /** Whether a login is late, and nothing has been answered since it began. */
+  get isSilent(): boolean {
+    const { repliedAt = Number.NEGATIVE_INFINITY } = this.#replies
+    return [...this.#attempts].some((each) => isUnanswered(each) && each.startedAt >= repliedAt)
+  }
+
+  take(isRenewal: boolean): Promise<PooledConnection<Reply>> {
+    return new Promise((resolve, reject) => {
+      this.#enqueue({ number: this.#count++, isRenewal, resolve, reject })
+      this.#serve()
+    })
+  }
+
+  /** Closes the pool's idle connections. Other work waits, because it would find the pool full for a moment. */
+  purge(): void {
+    for (let idle = this.#pool.idleCount(); idle > 0; idle--) {
+      const discarded = this.#pool.checkOut().then((connection) => connection.discard())
+      this.#purging++
+      // The application may have taken the connection first.
+      void resultWithin(this.#clock, TICK_MS, discarded).then(() => {
+        this.#purging--
+        this.#serve()
+      })
+    }
+  }
+
+  /** From now on, work fails as soon as its login is late. */
+  close(): void {
+    this.#isClosed = true
+  }
+
+  #enqueue(waiter: Waiter<Reply>): void {
+    if (this.#waiters.push(waiter) > 1)
+      this.#waiters.sort((a, b) => Number(b.isRenewal) - Number(a.isRenewal) || a.number - b.number)
+  }
+
+  #serve(): void {
+    while (this.#waiters.length > 0 && this.#purging === 0 && this.#prepareRequest())
+      this.#request(this.#waiters.shift() as Waiter<Reply>)
+  }
+
+  /** Returns whether the pool may be asked for a connection now. Makes room for that if necessary. */
+  #prepareRequest(): boolean {
+    if (this.#attempts.size === 0) return true
+    const inState = (state: Attempt['state']) => [...this.#attempts].filter((each) => each.state === state)
+    const expected = inState('new').length
+    if (this.#pool.idleCount() === 0 && (this.#waiters.length <= expected || !this.#isLoginDue())) return false
+    if (this.#used < this.#share && !this.#pool.isFull()) return true
+    if (inState('leaving').length > 0) return false
+    const [, surplus] = inState('late').filter(({ login }) => login.stage() === 'login')
+    if (surplus) {
+      this.#withdraw(surplus)
+      return this.#prepareRequest()
+    }
+    // A login that began in the pool's queue would not be recognised, so only the application is waited for there.
+    return expected === 0 && this.#used < Math.min(this.#share, this.#pool.size)
+  }
+
+  #isLoginDue(): boolean {
+    const attempts = [...this.#attempts]
+    const [oldest, newest] = [attempts.find(isUnanswered), attempts.at(-1)]
+    if (!oldest || !newest) return true
+    if (newest.state === 'new') return false
+    const now = this.#clock.now()
+    const { repliedAt } = this.#replies
+    const silentSince = Math.max(oldest.sentAt, repliedAt ?? oldest.sentAt)
+    const silentMs = newest.sentAt - silentSince
+    if (now - newest.sentAt >= newest.login.maxGapMs) return true
+    // A server that has never replied may be waking up, and no lease depends on it.
+    if (repliedAt === undefined) return now - newest.sentAt >= silentMs
+    // Another login is not urgent while the open connections are answered.
+    if (now - silentSince < LATE.minMs) return false
+    return silentMs < BACKOFF.afterMs || now - newest.sentAt >= silentMs * BACKOFF.silenceShare
+  }
+
+  /** If the pool begins a login, the waiter returns to the queue, so that it does not depend on that login. */
+  #request(waiter: Waiter<Reply>): void {
+    let attempt: Attempt | undefined
+    const onLogin = (login: Login) => {
+      attempt = this.#track(login)
+      this.#enqueue(waiter)
+    }
+    const free = () => {
+      if (attempt?.state !== 'aside') this.#used--
+      this.#serve()
+    }
+    this.#used++
+    this.#pool.checkOut(onLogin).then(
+      (lent) => {
+        const connection = onReturn(lent, free)
+        if (attempt) this.#onAnswered(attempt, connection)
+        else waiter.resolve(connection)
+      },
+      (error: unknown) => {
+        if (attempt) this.#onFailed(attempt, error)
+        else waiter.reject(error)
+        free()
+      },
+    )
+  }
+
+  #track(login: Login): Attempt {
+    const now = this.#clock.now()
+    const times = { startedAt: now, sentAt: now, closeAt: now + Math.max(CLOSE.afterMs, login.timeoutMs() ?? 0) }
+    const attempt: Attempt = { login, number: this.#count++, ...times, ticks: 0, isOvertaken: false, state: 'new' }
+    this.#attempts.add(attempt)
+    this.#tickLater()
+    return attempt
+  }
+
+  #onAnswered(attempt: Attempt, connection: PooledConnection<Reply>): void {
+    this.#attempts.delete(attempt)
+    for (const earlier of this.#attempts) {
+      if (earlier.number > attempt.number) break
+      earlier.isOvertaken = true
+      earlier.closeAt = Math.min(earlier.closeAt, this.#clock.now() + CLOSE.afterOvertakenMs)
+    }
+    if (attempt.state === 'leaving') return connection.discard()
+    const waiter = isWanted(attempt) && this.#waiters.shift()
+    if (!waiter) return connection.release()
+    waiter.resolve(connection)
+    this.#serve()
+  }
+
+  #onFailed(attempt: Attempt, error: unknown): void {
+    this.#attempts.delete(attempt)
+    if (!isWanted(attempt)) return
+    const timeoutMs = attempt.login.timeoutMs()
+    // The driver's timer can fire slightly early.
+    if (timeoutMs && this.#clock.now() - attempt.startedAt >= timeoutMs * 0.99) return this.#timeOut(attempt, timeoutMs)
+    const index = this.#waiters.findLastIndex(({ number }) => number < attempt.number)
+    if (index >= 0) this.#waiters.splice(index, 1)[0]?.reject(error)
+  }
+
+  /** Fails the work that has waited since before the login began. */
+  #timeOut(attempt: Attempt, ms: number): void {
+    for (const waiter of this.#waiters) if (waiter.number < attempt.number) waiter.reject(loginTimeoutError(ms))
+    this.#waiters = this.#waiters.filter(({ number }) => number > attempt.number)
+  }
+
+  /** Frees the login's place in the pool. */
+  #withdraw(attempt: Attempt): void {
+    if (attempt.login.setAside?.()) {
+      attempt.state = 'aside'
+      this.#used--
+    } else this.#abandon(attempt)
+  }
+
+  #abandon(attempt: Attempt): void {
+    if (attempt.state !== 'aside') attempt.state = 'leaving'
+    attempt.login.close()
+  }
+
+  #tickLater(): void {
+    const tick = () => {
+      this.#timer = undefined
+      for (const attempt of this.#attempts) this.#review(attempt)
+      this.#serve()
+      if (this.#attempts.size > 0) this.#tickLater()
+    }
+    this.#timer ??= this.#clock.timer(TICK_MS, tick, { afterIo: true })
+  }
+
+  #review(attempt: Attempt): void {
+    const now = this.#clock.now()
+    const { login, startedAt } = attempt
+    // Further lookups would only queue in the thread pool, ahead of the application's.
+    if (login.stage() === 'lookup') attempt.sentAt = now
+    if (attempt.state === 'new' && ++attempt.ticks >= LATE.ticks && now >= attempt.sentAt + this.#patienceMs(login))
+      attempt.state = 'late'
+    if (login.stage() === 'hooks') return
+    const timeoutMs = login.timeoutMs() ?? Number.POSITIVE_INFINITY
+    const isLate = attempt.state === 'late'
+    if (now >= attempt.closeAt || (attempt.state !== 'new' && this.#pool.hasEnded?.())) this.#abandon(attempt)
+    else if (isWanted(attempt) && (now >= startedAt + timeoutMs || (isLate && this.#isClosed))) {
+      this.#timeOut(attempt, Math.min(now - startedAt, timeoutMs))
+      this.#withdraw(attempt)
+    } else if (isLate && attempt.isOvertaken) this.#withdraw(attempt)
+  }
+
+  #patienceMs({ maxGapMs }: Login): number {
+    const { repliedAt, latencyMs } = this.#replies
+    if (repliedAt === undefined) return LATE.beforeFirstReplyMs
+    return Math.min(Math.max(LATE.minMs, LATE.inLatencies * latencyMs), maxGapMs)
+  }
+}
+
+const isWanted = ({ state }: Attempt): boolean => state === 'new' || state === 'late'
+const isUnanswered = ({ state, isOvertaken }: Attempt): boolean => state !== 'new' && !isOvertaken
