@@ -42,7 +42,7 @@ export const isSlow = matcher([
 /** CI runs part of each of these, as `test/support/host/sample.ts` tells them. The slow tier runs them whole. */
 export const isSampled = matcher([
   /^compat\//,
-  /^integration\/all-stores\/check-others\./,
+  /^integration\/all-stores\/(?:check-others|silent-failover|table-long-outage)\./,
   /^integration\/all-stores\/(?:distant-patterns|docs|heartbeat-thread|jobs|listing|read-write)\./,
   /^integration\/(?:dynamodb|etcd|postgres|redis)\/conformance\./,
   /^integration\/(?:all-stores\/cas-|etcd\/|redis\/|zookeeper\/)every-step\./,
@@ -58,14 +58,14 @@ export const isSampled = matcher([
 /** Long files start first, so that none is left running alone at the end. */
 export const isLong = matcher([
   /^(?:package|matrix)\//,
-  /\/(?:docs|table|leak|exit-codes|metrics-file|latency|distant-patterns|heartbeat-thread)\.test/,
+  /\/(?:docs|table|leak|exit-codes|metrics-file|latency|distant-patterns|heartbeat-thread|silent-failover)\.test/,
   /^compat\/(?:cli|redis|mysql)/,
 ])
 
 /** These require a steady load to be served, or a process to be ended, by a deadline. They run last, one per core. */
 export const hasDeadlines = matcher([
   /^integration\/.*(?:torture-service|heartbeat-thread|distant-patterns|blocked-calls|hundreds-of-commands)\./,
-  /^integration\/postgres\/pipeline\./,
+  /^integration\/(?:postgres\/pipeline|all-stores\/silent-failover)\./,
   /^integration\/torture\/(?:partitions|swarm|swarm-control)\./,
   /^system\/cli\/(?:loss|watchdog|watchdog-faults|watchdog-notices)\./,
   /^matrix\/runtimes\/run\./,

@@ -45,7 +45,7 @@ const RELEASES = [
     introduced: ['check', 'withdrawals', 'queuedTimes', 'givenUpTimes', 'tokenSkips', 'tortureHistory'],
   },
   { commit: 'a92f87b650b99d57041e3fab74952efa8369a401', introduced: [] },
-  { commit: 'a15138013edd89493a6b2d493bac307eb8bf1b8b', introduced: [] },
+  { commit: 'a15138013edd89493a6b2d493bac307eb8bf1b8b', introduced: ['idleLogout'] },
 ] as const
 
 export type Feature = (typeof RELEASES)[number]['introduced'][number]

@@ -9,11 +9,11 @@ import { untraced } from '../../runtime/untraced.js'
 import { unlessAborted } from '../../util/cancellation.js'
 import { errorMessage } from '../../util/error-message.js'
 import { isPermanent, markPermanent } from '../../util/permanent-error.js'
-import { type ClusterTime, type MongodbDatabase, runCommand } from './driver.js'
+import { type ClusterTime, clientOf, type MongodbDatabase, runCommand } from './driver.js'
 import { CODES, codeOf, nameOf, refusalOf } from './errors.js'
 
 /** The waves of pings add up to more than the driver's default pool of 100 connections. */
-const SWEEP = { waves: [4, 8, 16, 32, 64], everyMs: 50, timeoutMs: 1_000 }
+const SWEEP = { waves: [1, 4, 8, 16, 32, 64], everyMs: 50, timeoutMs: 1_000 }
 const LINGER_MS = 2_000
 
 export class Commands {
@@ -98,7 +98,8 @@ export class Commands {
 
   /**
    * After a silent connection, the pool's idle ones are probably silent too, and each would cost a call its timeout.
-   * Pings take them instead, in growing waves until the server replies to anything.
+   * Pings take them instead, in growing waves until the server replies to anything or the pool has to open a connection.
+   * Further pings would fill the pool with logins, which may stay unanswered after the server is back.
    */
   async #sweep(): Promise<void> {
     if (this.#isSweeping) return
@@ -106,11 +107,18 @@ export class Commands {
     const replies = this.#replies
     const pings: Promise<void>[] = []
     const ping = () => this.inBackground(SWEEP.timeoutMs, (signal) => this.#attempt({ ping: 1 }, signal))
+    let hasIdle = true
+    const onLogin = () => {
+      hasIdle = false
+    }
+    const client = clientOf(this.#db)
+    client?.on?.('connectionCreated', onLogin)
     for (const size of SWEEP.waves) {
-      if (replies !== this.#replies || this.#isClosed) break
+      if (!hasIdle || replies !== this.#replies || this.#isClosed) break
       pings.push(...Array.from({ length: size }, ping))
       await sleep(this.#clock, SWEEP.everyMs)
     }
+    client?.off?.('connectionCreated', onLogin)
     await Promise.all(pings)
     this.#isSweeping = false
   }

@@ -1,13 +1,16 @@
 /** What the TLS parameters of PostgreSQL and MySQL URLs, or their absence, do against servers that offer TLS. */
 import assert from 'node:assert/strict'
+import { randomUUID } from 'node:crypto'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { createServer } from 'node:tls'
 import { connect } from '../../../src/connect/index.js'
 import { certificateFor, forward, listen } from '../../support/cli/tls.js'
+import { loginGate, NEVER } from '../../support/network/login-gate.js'
 import { relay } from '../../support/network/relay.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer } from '../../support/servers/postgres.js'
@@ -32,7 +35,7 @@ async function use(url: string, connectTimeout = '30s'): Promise<string[]> {
   await using leases = await connect(`${url}&connect-timeout=${connectTimeout}`, {
     ttlMs: 30_000,
     callTimeoutMs: 10_000,
-    onWarning: ({ code, message }) => void (code === 'HOLDFAST_TLS_PARAMETER' && warnings.push(message)),
+    onWarning: ({ code, message }) => void (code.startsWith('HOLDFAST_TLS_') && warnings.push(message)),
   })
   await leases.inspect('k')
   return warnings
@@ -74,20 +77,27 @@ const REMOTE = '127.1'
 /** An SSLRequest is a packet of 32 bytes. */
 const isTlsRequest = (chunk: Buffer) => chunk.readUIntLE(0, 3) === 32 && chunk[3] === 1
 
-async function blockTls(t: TestContext, fault: 'closes' | 'ignores') {
-  const blocked = new Set<Socket>()
+/** Blocks the next `tls.toBlock` handshakes, and counts the logins that do not ask for TLS. */
+async function blockTls(t: TestContext, fault: 'closes' | 'ignores', toBlock = Number.POSITIVE_INFINITY) {
+  const [seen, blocked] = [new Set<Socket>(), new Set<Socket>()]
+  const tls = { toBlock, plainLogins: 0 }
   const proxy = await relay(
     mysql.port,
     (chunk, client) => client.write(chunk),
     (chunk, upstream) => {
-      if (isTlsRequest(chunk)) blocked.add(upstream)
+      if (!seen.has(upstream) && !isTlsRequest(chunk)) tls.plainLogins++
+      else if (!seen.has(upstream) && tls.toBlock-- > 0) blocked.add(upstream)
+      seen.add(upstream)
       if (!blocked.has(upstream)) upstream.write(chunk)
       else if (fault === 'closes') upstream.destroy()
     },
   )
   t.after(() => proxy.close())
-  return { port: proxy.port, blocked }
+  return { port: proxy.port, cut: proxy.cut, blocked, tls }
 }
+
+const PATIENT = { ttlMs: 30_000, waitForStore: true, onWarning() {} }
+const runSomething = (leases) => leases.run(randomUUID(), { waitMs: 60_000 }, () => {})
 
 for (const locks of ['session', 'table']) {
   describe(`MySQL with locks=${locks}`, { concurrency: true }, () => {
@@ -96,7 +106,7 @@ for (const locks of ['session', 'table']) {
 
     test('a remote server is reached over TLS unless the URL rules that out, and a denial is explained', async () => {
       const denial = /wrong user name or password.*REQUIRE SSL.*ssl=encrypt/
-      await use(urlOf('secure:secret', REMOTE))
+      assert.deepEqual(await use(urlOf('secure:secret', REMOTE)), [])
       for (const query of ['ssl=false', 'allow-public-key-retrieval=no'])
         await assert.rejects(use(`${urlOf('secure:secret', REMOTE)}&${query}`), denial)
       await assert.rejects(use(urlOf('secure:secret', '127.0.0.1')), denial)
@@ -114,11 +124,52 @@ for (const locks of ['session', 'table']) {
     }
 
     for (const fault of ['closes', 'ignores'] as const) {
-      test(`a plain URL works through a proxy that ${fault} TLS connections`, async (t) => {
+      test(`a plain URL works through a proxy that ${fault} TLS connections, with a warning`, async (t) => {
         const { port, blocked } = await blockTls(t, fault)
-        await use(urlOf('app', REMOTE, port), fault === 'ignores' ? '8s' : '30s')
+        const warnings = await use(urlOf('app', REMOTE, port), fault === 'ignores' ? '8s' : '30s')
+        assert.match(warnings.join('\n'), /^[^\n]*not encrypted[^\n]*$/)
         assert.notEqual(blocked.size, 0)
       })
+
+      test(`once TLS has worked, it stays on when a proxy ${fault} some handshakes`, async (t) => {
+        const { port, cut, blocked, tls } = await blockTls(t, fault, 0)
+        await using leases = await connect(`${urlOf('app', REMOTE, port)}&trust-restart=yes`, PATIENT)
+        await runSomething(leases)
+        tls.toBlock = 3
+        cut()
+        await until('the handshakes have failed', () => runSomething(leases).then(() => blocked.size === 3 || cut()))
+        assert.equal(tls.plainLogins, 0)
+      })
     }
+
+    test('TLS stays on when the very first handshake is lost', async (t) => {
+      const { port, blocked, tls } = await blockTls(t, 'ignores', 1)
+      assert.deepEqual(await use(urlOf('app', REMOTE, port), '15s'), [])
+      assert.deepEqual([blocked.size, tls.plainLogins], [1, 0])
+    })
+
+    test('TLS stays on when a login that got no greeting times out after another has succeeded', async (t) => {
+      const { port, tls } = await blockTls(t, 'ignores', 0)
+      const gate = await loginGate(t, port)
+      gate.admit = () => gate.waiting.size + gate.abandoned === 1 && NEVER
+      await using leases = await connect(`${urlOf('app', REMOTE, gate.port)}&trust-restart=yes`, PATIENT)
+      await runSomething(leases)
+      await sleep(5_000)
+      await until('the lost login has ended', async () => gate.abandoned > 0)
+      gate.cut()
+      await runSomething(leases)
+      assert.equal(tls.plainLogins, 0)
+    })
+
+    test('a call that times out while it logs in again names callTimeoutMs', async (t) => {
+      const gate = await loginGate(t, mysql.port)
+      const url = `${urlOf('app', REMOTE, gate.port)}&trust-restart=yes&connect-timeout=30s`
+      await using leases = await connect(url, { ...PATIENT, ttlMs: 10_000 })
+      await runSomething(leases)
+      gate.admit = () => NEVER
+      gate.cut()
+      await assert.rejects(leases.inspect('k'))
+      await assert.rejects(leases.tryAcquire('k'), /timed out.*raise callTimeoutMs/)
+    })
   })
 }

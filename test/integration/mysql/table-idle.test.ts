@@ -1,4 +1,4 @@
-/** The table's own pool closes idle connections, so that a serverless database can pause. */
+/** With `connect-timeout`, the table's own pool closes idle connections, so that a serverless database can pause. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import mysql from 'mysql2'
@@ -34,7 +34,7 @@ test('idle connections log out after three minutes, and tryRun() then works at 1
   const abortedClients = () => rows("SHOW GLOBAL STATUS LIKE 'Aborted_clients'")
 
   const url = `mysql://app@127.0.0.1:${proxy.port}/test?locks=table&trust-restart=yes&ssl=verify&ssl-ca=${certFile}`
-  await using leases = await connect(url, { ttlMs: 30_000, waitForStore: true, onWarning() {} })
+  await using leases = await connect(`${url}&connect-timeout=30s`, { ttlMs: 30_000, waitForStore: true, onWarning() {} })
   await Promise.all(['a', 'b', 'c'].map((key) => leases.run(key, () => {})))
   // Each use starts the three minutes again.
   for (let round = 0; round < 2; round++) {
@@ -67,7 +67,7 @@ test('idle connections log out after three minutes, and tryRun() then works at 1
   })
 })
 
-test('a connection that logged in with a token stays open, and works after the token has expired', async (t) => {
+test('with a token, or without connect-timeout, a connection stays open and outlasts its password', async (t) => {
   const server = await mariadbServer()
   const admin = server.pool({ connectionLimit: 1 })
   t.after(() => admin.end().finally(() => server.end()))
@@ -75,12 +75,13 @@ test('a connection that logged in with a token stays open, and works after the t
     aws: 'db.example.com:3306/?Action=connect&DBUser=aws&X-Amz-Expires=900&X-Amz-Signature=0a1b',
     azure: 'eyJhbGciOiJSUzI1NiJ9.eyJleHAiOjF9.c2lnbmF0dXJl',
     google: 'ya29.example',
+    plain: 'an ordinary password',
   }
   for (const [user, token] of Object.entries(tokens)) {
     await admin.query("GRANT ALL ON test.* TO ?@'127.0.0.1' IDENTIFIED BY ?", [user, token])
     const login = `${user}:${encodeURIComponent(token)}`
     const url = `mysql://${login}@127.0.0.1:${server.port}/test?locks=table&trust-restart=yes`
-    await using leases = await connect(url, { ttlMs: 30_000, onWarning() {} })
+    await using leases = await connect(user === 'plain' ? url : `${url}&connect-timeout=30s`, { ttlMs: 30_000, onWarning() {} })
     await leases.check()
     // A background statement that is in flight when the clock jumps would count as unanswered.
     await until('the connections are idle', async () => {
