@@ -78,6 +78,47 @@ test('a master that is cut off with the listed sentinel stops granting and renew
   for (const { leases } of [...clients, ...started]) await (await acquireSoon(leases, 'healed')).release()
 })
 
+test('a sentinel that is listed under two addresses has one vote', async (t) => {
+  const alias = await tcpProxy({ port: listed.port })
+  const ports = [alias, ...set.sentinels].map(({ port }) => port)
+  const held: Lease[] = []
+  t.after(() => Promise.allSettled(held.map((lease) => lease.release())))
+  const clients = [...SENTINEL_CLIENTS.map((library) => open(t, library, ports)), open(t, IOREDIS, ports.slice(0, 3))]
+  t.after(() => alias.close())
+  held.push(...(await Promise.all(clients.map(({ leases }, i) => acquireSoon(leases, `alias ${i}`)))))
+  const resume = await silence(t, [...unlisted, ...replicas])
+  await Promise.all([
+    ...held.map((lease) => assert.rejects(lease.renew())),
+    ...clients.map(({ leases }, i) =>
+      assert.rejects(
+        leases.tryRun(`cut off ${i}`, () => {}),
+        { code: REFUSED.code },
+      ),
+    ),
+  ])
+  resume()
+  for (const { leases } of clients) await (await acquireSoon(leases, 'healed')).release()
+})
+
+test('the documented permissions are enough, and a user who may not ask for IDs keeps working', async (t) => {
+  const allow = (...rules: string[]) =>
+    Promise.all(set.sentinels.map((each) => each.send('ACL', 'SETUSER', 'default', ...rules)))
+  t.after(() => allow('+@all'))
+  const needed = ['get-master-addr-by-name', 'master', 'sentinels', 'replicas'].map((name) => `+sentinel|${name}`)
+  for (const rule of ['+sentinel|myid', '-sentinel|myid']) {
+    await allow('-@all', '+acl', '+ping', '+publish', ...needed, rule)
+    for (const library of SENTINEL_CLIENTS) {
+      const { leases, warnings } = open(
+        t,
+        library,
+        set.sentinels.map(({ port }) => port),
+      )
+      await (await acquireSoon(leases, 'permitted')).release()
+      assert.deepEqual(warnings, [])
+    }
+  }
+})
+
 test('a sentinel is enough while it is in contact with another sentinel, or with every replica', async (t) => {
   for (const lost of [[...unlisted.slice(1), ...replicas], unlisted]) {
     const resume = await silence(t, lost)

@@ -101,24 +101,33 @@ test('a restarted sentinel is not in contact with peers that have never replied'
 /** Three sentinels in virtual time. The client lists those in `listed`. The master goes on answering if replaced. */
 function deployment(listed = [0, 1, 2]) {
   const env = virtualEnvironment('sentinels')
-  const views = [0, 1, 2].map(() => ({ epoch: 1, others: 2, silentMs: 0, listError: undefined as Error | undefined }))
+  const views = [0, 1, 2].map((n) => ({
+    id: `id${n}` as string | Error,
+    epoch: 1,
+    others: 2,
+    silentMs: 0,
+    listError: undefined as Error | undefined,
+  }))
   const answerFrom =
     (view: (typeof views)[0]) =>
     ([, command]: readonly string[]) => {
       // The master of each epoch has that number as its port.
       const { epoch, others, silentMs, listError } = view
       if (command === 'GET-MASTER-ADDR-BY-NAME') return ['m', epoch]
+      if (command === 'MYID') return view.id
       if (command === 'MASTER')
         return { ip: 'm', port: epoch, 'config-epoch': epoch, 'num-other-sentinels': others, quorum: 2 }
       return listError ?? [0, 1].map(() => ['last-ok-ping-reply', silentMs])
     }
   const servers = views.map((view) => new ScriptedServer(env.clock, answerFrom(view)))
+  /** The sentinel at each port. The last is a second address of the first. */
+  const routes = [...servers, servers[0]]
   const master = new ScriptedServer(env.clock, () => 'OK')
   const source: SentinelSource = {
     sentinels: listed.map((port) => ({ host: 's', port })),
     master: 'x',
     database: 0,
-    open: ({ port }, role) => (role === 'sentinel' ? servers[port] : master).connect(),
+    open: ({ port }, role) => (role === 'sentinel' ? routes[port] : master).connect(),
     translate: (address) => address,
   }
   const warnings: string[] = []
@@ -134,7 +143,7 @@ function deployment(listed = [0, 1, 2]) {
   function failOver() {
     for (const view of views) view.epoch++
   }
-  return { env, views, servers, master, client, warnings, connect, open, failOver }
+  return { env, views, servers, routes, master, client, warnings, connect, open, failOver }
 }
 
 const REPLACED = { effect: 'unknown', message: /the master changed from m:1 to m:2/ }
@@ -201,6 +210,57 @@ test('a sentinel that is listed twice has one vote', async () => {
   views[0].silentMs = 9_000
   for (const server of servers.slice(1)) server.isDown = true
   await assert.rejects(open(), ISOLATED)
+})
+
+for (const listed of [
+  [0, 3],
+  [0, 3, 1],
+  [0, 3, 1, 2],
+])
+  test(`a sentinel that has two of ${listed.length} addresses has one vote`, async () => {
+    const { env, views, servers, warnings, open } = deployment(listed)
+    const { write } = await open()
+    assert.equal(await write(), 'OK')
+    views[0].silentMs = 9_000
+    for (const server of servers.slice(1)) server.isDown = true
+    await env.advance(1_000)
+    await assert.rejects(write(), ISOLATED)
+    await assert.rejects(open(), ISOLATED)
+    assert.deepEqual(warnings, [])
+  })
+
+test('two reports of one sentinel are no majority, and its later epoch counts', () => {
+  const from = (id: string, port: number, epoch: number) => Object.assign(report(port, epoch), { id })
+  assert.ok(!isSettled([from('a', 1, 4), from('a', 1, 4), 'waiting']))
+  assert.equal(selectPort(from('a', 1, 4), from('a', 2, 5), from('b', 1, 4)), 2)
+  assert.throws(() => selectPort(from('a', 1, 4), from('a', 1, 4), from('b', 2, 4)), /s:2: another address/)
+})
+
+test('an address that led to another sentinel for a while counts again afterwards', async () => {
+  const { views, servers, routes, open } = deployment()
+  routes[1] = servers[0]
+  const { connection } = await open()
+  connection.end(new Error('closed'))
+  routes[1] = servers[1]
+  servers[0].isDown = true
+  for (const view of views) view.silentMs = 9_000
+  assert.equal(await (await open()).write(), 'OK')
+})
+
+test('sentinels that refuse to identify themselves count by address, and are asked once', async () => {
+  const { env, views, servers, warnings, open } = deployment()
+  for (const view of views) Object.assign(view, { id: new Error('NOPERM no permissions'), silentMs: 9_000 })
+  servers[2].isDown = true
+  const { write } = await open()
+  await env.advance(1_000)
+  assert.equal(await write(), 'OK')
+  assert.deepEqual([servers[0].commands.filter(([, name]) => name === 'MYID').length, warnings], [1, []])
+})
+
+test('a connection that breaks before the ID is not mistaken for a refusal', async () => {
+  const { views, open } = deployment([0, 3])
+  views[0].id = new Error('connection reset')
+  await assert.rejects(open(), /connection reset/)
 })
 
 test('a connection that breaks before the list of peers is not mistaken for a missing permission', async () => {

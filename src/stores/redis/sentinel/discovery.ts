@@ -66,11 +66,12 @@ export class MasterDiscovery {
    * @throws Error if those could have replaced the master without the knowledge of the ones that responded.
    */
   #checkContact(results: readonly SentinelResult[]): number {
-    const { sentinels, master } = this.#source
+    const { master } = this.#source
     const reports = results.filter(isReport)
     const known = 1 + Math.max(...reports.map(({ others }) => others))
-    const configured = sentinels.length
-    const responded = reports.length
+    const distinct = onePerSentinel(results)
+    const configured = distinct.length
+    const responded = distinct.filter(isReport).length
     const partial = `only ${configured} of ${known} sentinels are configured`
     const reset = `run SENTINEL RESET ${JSON.stringify(master)} on each sentinel`
     const risk = 'In a partition, a key can have two holders for as long as it lasts'
@@ -137,7 +138,7 @@ export class MasterDiscovery {
       timer = clock.timer(
         RESPONSE_TIMEOUT_MS,
         () => {
-          if (results.filter(isReport).length >= requiredReports(results.length)) return giveUp(RESPONSE_TIMEOUT_MS)
+          if (hasEnoughReports(results)) return giveUp(RESPONSE_TIMEOUT_MS)
           timer = clock.timer(
             FIRST_RESPONSE_TIMEOUT_MS - RESPONSE_TIMEOUT_MS,
             () => giveUp(FIRST_RESPONSE_TIMEOUT_MS),
@@ -171,9 +172,14 @@ export class MasterDiscovery {
       if (!this.#pending || this.#connections[i] !== known) return request
       known.end(new Error('the connection was replaced'))
     }
-    const connection = new SentinelConnection(this.#source, sentinel, clock)
+    const connection = new SentinelConnection(this.#source, sentinel, clock, () => this.#countConfigured())
     this.#connections[i] = connection
     return connection.master(master, clock)
+  }
+
+  /** An address counts as a sentinel of its own unless its connection has the same ID as another. */
+  #countConfigured(): number {
+    return new Set(this.#connections.map((connection, i) => connection?.id || i)).size
   }
 }
 
@@ -183,11 +189,23 @@ export const formatSentinelLocation = ({ sentinels, master, database }: Sentinel
 
 export type SentinelResult = MasterReport | Error | 'waiting'
 
+/** If one sentinel has responded at several addresses, keeps only its report with the highest epoch. */
+function onePerSentinel(results: readonly SentinelResult[]): SentinelResult[] {
+  const latestFirst = results.filter(isReport).sort((a, b) => b.epoch - a.epoch)
+  return results.filter((each) => !isReport(each) || !each.id || each === latestFirst.find(({ id }) => id === each.id))
+}
+
+function hasEnoughReports(results: readonly SentinelResult[]): boolean {
+  const distinct = onePerSentinel(results)
+  return distinct.filter(isReport).length >= requiredReports(distinct.length)
+}
+
 /** Whether discovery can finish: all sentinels have responded, or a majority has and all reports agree. */
 export function isSettled(results: readonly SentinelResult[]): boolean {
   if (!results.includes('waiting')) return true
-  const reports = results.filter(isReport)
-  return reports.length > results.length / 2 && reports.every((each) => isSame(each, reports[0] as MasterReport))
+  const distinct = onePerSentinel(results)
+  const reports = distinct.filter(isReport)
+  return reports.length > distinct.length / 2 && reports.every((each) => isSame(each, reports[0] as MasterReport))
 }
 
 const isReport = (each: SentinelResult): each is MasterReport => each !== 'waiting' && !(each instanceof Error)
@@ -205,16 +223,17 @@ export function selectMaster(
   results: readonly SentinelResult[],
   master: string,
 ): Address {
-  const reports = results.filter(isReport)
+  const reports = onePerSentinel(results).filter(isReport)
   const cause = results.find((each) => silenceOf(each))
-  const details = () => sentinels.map((each, i) => `${formatAddress(each)}: ${describeResult(results[i])}`).join('; ')
+  const details = () =>
+    sentinels.map((each, i) => `${formatAddress(each)}: ${describeResult(results[i], reports)}`).join('; ')
   if (reports.length === 0 && results.every((each) => each instanceof UnknownMasterError))
     throw new Error(
       `unknown master ${JSON.stringify(master)}. Use the name from the "sentinel monitor" configuration line`,
     )
   if (reports.length === 0)
     throw new Error(`could not get the master address from any sentinel (${details()})`, { cause })
-  if (reports.length < requiredReports(sentinels.length))
+  if (!hasEnoughReports(results))
     throw new Error(
       `could not confirm the master: fewer than half of the sentinels reported it (${details()}). ` +
         'Check that the configured sentinels are running and reachable',
@@ -230,9 +249,10 @@ export function selectMaster(
   return (latest.find(({ address }) => formatAddress(address) === first?.[0]) as MasterReport).address
 }
 
-const describeResult = (result: SentinelResult | undefined): string => {
+const describeResult = (result: SentinelResult | undefined, counted: readonly MasterReport[]): string => {
   if (result === undefined || result === 'waiting') return 'no response'
-  return result instanceof Error ? result.message : `reports ${formatAddress(result.address)}`
+  if (result instanceof Error) return result.message
+  return counted.includes(result) ? `reports ${formatAddress(result.address)}` : 'another address of a listed sentinel'
 }
 
 /** The sentinel does not monitor a master with the configured name. */

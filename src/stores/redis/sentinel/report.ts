@@ -2,6 +2,7 @@
 
 import type { Clock } from '../../../runtime/environment.js'
 import type { Address } from '../../../util/address.js'
+import { LazyAbortController, unlessAborted } from '../../../util/cancellation.js'
 import { formatMs } from '../../../util/message-style.js'
 import { silenceError } from '../../../util/timeout-error.js'
 import { Responsiveness } from '../../shared/responsiveness.js'
@@ -17,23 +18,18 @@ const REQUEST_TIMEOUT_MS = 5_000
 export class SentinelConnection {
   readonly #driver: DriverConnection
   readonly #ready: Promise<unknown>
-  readonly #closed: Promise<never>
-  readonly #rejectClosed: (error: unknown) => void
+  readonly #closed = new LazyAbortController()
   readonly responsiveness: Responsiveness
-  readonly #configured: number
+  readonly #countConfigured: () => number
   /** Cleared while the sentinel knows no more sentinels than are configured. */
   #wantsPeers = true
+  /** The sentinel's ID, which is requested once. It is `null` if the sentinel has refused. */
+  id: string | null | undefined
   ended = false
 
-  constructor(source: SentinelSource, to: Address, clock: Clock) {
-    this.#configured = source.sentinels.length
+  constructor(source: SentinelSource, to: Address, clock: Clock, countConfigured: () => number) {
+    this.#countConfigured = countConfigured
     this.responsiveness = new Responsiveness(clock.now())
-    let rejectClosed: (error: unknown) => void = () => {}
-    this.#closed = new Promise((_, reject) => {
-      rejectClosed = reject
-    })
-    this.#closed.catch(() => {})
-    this.#rejectClosed = rejectClosed
     const { driver, ready } = source.open(to, 'sentinel', { ended: (error) => this.end(error), message: () => {} })
     this.#driver = driver
     this.#ready = ready
@@ -58,31 +54,46 @@ export class SentinelConnection {
   }
 
   async #queryMaster(name: string, clock: Clock): Promise<MasterReport | null> {
-    await Promise.race([this.#ready, this.#closed])
+    await this.#unlessClosed(this.#ready)
     this.#driver.keepProcessAlive(true)
     const sentAt = clock.now()
-    const replies = ['GET-MASTER-ADDR-BY-NAME', 'MASTER'].map((command) => this.#send(['SENTINEL', command, name]))
+    const addressReply = this.#send(['SENTINEL', 'GET-MASTER-ADDR-BY-NAME', name])
+    const masterReply = this.#send(['SENTINEL', 'MASTER', name])
     // For an unknown master name, the first command returns null and the second fails.
-    replies[1]?.catch(() => {})
+    masterReply.catch(() => {})
+    const idReply = this.id === undefined ? this.#sendOptional('MYID') : null
     const lists = this.#wantsPeers ? this.#listPeers(name) : null
-    const address = await Promise.race([replies[0], this.#closed])
+    const address = await this.#unlessClosed(addressReply)
     this.responsiveness.recordReply(sentAt, clock.now())
     if (address === null) return null
-    const report = parseMasterReport(address, await Promise.race([replies[1], this.#closed])) as MasterReport
-    this.#wantsPeers = report.others >= this.#configured
+    const master = parseMasterReport(address, await this.#unlessClosed(masterReply)) as MasterReport
+    if (idReply) {
+      const id = await this.#unlessClosed(idReply)
+      if (id instanceof Error) throw id
+      this.id = id === null ? null : replyToText(id)
+    }
+    const report = { ...master, id: this.id }
+    this.#wantsPeers = report.others >= this.#countConfigured()
     if (!this.#wantsPeers) return report
-    const [sentinels, replicas] = await Promise.race([lists ?? this.#listPeers(name), this.#closed])
+    const [sentinels, replicas] = await this.#unlessClosed(lists ?? this.#listPeers(name))
     if (sentinels instanceof Error) throw sentinels
     return { ...report, sentinels: parsePeers(sentinels), replicas: parsePeers(replicas) }
   }
 
-  /** Never rejects. A list is `null` if the sentinel refuses it, and an error if the connection fails. */
+  /** A race with a promise of the connection's end would keep every reply in memory until that end. */
+  #unlessClosed<T>(work: Promise<T>): Promise<T> {
+    return unlessAborted(work, this.#closed, ({ reason }) => reason)
+  }
+
   #listPeers(name: string): Promise<unknown[]> {
-    const list = (command: string) =>
-      this.#send(['SENTINEL', command, name]).catch((error) =>
-        serverErrorCode(error) === null ? redactError(error) : null,
-      )
-    return Promise.all([list('SENTINELS'), list('REPLICAS')])
+    return Promise.all([this.#sendOptional('SENTINELS', name), this.#sendOptional('REPLICAS', name)])
+  }
+
+  /** Never rejects. The result is `null` if the sentinel refuses the command, and an error if the connection fails. */
+  #sendOptional(...args: string[]): Promise<unknown> {
+    return this.#send(['SENTINEL', ...args]).catch((error) =>
+      serverErrorCode(error) === null ? redactError(error) : null,
+    )
   }
 
   #send(args: readonly string[]): Promise<unknown> {
@@ -92,13 +103,15 @@ export class SentinelConnection {
   end(error: unknown): void {
     if (this.ended) return
     this.ended = true
-    this.#rejectClosed(error)
+    this.#closed.abort(error)
     this.#driver?.destroy()
   }
 }
 
 /** One sentinel's view of the master. */
 export interface MasterReport extends Peers {
+  /** The ID of the sentinel, if it gave one. */
+  readonly id?: string | null | undefined
   readonly address: Address
   /** The configuration version. Every failover gets a new, higher one. */
   readonly epoch: number
