@@ -251,7 +251,8 @@ export class Connection {
   }
 
   #endIfIdle(): void {
-    if (this.#retired && this.#pending === 0) this.end()
+    // Requests that wait for a login are not pending yet.
+    if (this.#retired && this.#pending === 0 && !this.#login) this.end()
   }
 
   #headers(): Headers {

@@ -32,6 +32,8 @@ export interface Stream {
 const MAX_MESSAGE_BYTES = 64 * 2 ** 20
 /** Each message is preceded by a compression flag and a 32-bit length. */
 const PREFIX_BYTES = 5
+/** Stream IDs have 31 bits and are never reused. The margin is for requests that have already chosen the connection. */
+const STREAM_ID_LIMIT = 2 ** 31 - 2 ** 20
 const { HTTP2_HEADER_PATH, HTTP2_HEADER_METHOD, HTTP2_HEADER_STATUS, NGHTTP2_CANCEL } = constants
 
 export class Channel {
@@ -140,9 +142,10 @@ export class Channel {
     this.#socket.destroy()
   }
 
-  /** False after a GOAWAY, even while earlier streams are still open. */
+  /** False after a GOAWAY, even while earlier streams are still open, and shortly before the stream IDs run out. */
   get acceptsRequests(): boolean {
-    return !this.#session.closed && !this.#session.destroyed
+    const session = this.#session
+    return !session.closed && !session.destroyed && (session.state.nextStreamID ?? 0) < STREAM_ID_LIMIT
   }
 }
 
