@@ -57,6 +57,15 @@ describe('ZooKeeper: guaranteed session lifetime', () => {
     assert.equal(lifetime.certainUntil, 1_750 + TIMEOUT_MS, 'the lifetime must not decrease')
   })
 
+  test('a client that only reads forgets old send times, and keeps those that a commit can use', () => {
+    const lifetime = new SessionLifetime(TIMEOUT_MS, 0)
+    for (let at = 0; at <= 100_000; at += 100) lifetime.recordSend(at)
+    lifetime.recordCommit(80_000)
+    assert.equal(lifetime.certainUntil, TIMEOUT_MS, 'no time before that request is remembered')
+    lifetime.recordCommit(100_000 - TIMEOUT_MS)
+    assert.equal(lifetime.certainUntil, 94_900 + TIMEOUT_MS)
+  })
+
   test('reconnecting discards the send times of the old connection', () => {
     const lifetime = new SessionLifetime(TIMEOUT_MS, 0)
     lifetime.recordSend(2_000)

@@ -335,6 +335,8 @@ export class SessionLifetime {
   recordSend(at: number): void {
     const last = this.#sendTimes.at(-1) ?? Number.NEGATIVE_INFINITY
     if (at - last >= this.#timeoutMs / SAMPLES_PER_TIMEOUT) this.#sendTimes.push(at)
+    // A client that only reads commits nothing. The oldest time is two timeouts ago, so it can prove nothing now.
+    if (this.#sendTimes.length > 2 * SAMPLES_PER_TIMEOUT) this.#sendTimes.shift()
   }
 
   /**
