@@ -30,8 +30,8 @@ import { AWAIT_STANDBY } from './replication.js'
 import type { PostgresServerInfo } from './server-info.js'
 import { encodeName, setName } from './session-name.js'
 
-/** A queue ticket: the server's time in milliseconds, truncated to 31 bits. */
-export const TICKET = '((extract(epoch from clock_timestamp()) * 1000)::bigint & 2147483647)'
+/** A queue ticket: the server's time in milliseconds, truncated to 31 bits. It is never 0, which means no ticket. */
+export const TICKET = 'greatest((extract(epoch from clock_timestamp()) * 1000)::bigint & 2147483647, 1)'
 /** Sorts queue entries by ticket, allowing for wraparound. The time must be the same for every row. */
 export const ARRIVAL_ORDER = `(objid::bigint - (select ${TICKET}) + 1073741824) & 2147483647, pid`
 export const MICROSECONDS = '(extract(epoch from clock_timestamp()) * 1000000)::bigint'

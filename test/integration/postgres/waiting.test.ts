@@ -146,3 +146,18 @@ describe('waiting on PostgreSQL', () => {
     assert.equal(most, 1)
   })
 })
+
+test('a waiter that joins just as the tickets wrap around leaves nothing behind', async (t) => {
+  await fixture.server.sql(`create schema wrapped; grant usage on schema wrapped to public;
+    create function wrapped.clock_timestamp() returns timestamptz return to_timestamp(800 * 2147483.648)`)
+  await using held = await fixture.leases(t).acquire('wrapped')
+  const leases = fixture.leases(t, {}, {}, { options: '-c search_path=public,wrapped,pg_catalog' })
+  await using _keepsSessionOpen = await leases.acquire('other')
+  const tickets = () => fixture.number(`${ADVISORY} and objsubid = 2 and objid <= 1`)
+  const timedOut = assert.rejects(leases.acquire('wrapped', { waitMs: 4_000 }), { code: 'ERR_LEASE_HELD' })
+  await until('the waiter has the lowest ticket', async () => (await tickets()) === 1)
+  await timedOut
+  await held.release()
+  await until('the ticket is gone', async () => (await tickets()) === 0)
+  assert.equal((await fixture.leases(t).tryRun('wrapped', () => {})).ran, true)
+})
