@@ -8,12 +8,21 @@ import { say } from './output/output.js'
 import type { Target } from './stores/target.js'
 import { storeUrlHint } from './stores/url-hint.js'
 
+/** These report an event that can happen again, so the library decides how often they appear. */
+const RECURRING = [
+  'HOLDFAST_ALERT_DROPPED',
+  'HOLDFAST_JOB_DIED',
+  'HOLDFAST_SLOT_FAILED',
+  'HOLDFAST_STORE_FAILING',
+  'HOLDFAST_TRIGGER_EXPIRED',
+]
+
 const printed = new Set<string>()
 
-/** Prints each warning once, even if the command opens a store several times. Only a failing store's repeats. */
+/** Prints a warning about the setup only once, even if the command opens a store several times. */
 export function printWarning({ code, message }: LeaseWarning): void {
   if (printed.has(message)) return
-  if (code !== 'HOLDFAST_STORE_FAILING') printed.add(message)
+  if (!RECURRING.includes(code)) printed.add(message)
   say(`warning: ${message} [${code}]`)
 }
 

@@ -11,6 +11,21 @@ import { registerEarlier, waitForStatus } from '../../support/cli/jobs.js'
 const codes = (results) => results.map(({ code }) => code)
 
 describe('pause, resume and trigger', { concurrency: 2 }, () => {
+  isolatedTest('cron warns of every trigger that expires', async (cli) => {
+    const cron = `0 ${(new Date().getUTCHours() + 12) % 24} * * *`
+    const replica = cli.start(['cron', '--catch-up', '1s', 'k', cron, '--', 'true'])
+    await replica.waitForOutput(/the next run is at/)
+    await waitForStatus(cli, 'k', () => true)
+    await using leases = await connect(`sqlite:${cli.db}`, { ttlMs: 60_000 })
+    await using _held = await leases.acquire('k')
+    for (const count of [1, 2]) {
+      await leases.triggerJob('k')
+      await replica.waitForOutput(new RegExp(`(HOLDFAST_TRIGGER_EXPIRED.*){${count}}`, 's'))
+    }
+    replica.process.kill('SIGTERM')
+    assert.equal((await replica.ended).stderr.match(/HOLDFAST_TRIGGER_EXPIRED/g).length, 2)
+  })
+
   isolatedTest('an unknown key and bad input are refused, and create no lease file', async (cli) => {
     const results = await Promise.all(
       [
