@@ -46,6 +46,7 @@ export interface PatternHost {
     onResult: (result: AcquireResult) => void,
   ): Cancellable
   inspect(key: string): Promise<Holding | null>
+  hasStoreResponded(): boolean
   plainKeyOf(key: string): string | undefined
   traceWait(key: string): WaitTrace | undefined
   traceHold(key: string, grant: { readonly fence: bigint; readonly ttlMs: number }): HoldTrace | undefined

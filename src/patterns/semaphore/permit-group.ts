@@ -60,7 +60,7 @@ export function acquirePermits(call: CompositeCall, count: number, limit: number
   const acquire = async () => {
     let graceEndsAt = Number.NEGATIVE_INFINITY
     // While permits are plentiful, callers need not take turns. An attempt would not respect a yielded permit.
-    const isCollecting = await call.race(host.inspect(turnKey).then(Boolean, () => true))
+    const isCollecting = await call.race(mayBeHeld(call, turnKey))
     if (!isCollecting && !isYielding(host, key, limit)) {
       const startedAt = call.now()
       const collection = new Collection(call)
@@ -82,6 +82,16 @@ export function acquirePermits(call: CompositeCall, count: number, limit: number
     const leases = await acquire()
     return 'isBusy' in leases ? leases : ownParts(leases, call.observers, 0n)
   }, describe)
+}
+
+/** Rejects only if the inspection has used up both the wait and a call timeout, so that no time is left for a request. */
+function mayBeHeld(call: CompositeCall, key: string): Promise<boolean> {
+  const timesOutAt = call.now() + call.request.options.callTimeoutMs
+  return call.host.inspect(key).then(Boolean, (error: unknown) => {
+    // A store that has never responded may still be connecting.
+    if (call.isOverdue && call.now() >= timesOutAt && call.host.hasStoreResponded()) throw error
+    return true
+  })
 }
 
 export function createPermitGroup(core: CompositeLease): PermitGroup {

@@ -5,7 +5,7 @@ import { PartObservers } from '../../core/events.js'
 import { type AcquireResult, onCancel, type PatternHost } from '../../core/host.js'
 import type { AcquireRequest } from '../../core/options.js'
 import { AcquireTimeoutError } from '../../errors.js'
-import { sleep } from '../../runtime/environment.js'
+import { sleep, type Timer } from '../../runtime/environment.js'
 import { LazyAbortController } from '../../util/cancellation.js'
 import { LinkedList } from '../../util/linked-list.js'
 import { formatMs } from '../../util/message-style.js'
@@ -15,6 +15,8 @@ import { Permits } from './permits.js'
 
 interface Waiter extends PermitWaiter {
   readonly startedAt: number
+  /** Limits the waiter's last scan, if the one before it has failed. */
+  lastScanLimit?: Timer
 }
 
 /** The queues in use. Equal semaphores share one, so a program may create a semaphore for every call. */
@@ -75,6 +77,7 @@ class PermitQueue {
         trace = undefined
         if (position.remove() && isPart) this.#collecting--
         timer?.cancel()
+        waiter.lastScanLimit?.cancel()
         unsubscribe()
         this.#expired.delete(waiter)
         this.#search?.onWaiterLeft()
@@ -134,8 +137,18 @@ class PermitQueue {
 
   /** Fails the waiters whose time was up before the scan began, which are those numbered up to `last`. */
   #refuseExpired(last: number, result: 'full' | Refusal): void {
-    for (const [waiter, number] of this.#expired)
+    for (const [waiter, number] of this.#expired) {
       if (number <= last) waiter.settle(result === 'full' ? this.#fullRefusal(waiter) : result)
+      else if (result !== 'full') this.#limitLastScan(waiter, result)
+    }
+  }
+
+  /** On a failing store, a waiter ends one call timeout after its wait, as the caller of a plain key does. */
+  #limitLastScan(waiter: Waiter, failure: Refusal): void {
+    const { clock } = this.#host.settings.environment
+    const { waitMs, options } = waiter.request
+    const leftMs = Math.max(waiter.startedAt + waitMs + options.callTimeoutMs - clock.now(), 0)
+    waiter.lastScanLimit ??= clock.timer(leftMs, () => waiter.settle(failure), { afterIo: true })
   }
 
   async #hold(index: number, lease: ActiveLease): Promise<void> {
