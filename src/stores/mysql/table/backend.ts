@@ -4,8 +4,9 @@ import type { TableSettings } from '../../sql-table/options.js'
 import { isServerLimit } from '../errors.js'
 import { watchTables } from '../table-watch.js'
 import type { TableReply } from './client.js'
+import { DatabaseBinding } from './database.js'
 import { MysqlTableDialect, type RunningAcquisitions } from './dialect.js'
-import { type KnownServer, TableExecutor } from './executor.js'
+import { isMissingTable, type KnownServer, TableExecutor } from './executor.js'
 import { LastPoll } from './last-poll.js'
 import { isLockWait } from './lock-waits.js'
 import { LockedGaps } from './locked-gaps.js'
@@ -16,16 +17,24 @@ import { LEASES, PRUNED } from './statements.js'
 export function mysqlTableBackend(
   client: TableClient<TableReply>,
   { location = client.location, environment }: TableSettings,
+  configuredDatabase?: string,
 ): TableBackend<TableReply> {
   const server: KnownServer = { isPool: client.pool !== undefined }
   const running: RunningAcquisitions = new Set()
   const isDedicated = client.pool?.isDedicated ?? false
-  const gaps = client.pool && new LockedGaps(client.pool, environment.clock)
-  const lastPoll = new LastPoll(environment.clock)
-  const inspector = new TableServerInspector(isDedicated, environment.clock)
   const promotionWatch = new PromotionWatch(location, environment.clock)
+  const { warn, subscribe } = promotionWatch.warnings
+  // Nothing changes the database of holdfast's own connections.
+  const database = isDedicated ? undefined : new DatabaseBinding(configuredDatabase, location, warn)
+  const qualify = (text: string): string => database?.qualify(text) ?? text
+  const gaps = client.pool && new LockedGaps(client.pool, environment.clock, qualify)
+  const lastPoll = new LastPoll(environment.clock)
+  const inspector = new TableServerInspector(isDedicated, environment.clock, database)
   const shared = { environment, lastPoll, promotionWatch, running, isDedicated, gaps, inspector }
-  const tables = watchTables({ [LEASES]: 'leases', [PRUNED]: 'tokens' })
+  const tables = watchTables(
+    { [LEASES]: 'leases', [PRUNED]: 'tokens' },
+    (error) => isMissingTable(error) && !database?.reportsOtherDatabase(error),
+  )
   return {
     name: 'mysql-table',
     location,
@@ -34,7 +43,12 @@ export function mysqlTableBackend(
     lockHint: 'mysqldump locks every table unless it is run with --single-transaction',
     dialect: (query, connection) =>
       new MysqlTableDialect(
-        new TableExecutor(tables.wrap(location, query), location, environment.clock, server),
+        new TableExecutor(
+          tables.wrap(location, (text, values) => query(qualify(text), values)),
+          location,
+          environment.clock,
+          server,
+        ),
         shared,
         connection,
       ),
@@ -44,6 +58,6 @@ export function mysqlTableBackend(
     isLockWait,
     knownLock: (key) => gaps?.knownLock(key),
     explainTimeout: () => promotionWatch.explainTimeout(),
-    onWarning: promotionWatch.warnings.subscribe,
+    onWarning: subscribe,
   }
 }

@@ -58,11 +58,13 @@ const contains = ({ above, below }: Range, id: string): boolean => above < id &&
 export class LockedGaps {
   readonly #pool: ConnectionPool<TableReply>
   readonly #clock: Clock
+  readonly #qualify: (text: string) => string
   readonly #gaps = new Set<Gap>()
 
-  constructor(pool: ConnectionPool<TableReply>, clock: Clock) {
+  constructor(pool: ConnectionPool<TableReply>, clock: Clock, qualify: (text: string) => string) {
     this.#pool = pool
     this.#clock = clock
+    this.#qualify = qualify
   }
 
   /** Returns whether a row with this ID could not be inserted a moment ago. */
@@ -107,7 +109,7 @@ export class LockedGaps {
       await this.#borrow(async (query) => {
         if (ended.aborted || (await query(findWaiting(threadId, version))).rows.length === 0) return
         await query('SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED')
-        const [[above, below] = []] = (await query(findGap(ids, version))).rows
+        const [[above, below] = []] = (await query(this.#qualify(findGap(ids, version)))).rows
         if (ended.aborted) return
         if (above !== undefined && below !== undefined) interruption.gap = { above, below }
         interruption.killed = query(`KILL QUERY ${threadId}`)

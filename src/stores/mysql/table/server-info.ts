@@ -10,19 +10,21 @@ import { incarnationOf } from '../incarnation.js'
 import { failoverFindings, isSemiSynchronous, REPLICATION_STATUS, REPLICATION_VARIABLES } from '../replication.js'
 import { idOf } from '../server-info.js'
 import type { TableReply } from './client.js'
+import type { DatabaseBinding } from './database.js'
 import { type TableExecutor, UNSUPPORTED } from './executor.js'
 import { LEASES, NOW, PRUNED } from './statements.js'
 
 const named = (names: readonly string[]) => `WHERE Variable_name IN (${names.map((name) => `'${name}'`).join(', ')})`
-const SETTINGS = `SHOW GLOBAL VARIABLES ${named([...VARIABLES, ...REPLICATION_VARIABLES])}`
+const SETTINGS = `SHOW GLOBAL VARIABLES ${named([...VARIABLES, ...REPLICATION_VARIABLES, 'lower_case_table_names'])}`
 const STATUS = `SHOW GLOBAL STATUS ${named(['Uptime', 'Slave_running', 'Slaves_running', ...REPLICATION_STATUS])}`
 /**
- * Always returns one row, whose last column names a table that is not stored in InnoDB, and its engine. Vitess replaces
+ * Always returns one row, whose column `d` names a table that is not stored in InnoDB, and its engine. Vitess replaces
  * `@@version` with its own version even in a statement that it forwards.
  */
 const OVERVIEW =
   `SELECT CONCAT(@@version) AS a, CONCAT(${NOW}) AS b, CONCAT(@@autocommit + 0) AS c, ` +
-  "MIN(CONCAT_WS(' ', table_name, engine)) AS d FROM information_schema.tables WHERE table_schema = DATABASE() " +
+  "MIN(CONCAT_WS(' ', table_name, engine)) AS d, DATABASE() AS e " +
+  'FROM information_schema.tables WHERE table_schema = DATABASE() ' +
   `AND table_name IN ('${LEASES}', '${PRUNED}') AND (engine IS NULL OR LOWER(engine) <> 'innodb')`
 /** MySQL before 8.0.22 lacks the first statement, and 8.4 removed the second. */
 const REPLICATION = ['SHOW REPLICA STATUS', 'SHOW SLAVE STATUS']
@@ -36,11 +38,13 @@ export class TableServerInspector {
   readonly #unavailable = new Set<string>()
   readonly #isDedicated: boolean
   readonly #clock: Clock
+  readonly #database: DatabaseBinding | undefined
 
   /** `isDedicated` means that the application cannot have begun a transaction on the connection. */
-  constructor(isDedicated: boolean, clock: Clock) {
+  constructor(isDedicated: boolean, clock: Clock, database: DatabaseBinding | undefined) {
     this.#clock = clock
     this.#isDedicated = isDedicated
+    this.#database = database
   }
 
   async inspect(executor: TableExecutor): Promise<TableServer> {
@@ -49,9 +53,12 @@ export class TableServerInspector {
     const sentAt = this.#clock.now()
     const rows = [...variables, ...((await this.#show(executor, [STATUS])) ?? [])]
     const facts = new Map(rows.map(([name = '', value = '']) => [name.toLowerCase(), value.toLowerCase()]))
-    const [[version = '', nowUs, autocommit, otherEngine] = []] = await executor.select(OVERVIEW)
+    const [[version = '', nowUs, autocommit, otherEngine, database = ''] = []] = await executor.select(OVERVIEW)
     const elapsedMs = this.#clock.now() - sentAt
     executor.setVersion(version)
+    const isVitess = /vitess/i.test(version)
+    const ignoresCase = Number(facts.get('lower_case_table_names')) > 0
+    this.#database?.observe({ name: database, ignoresCase, isRouted: isVitess })
     const uncommitted = this.#isDedicated && autocommit === '1' ? null : await executor.checkAutocommit()
     this.hasNamedLocks = !distributedProduct(version)
     const sources = await this.#show(executor, REPLICATION)
@@ -66,7 +73,7 @@ export class TableServerInspector {
     const findings: Finding[] = []
     const note = (message: string) => findings.push({ level: 'info', message: `${location}: ${message}` })
     if (isTidb) note('each TiDB node judges expiry by its own clock; keep the clocks synchronized')
-    else if (!sources && !/vitess/i.test(version))
+    else if (!sources && !isVitess)
       note(
         'cannot rule out that the server is a writable replica, which would grant leases independently of its ' +
           'primary; grant REPLICATION CLIENT (MariaDB: REPLICA MONITOR), or check it yourself',
