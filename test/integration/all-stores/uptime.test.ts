@@ -1,0 +1,70 @@
+/** Finds leaks that follow time instead of calls. It counts objects, because compiled code also adds bytes. */
+import assert from 'node:assert/strict'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { describe, type TestContext, test } from 'node:test'
+import { hostList } from '../../../src/verification/torture/deployments/deployment.js'
+import { redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
+import { MASTER, sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
+import type { Counts, UptimeReport } from '../../support/children/stays-up.js'
+import { IS_SAMPLE } from '../../support/host/sample.js'
+import { JsonChild } from '../../support/processes/json-child.js'
+import { SERVERS } from './network-stores.js'
+
+const CHILD = new URL('../../support/children/stays-up.js', import.meta.url)
+/** Requests in flight can add this much to one count, but not to two in a row. */
+const LEAK: Counts = { promises: 50, objects: 150 }
+const SAMPLE = { servers: ['sentinel', 'postgres'], stores: ['sentinel', 'postgres table'] }
+
+const ALL_SERVERS = {
+  async sentinel() {
+    const set = await sentinelSet({ downAfterMs: 60_000 })
+    const url = `redis+sentinel://${hostList(set.sentinels)}/${MASTER}?trust-restart=yes`
+    return { servers: [set], stores: { sentinel: [url] } }
+  },
+  async cluster() {
+    const cluster = await redisCluster({ replicas: false, nodeTimeoutMs: 60_000 })
+    return {
+      servers: [cluster],
+      stores: { cluster: [`redis+cluster://${hostList(cluster.servers)}?trust-restart=yes`] },
+    }
+  },
+  async sqlite() {
+    const directory = await mkdtemp(join(tmpdir(), 'holdfast-uptime-'))
+    const end = () => rm(directory, { recursive: true })
+    return { servers: [{ end }], stores: { sqlite: [`sqlite:${join(directory, 'leases.db')}`] } }
+  },
+  ...SERVERS,
+}
+
+async function checkUptime(t: TestContext, name: string, urls: readonly string[]): Promise<void> {
+  const child = new JsonChild<UptimeReport>(CHILD, [name, ...urls])
+  t.after(() => child.kill())
+  await child.waitFor('warm')
+  const { counts, log } = await child.waitFor('report')
+  assert.deepEqual(log, ['the leader leads', 'counted', 'the writer writes', 'the standby leads'])
+  for (const kind of ['promises', 'objects'] as const) {
+    const changes = counts.slice(1).map((each, i) => each[kind] - counts[i][kind])
+    const summary = `the number of ${kind} changed by ${changes.join(', ')}`
+    t.diagnostic(`${name}: ${summary}`)
+    assert.ok(Math.min(...changes) < LEAK[kind], summary)
+  }
+}
+
+describe('a leader, a standby, a waiting writer and an idle schedule', { concurrency: 3 }, () => {
+  for (const [kind, start] of Object.entries(ALL_SERVERS)) {
+    if (IS_SAMPLE && !SAMPLE.servers.includes(kind)) continue
+    test(kind, { concurrency: true }, async (t) => {
+      const { servers, stores } = await start()
+      t.after(() => Promise.all(servers.map((server) => server.end())))
+      await Promise.all(
+        Object.entries<string[]>(stores)
+          .filter(([name]) => !IS_SAMPLE || SAMPLE.stores.includes(name))
+          .map(([name, urls]) =>
+            t.test(`${name}: the heap stays level, and no lease is lost`, (t) => checkUptime(t, name, urls)),
+          ),
+      )
+    })
+  }
+})

@@ -1,0 +1,74 @@
+/** Two replicas of a quiet service. Prints how many objects they keep, at intervals of at least ten seconds. */
+import { once } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { queryObjects } from 'node:v8'
+import { connect } from '../../../src/connect/index.js'
+import type { LeaseEvent } from '../../../src/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
+import { until } from '../waiting/until.js'
+
+export interface Counts {
+  readonly promises: number
+  readonly objects: number
+}
+
+export interface UptimeReport {
+  readonly event: 'report'
+  readonly counts: readonly Counts[]
+  /** What the replicas did, and every loss or error, in order. */
+  readonly log: readonly string[]
+}
+
+const SAMPLES = 3
+const CALLS_PER_SAMPLE = 40
+const CALL_EVERY_MS = 250
+const WAIT = { waitMs: Number.POSITIVE_INFINITY }
+
+const [namespace, ...urls] = process.argv.slice(2)
+const log: string[] = []
+const onError = (error: unknown): void => void log.push(String(error))
+const observe = (event: LeaseEvent): void => {
+  if (event.type === 'lost') log.push(`lost ${event.key}: ${event.reason}`)
+}
+const logged = (entry: string): Promise<void> => until(entry, async () => log.includes(entry), 60_000)
+// A count blocks the event loop, for seconds on a busy machine.
+const options = { namespace, ttlMs: 15_000, renewEveryMs: 2_000, callTimeoutMs: 5_000, waitForStore: true, observe }
+const [first, second] = await Promise.all([1, 2].map(() => connect(urls.length > 1 ? urls : urls[0], options)))
+
+const lead =
+  (entry: string) =>
+  ({ signal }: { signal: AbortSignal }) => {
+    log.push(entry)
+    return once(signal, 'abort')
+  }
+const leader = first.elect('leader', { onError }, lead('the leader leads'))
+await logged('the leader leads')
+second.elect('leader', { onError }, lead('the standby leads'))
+const reader = await first.readWrite('catalog').read.acquire(WAIT)
+const writer = second.readWrite('catalog').write.run(WAIT, () => log.push('the writer writes'))
+const cron = `0 ${(new Date().getUTCHours() + 12) % 24} * * *`
+schedule(first, 'nightly', { cron, timeZone: 'UTC', onError }, () => log.push('the job runs'))
+
+/** New keys would fill bounded caches, which looks like a leak. */
+async function serve(): Promise<void> {
+  for (let i = 0; i < CALLS_PER_SAMPLE; i++)
+    await Promise.all([first.run('call', WAIT, () => {}), sleep(CALL_EVERY_MS)])
+}
+
+// Pools open their connections during the first calls.
+await serve()
+console.log(JSON.stringify({ event: 'warm' }))
+const counts: Counts[] = []
+while (counts.length < SAMPLES) {
+  await serve()
+  const [promises, objects] = [Promise, Object].map((type) => queryObjects(type, { format: 'count' }))
+  counts.push({ promises, objects })
+}
+
+log.push('counted')
+await reader.release()
+await writer
+await leader.stop()
+await logged('the standby leads')
+console.log(JSON.stringify({ event: 'report', counts, log } satisfies UptimeReport))
+await Promise.all([first.close(), second.close()])
