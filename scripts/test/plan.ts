@@ -43,7 +43,7 @@ export const isSlow = matcher([
 export const isSampled = matcher([
   /^compat\//,
   /^integration\/all-stores\/check-others\./,
-  /^integration\/all-stores\/(?:distant-patterns|docs|heartbeat-thread|jobs|listing|read-write)\./,
+  /^integration\/all-stores\/(?:distant-patterns|docs|heartbeat-thread|jobs|listing|read-write|uptime)\./,
   /^integration\/(?:dynamodb|etcd|postgres|redis)\/conformance\./,
   /^integration\/(?:all-stores\/cas-|etcd\/|redis\/|zookeeper\/)every-step\./,
   /^integration\/(?:mysql|postgres)\/every-step\./,
