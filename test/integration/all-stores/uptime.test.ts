@@ -7,14 +7,16 @@ import { describe, type TestContext, test } from 'node:test'
 import { hostList } from '../../../src/verification/torture/deployments/deployment.js'
 import { redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
 import { MASTER, sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
-import type { Counts, UptimeReport } from '../../support/children/stays-up.js'
+import type { Counts, UptimeEvent } from '../../support/children/stays-up.js'
 import { IS_SAMPLE } from '../../support/host/sample.js'
 import { JsonChild } from '../../support/processes/json-child.js'
 import { SERVERS } from './network-stores.js'
 
 const CHILD = new URL('../../support/children/stays-up.js', import.meta.url)
-/** Requests in flight can add this much to one count, but not to two in a row. */
+/** A leak adds at least this much in every interval. */
 const LEAK: Counts = { promises: 50, objects: 150 }
+/** A new connection or newly compiled code can add as much once, so further intervals have to confirm the growth. */
+const INTERVALS = { min: 2, max: 4 }
 const SAMPLE = { servers: ['sentinel', 'postgres'], stores: ['sentinel', 'postgres table'] }
 
 const ALL_SERVERS = {
@@ -39,17 +41,19 @@ const ALL_SERVERS = {
 }
 
 async function checkUptime(t: TestContext, name: string, urls: readonly string[]): Promise<void> {
-  const child = new JsonChild<UptimeReport>(CHILD, [name, ...urls])
+  const child = new JsonChild<UptimeEvent>(CHILD, [name, ...urls])
   t.after(() => child.kill())
-  await child.waitFor('warm')
-  const { counts, log } = await child.waitFor('report')
-  assert.deepEqual(log, ['the leader leads', 'counted', 'the writer writes', 'the standby leads'])
-  for (const kind of ['promises', 'objects'] as const) {
-    const changes = counts.slice(1).map((each, i) => each[kind] - counts[i][kind])
-    const summary = `the number of ${kind} changed by ${changes.join(', ')}`
-    t.diagnostic(`${name}: ${summary}`)
-    assert.ok(Math.min(...changes) < LEAK[kind], summary)
-  }
+  const counts: Counts[] = []
+  const changesOf = (kind: string): number[] => counts.slice(1).map((each, i) => each[kind] - counts[i][kind])
+  const grows = (): boolean => Object.entries(LEAK).some(([kind, limit]) => Math.min(...changesOf(kind)) >= limit)
+  while (counts.length <= (grows() ? INTERVALS.max : INTERVALS.min))
+    counts.push((await child.waitFor('counts', counts.length)) as Counts)
+  child.process.stdin.end()
+  const log = ['the leader leads', 'counted', 'the writer writes', 'the standby leads']
+  assert.deepEqual(await child.waitFor('end'), { event: 'end', log })
+  const summary = `${name}: promises changed by ${changesOf('promises')}, and objects by ${changesOf('objects')}`
+  t.diagnostic(summary)
+  assert.ok(!grows(), summary)
 }
 
 describe('a leader, a standby, a waiting writer and an idle schedule', { concurrency: 3 }, () => {

@@ -1,4 +1,4 @@
-/** Two replicas of a quiet service. Prints how many objects they keep, at intervals of at least ten seconds. */
+/** Two replicas of a quiet service. Prints how many objects they keep, about every ten seconds, until stdin ends. */
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { queryObjects } from 'node:v8'
@@ -12,15 +12,14 @@ export interface Counts {
   readonly objects: number
 }
 
-export interface UptimeReport {
-  readonly event: 'report'
-  readonly counts: readonly Counts[]
-  /** What the replicas did, and every loss or error, in order. */
-  readonly log: readonly string[]
-}
+export type UptimeEvent =
+  | ({ readonly event: 'counts' } & Counts)
+  /** `log` has what the replicas did, and every loss or error, in order. */
+  | { readonly event: 'end'; readonly log: readonly string[] }
 
-const SAMPLES = 3
-const CALLS_PER_SAMPLE = 40
+/** Requests in flight add hundreds of objects, so each count is the lowest of several readings. */
+const READINGS = 3
+const CALLS_PER_READING = 13
 const CALL_EVERY_MS = 250
 const WAIT = { waitMs: Number.POSITIVE_INFINITY }
 
@@ -31,8 +30,9 @@ const observe = (event: LeaseEvent): void => {
   if (event.type === 'lost') log.push(`lost ${event.key}: ${event.reason}`)
 }
 const logged = (entry: string): Promise<void> => until(entry, async () => log.includes(entry), 60_000)
-// A count blocks the event loop, for seconds on a busy machine.
-const options = { namespace, ttlMs: 15_000, renewEveryMs: 2_000, callTimeoutMs: 5_000, waitForStore: true, observe }
+// A count blocks the event loop, for seconds on a busy machine. The ZooKeeper server allows only 10 s.
+const ttlMs = namespace === 'zookeeper' ? 10_000 : 20_000
+const options = { namespace, ttlMs, renewEveryMs: 2_000, callTimeoutMs: 5_000, waitForStore: true, observe }
 const [first, second] = await Promise.all([1, 2].map(() => connect(urls.length > 1 ? urls : urls[0], options)))
 
 const lead =
@@ -49,20 +49,25 @@ const writer = second.readWrite('catalog').write.run(WAIT, () => log.push('the w
 const cron = `0 ${(new Date().getUTCHours() + 12) % 24} * * *`
 schedule(first, 'nightly', { cron, timeZone: 'UTC', onError }, () => log.push('the job runs'))
 
-/** New keys would fill bounded caches, which looks like a leak. */
-async function serve(): Promise<void> {
-  for (let i = 0; i < CALLS_PER_SAMPLE; i++)
+const print = (event: UptimeEvent): void => console.log(JSON.stringify(event))
+const input = process.stdin.resume()
+
+/** Makes calls on one key, because new keys would fill bounded caches. Returns whether to go on. */
+async function serve(calls: number): Promise<boolean> {
+  for (let i = 0; i < calls && !input.readableEnded; i++)
     await Promise.all([first.run('call', WAIT, () => {}), sleep(CALL_EVERY_MS)])
+  return !input.readableEnded
 }
 
 // Pools open their connections during the first calls.
-await serve()
-console.log(JSON.stringify({ event: 'warm' }))
-const counts: Counts[] = []
-while (counts.length < SAMPLES) {
-  await serve()
-  const [promises, objects] = [Promise, Object].map((type) => queryObjects(type, { format: 'count' }))
-  counts.push({ promises, objects })
+await serve(2 * CALLS_PER_READING)
+const promises: number[] = []
+const objects: number[] = []
+while (await serve(CALLS_PER_READING)) {
+  promises.push(queryObjects(Promise, { format: 'count' }))
+  objects.push(queryObjects(Object, { format: 'count' }))
+  if (promises.length === READINGS)
+    print({ event: 'counts', promises: Math.min(...promises.splice(0)), objects: Math.min(...objects.splice(0)) })
 }
 
 log.push('counted')
@@ -70,5 +75,5 @@ await reader.release()
 await writer
 await leader.stop()
 await logged('the standby leads')
-console.log(JSON.stringify({ event: 'report', counts, log } satisfies UptimeReport))
+print({ event: 'end', log })
 await Promise.all([first.close(), second.close()])
