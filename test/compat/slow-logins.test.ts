@@ -28,7 +28,8 @@ const DATABASES = Object.entries({ PostgreSQL: postgresDatabase(postgres), MySQL
 const WAIT = { waitMs: 60_000 }
 let namespaces = 0
 const settings = () => ({ namespace: `logins ${namespaces++}`, waitForStore: true, onWarning() {} })
-const open = async (version, url, options) => (await version.load('./connect')).connect(url, { ...settings(), ...options })
+const open = async (version, url, options) =>
+  (await version.load('./connect')).connect(url, { ...settings(), ...options })
 const assertRuns = async (leases) => assert.equal(await leases.run('k', WAIT, () => 'ran'), 'ran')
 
 for (const [, { url, port }] of DATABASES) {

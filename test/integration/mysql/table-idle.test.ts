@@ -34,7 +34,11 @@ test('idle connections log out after three minutes, and tryRun() then works at 1
   const abortedClients = () => rows("SHOW GLOBAL STATUS LIKE 'Aborted_clients'")
 
   const url = `mysql://app@127.0.0.1:${proxy.port}/test?locks=table&trust-restart=yes&ssl=verify&ssl-ca=${certFile}`
-  await using leases = await connect(`${url}&connect-timeout=30s`, { ttlMs: 30_000, waitForStore: true, onWarning() {} })
+  await using leases = await connect(`${url}&connect-timeout=30s`, {
+    ttlMs: 30_000,
+    waitForStore: true,
+    onWarning() {},
+  })
   await Promise.all(['a', 'b', 'c'].map((key) => leases.run(key, () => {})))
   // Each use starts the three minutes again.
   for (let round = 0; round < 2; round++) {
@@ -81,7 +85,10 @@ test('with a token, or without connect-timeout, a connection stays open and outl
     await admin.query("GRANT ALL ON test.* TO ?@'127.0.0.1' IDENTIFIED BY ?", [user, token])
     const login = `${user}:${encodeURIComponent(token)}`
     const url = `mysql://${login}@127.0.0.1:${server.port}/test?locks=table&trust-restart=yes`
-    await using leases = await connect(user === 'plain' ? url : `${url}&connect-timeout=30s`, { ttlMs: 30_000, onWarning() {} })
+    await using leases = await connect(user === 'plain' ? url : `${url}&connect-timeout=30s`, {
+      ttlMs: 30_000,
+      onWarning() {},
+    })
     await leases.check()
     // A background statement that is in flight when the clock jumps would count as unanswered.
     await until('the connections are idle', async () => {

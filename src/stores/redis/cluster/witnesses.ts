@@ -7,6 +7,7 @@ import { StoreError } from '../../../errors.js'
 import type { Clock } from '../../../runtime/environment.js'
 import { type Address, formatAddress } from '../../../util/address.js'
 import { errorMessage } from '../../../util/error-message.js'
+import { within } from '../../../util/within.js'
 
 /** How long a witness's slot map counts, from the time of the request. */
 const CONFIRMATION_TTL_MS = 1_000
@@ -14,6 +15,9 @@ const CONFIRMATION_TTL_MS = 1_000
 const RECONFIRM_MS = 500
 /** If the preferred witnesses have not replied after this long, all masters are queried. */
 const STAGGER_MS = 100
+
+/** A request that has been pending for this long may be waiting for a dead connection, so another joins it. */
+const JOIN_MS = 500
 
 const NEVER = Number.NEGATIVE_INFINITY
 
@@ -25,7 +29,7 @@ export class NodeState {
   view: { readonly masterIds: ReadonlySet<string>; readonly askedAt: number } = { masterIds: new Set(), askedAt: NEVER }
   confirmedAt = NEVER
   isReconfirming = false
-  fetching: Promise<unknown> | undefined
+  fetching: { readonly done: Promise<unknown>; readonly since: number } | undefined
 }
 
 interface Member {
@@ -118,15 +122,26 @@ export class Witnesses<Node extends Member> {
   /** Returns the time of the witness's agreement. A request that was already pending may be too old to give it. */
   async #ask(witness: Node, agrees: (witness: NodeState) => boolean): Promise<number> {
     const { state } = witness
-    if (!agrees(state) && state.fetching) await state.fetching
+    const { clock } = this.#cluster
+    const earlier = state.fetching
+    if (!agrees(state) && earlier)
+      await within(clock, Math.max(earlier.since + JOIN_MS - clock.now(), 0), earlier.done, false)
     if (!agrees(state)) {
-      state.fetching ??= this.#cluster.fetchMap(witness).finally(() => {
-        state.fetching = undefined
-      })
-      await state.fetching
+      const later = (state.fetching !== earlier && state.fetching?.done) || this.#fetch(witness)
+      await Promise.race([later, earlier?.done.catch(() => {}).then(() => agrees(state) || later) ?? later])
     }
     if (!agrees(state)) throw new Error('does not list it as a master')
     return state.view.askedAt
+  }
+
+  #fetch(witness: Node): Promise<unknown> {
+    const { state } = witness
+    const since = this.#cluster.clock.now()
+    const done: Promise<unknown> = this.#cluster.fetchMap(witness).finally(() => {
+      if (state.fetching?.done === done) state.fetching = undefined
+    })
+    state.fetching = { done, since }
+    return done
   }
 
   #unconfirmedError({ address }: Node, masters: number, failures: readonly string[]): StoreError {

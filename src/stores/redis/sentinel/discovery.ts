@@ -16,6 +16,8 @@ import { type MasterReport, SentinelConnection } from './report.js'
 const RESPONSE_TIMEOUT_MS = 500
 /** The time limit otherwise. It allows for connecting to distant sentinels, and for a delay in this process or host. */
 const FIRST_RESPONSE_TIMEOUT_MS = 1_500
+/** A new connection may have been opened during an outage, so a second one joins it after this long without a reply. */
+const SECOND_CONNECTION_MS = 750
 
 export interface Discovery {
   readonly address: Address
@@ -172,9 +174,30 @@ export class MasterDiscovery {
       if (!this.#pending || this.#connections[i] !== known) return request
       known.end(new Error('the connection was replaced'))
     }
-    const connection = new SentinelConnection(this.#source, sentinel, clock, () => this.#countConfigured())
-    this.#connections[i] = connection
-    return connection.master(master, clock)
+    return this.#connect(sentinel, i, clock)
+  }
+
+  /** Keeps whichever of up to two connections replies first. Ending the first ends both. */
+  async #connect(sentinel: Address, i: number, clock: Clock): Promise<MasterReport | null> {
+    const opened: SentinelConnection[] = []
+    const ask = async () => {
+      const connection = new SentinelConnection(this.#source, sentinel, clock, () => this.#countConfigured())
+      if (opened.push(connection) === 1) this.#connections[i] = connection
+      return { connection, report: await connection.master(this.#source.master, clock) }
+    }
+    let timer: Timer | undefined
+    const second = new Promise<Awaited<ReturnType<typeof ask>>>((resolve) => {
+      const askAgain = () => this.#pending && this.#connections[i] === opened[0] && ask().then(resolve, () => {})
+      timer = clock.timer(SECOND_CONNECTION_MS, askAgain, { afterIo: true })
+    })
+    try {
+      const { connection, report } = await Promise.race([ask(), second])
+      if (this.#connections[i] === opened[0]) this.#connections[i] = connection
+      return report
+    } finally {
+      timer?.cancel()
+      for (const each of opened) if (each !== this.#connections[i]) each.end(new Error('the connection was replaced'))
+    }
   }
 
   /** An address counts as a sentinel of its own unless its connection has the same ID as another. */
