@@ -42,7 +42,8 @@ export const isSlow = matcher([
 /** CI runs part of each of these, as `test/support/host/sample.ts` tells them. The slow tier runs them whole. */
 export const isSampled = matcher([
   /^compat\//,
-  /^integration\/all-stores\/(?:check-others|silent-failover|table-long-outage|uptime)\./,
+  /^integration\/all-stores\/(?:check-others|silent-failover|table-long-outage)\./,
+  /^integration\/all-stores\/(?:distant-patterns|docs|heartbeat-thread|jobs|listing|read-write|uptime)\./,
   /^integration\/(?:dynamodb|etcd|postgres|redis)\/conformance\./,
   /^integration\/(?:all-stores\/cas-|etcd\/|redis\/|zookeeper\/)every-step\./,
   /^integration\/(?:mysql|postgres)\/every-step\./,
