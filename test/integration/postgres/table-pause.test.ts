@@ -66,7 +66,8 @@ async function usedOnce(t: TestContext, { idle = 3, max = 10, driver = pg, port 
       return super.connect(...args)
     }
     end(...args) {
-      seen.closed++
+      // The extra connection has a subclass. It opens beside a full pool whenever a login takes 100 ms.
+      if (this.constructor === Client) seen.closed++
       return super.end(...args)
     }
   }
