@@ -15,8 +15,8 @@ import { SERVERS } from './network-stores.js'
 const CHILD = new URL('../../support/children/stays-up.js', import.meta.url)
 /** A leak adds at least this much in every interval. */
 const LEAK: Counts = { promises: 50, objects: 150 }
-/** A new connection or newly compiled code can add as much once, so further intervals have to confirm the growth. */
-const INTERVALS = { min: 2, max: 4 }
+/** Requests in flight and new connections can add as much, so further intervals have to confirm the growth. */
+const INTERVALS = { min: 2, max: 6 }
 const SAMPLE = { servers: ['sentinel', 'postgres'], stores: ['sentinel', 'postgres table'] }
 
 const ALL_SERVERS = {
@@ -41,7 +41,8 @@ const ALL_SERVERS = {
 }
 
 async function checkUptime(t: TestContext, name: string, urls: readonly string[]): Promise<void> {
-  const child = new JsonChild<UptimeEvent>(CHILD, [name, ...urls])
+  // Source maps would enlarge the heap, and so slow down each count.
+  const child = new JsonChild<UptimeEvent>(CHILD, [name, ...urls], { env: { NODE_OPTIONS: '' } })
   t.after(() => child.kill())
   const counts: Counts[] = []
   const changesOf = (kind: string): number[] => counts.slice(1).map((each, i) => each[kind] - counts[i][kind])

@@ -17,9 +17,7 @@ export type UptimeEvent =
   /** `log` has what the replicas did, and every loss or error, in order. */
   | { readonly event: 'end'; readonly log: readonly string[] }
 
-/** Requests in flight add hundreds of objects, so each count is the lowest of several readings. */
-const READINGS = 3
-const CALLS_PER_READING = 13
+const CALLS_PER_COUNT = 20
 const CALL_EVERY_MS = 250
 const WAIT = { waitMs: Number.POSITIVE_INFINITY }
 
@@ -31,7 +29,7 @@ const observe = (event: LeaseEvent): void => {
 }
 const logged = (entry: string): Promise<void> => until(entry, async () => log.includes(entry), 60_000)
 // A count blocks the event loop, for seconds on a busy machine. The ZooKeeper server allows only 10 s.
-const ttlMs = namespace === 'zookeeper' ? 10_000 : 20_000
+const ttlMs = namespace === 'zookeeper' ? 10_000 : 30_000
 const options = { namespace, ttlMs, renewEveryMs: 2_000, callTimeoutMs: 5_000, waitForStore: true, observe }
 const [first, second] = await Promise.all([1, 2].map(() => connect(urls.length > 1 ? urls : urls[0], options)))
 
@@ -53,21 +51,19 @@ const print = (event: UptimeEvent): void => console.log(JSON.stringify(event))
 const input = process.stdin.resume()
 
 /** Makes calls on one key, because new keys would fill bounded caches. Returns whether to go on. */
-async function serve(calls: number): Promise<boolean> {
-  for (let i = 0; i < calls && !input.readableEnded; i++)
+async function serve(): Promise<boolean> {
+  for (let i = 0; i < CALLS_PER_COUNT && !input.readableEnded; i++)
     await Promise.all([first.run('call', WAIT, () => {}), sleep(CALL_EVERY_MS)])
   return !input.readableEnded
 }
 
 // Pools open their connections during the first calls.
-await serve(2 * CALLS_PER_READING)
-const promises: number[] = []
-const objects: number[] = []
-while (await serve(CALLS_PER_READING)) {
-  promises.push(queryObjects(Promise, { format: 'count' }))
-  objects.push(queryObjects(Object, { format: 'count' }))
-  if (promises.length === READINGS)
-    print({ event: 'counts', promises: Math.min(...promises.splice(0)), objects: Math.min(...objects.splice(0)) })
+await serve()
+while (await serve()) {
+  const promises = queryObjects(Promise, { format: 'count' })
+  // The leases need renewing between two counts.
+  await serve()
+  print({ event: 'counts', promises, objects: queryObjects(Object, { format: 'count' }) })
 }
 
 log.push('counted')
