@@ -41,8 +41,7 @@ const ALL_SERVERS = {
 }
 
 async function checkUptime(t: TestContext, name: string, urls: readonly string[]): Promise<void> {
-  // Source maps would enlarge the heap, and so slow down each count.
-  const child = new JsonChild<UptimeEvent>(CHILD, [name, ...urls], { env: { NODE_OPTIONS: '' } })
+  const child = new JsonChild<UptimeEvent>(CHILD, [name, ...urls])
   t.after(() => child.kill())
   const counts: Counts[] = []
   const changesOf = (kind: string): number[] => counts.slice(1).map((each, i) => each[kind] - counts[i][kind])
