@@ -84,7 +84,7 @@ export function acquirePermits(call: CompositeCall, count: number, limit: number
   }, describe)
 }
 
-/** Rejects only if the inspection has used up both the wait and a call timeout, so that no time is left for a request. */
+/** Rejects only if the inspection has used up both the wait and a call timeout. */
 function mayBeHeld(call: CompositeCall, key: string): Promise<boolean> {
   const timesOutAt = call.now() + call.request.options.callTimeoutMs
   return call.host.inspect(key).then(Boolean, (error: unknown) => {

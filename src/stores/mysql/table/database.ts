@@ -75,8 +75,9 @@ export class DatabaseBinding {
     this.#warn(
       'HOLDFAST_DATABASE_CHANGED',
       `${this.#location}: the store began in the database ${first}, but one of its connections now uses ${other}. ` +
-        'Each database has its own leases, so a key can have two holders. Instead of sharing the pool, give connect() ' +
-        'a URL with locks=table that names the database which now holds your leases. Use the same URL in every process.',
+        'Each database has its own leases, so a key can have two holders. Instead of sharing the pool, ' +
+        'give connect() a URL with locks=table that names the database which now holds your leases. ' +
+        'Use the same URL in every process.',
     )
     return true
   }
