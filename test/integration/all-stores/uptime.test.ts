@@ -10,6 +10,7 @@ import { MASTER, sentinelSet } from '../../../src/verification/torture/servers/r
 import type { Counts, UptimeEvent } from '../../support/children/stays-up.js'
 import { IS_SAMPLE } from '../../support/host/sample.js'
 import { JsonChild } from '../../support/processes/json-child.js'
+import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { SERVERS } from './network-stores.js'
 
 const CHILD = new URL('../../support/children/stays-up.js', import.meta.url)
@@ -38,6 +39,11 @@ const ALL_SERVERS = {
     return { servers: [{ end }], stores: { sqlite: [`sqlite:${join(directory, 'leases.db')}`] } }
   },
   ...SERVERS,
+  /** The usual server's sessions are too short for the TTL. */
+  async zookeeper() {
+    const server = await zookeeperServer({ tickMs: 2_000 })
+    return { servers: [server], stores: { zookeeper: [`zookeeper://127.0.0.1:${server.port}?max-ttl=30s`] } }
+  },
 }
 
 async function checkUptime(t: TestContext, name: string, urls: readonly string[]): Promise<void> {

@@ -17,7 +17,7 @@ export type UptimeEvent =
   /** `log` has what the replicas did, and every loss or error, in order. */
   | { readonly event: 'end'; readonly log: readonly string[] }
 
-const CALLS_PER_COUNT = 20
+const COUNT_EVERY_MS = 5_000
 const CALL_EVERY_MS = 250
 const WAIT = { waitMs: Number.POSITIVE_INFINITY }
 
@@ -28,8 +28,8 @@ const observe = (event: LeaseEvent): void => {
   if (event.type === 'lost') log.push(`lost ${event.key}: ${event.reason}`)
 }
 const logged = (entry: string): Promise<void> => until(entry, async () => log.includes(entry), 60_000)
-// A count blocks the event loop, for seconds on a busy machine. The ZooKeeper server allows only 10 s.
-const ttlMs = namespace === 'zookeeper' ? 10_000 : 30_000
+// A count blocks the event loop, for seconds on a busy machine.
+const ttlMs = 30_000
 const options = { namespace, ttlMs, renewEveryMs: 2_000, callTimeoutMs: 5_000, waitForStore: true, observe }
 const [first, second] = await Promise.all([1, 2].map(() => connect(urls.length > 1 ? urls : urls[0], options)))
 
@@ -52,7 +52,8 @@ const input = process.stdin.resume()
 
 /** Makes calls on one key, because new keys would fill bounded caches. Returns whether to go on. */
 async function serve(): Promise<boolean> {
-  for (let i = 0; i < CALLS_PER_COUNT && !input.readableEnded; i++)
+  const endsAt = performance.now() + COUNT_EVERY_MS
+  while (performance.now() < endsAt && !input.readableEnded)
     await Promise.all([first.run('call', WAIT, () => {}), sleep(CALL_EVERY_MS)])
   return !input.readableEnded
 }
