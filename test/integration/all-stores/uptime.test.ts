@@ -10,13 +10,14 @@ import { MASTER, sentinelSet } from '../../../src/verification/torture/servers/r
 import type { Counts, UptimeEvent } from '../../support/children/stays-up.js'
 import { IS_SAMPLE } from '../../support/host/sample.js'
 import { JsonChild } from '../../support/processes/json-child.js'
+import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { SERVERS } from './network-stores.js'
 
 const CHILD = new URL('../../support/children/stays-up.js', import.meta.url)
 /** A leak adds at least this much in every interval. */
 const LEAK: Counts = { promises: 50, objects: 150 }
-/** A new connection or newly compiled code can add as much once, so further intervals have to confirm the growth. */
-const INTERVALS = { min: 2, max: 4 }
+/** Requests in flight and new connections can add as much, so further intervals have to confirm the growth. */
+const INTERVALS = { min: 2, max: 6 }
 const SAMPLE = { servers: ['sentinel', 'postgres'], stores: ['sentinel', 'postgres table'] }
 
 const ALL_SERVERS = {
@@ -38,6 +39,11 @@ const ALL_SERVERS = {
     return { servers: [{ end }], stores: { sqlite: [`sqlite:${join(directory, 'leases.db')}`] } }
   },
   ...SERVERS,
+  /** The usual server's sessions are too short for the TTL. */
+  async zookeeper() {
+    const server = await zookeeperServer({ tickMs: 2_000 })
+    return { servers: [server], stores: { zookeeper: [`zookeeper://127.0.0.1:${server.port}?max-ttl=30s`] } }
+  },
 }
 
 async function checkUptime(t: TestContext, name: string, urls: readonly string[]): Promise<void> {
