@@ -1,7 +1,10 @@
-/** Work that returns a generator. `integration/redis/first-hour.test.ts` has Observables, with the real RxJS. */
+/** Work that returns a generator or a child process. `integration/redis/first-hour.test.ts` has RxJS's Observables. */
 import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
+import { once } from 'node:events'
 import { PassThrough, Readable } from 'node:stream'
 import { test } from 'node:test'
+import { promisify } from 'node:util'
 import { Redis } from 'ioredis'
 import { createClient } from 'redis'
 import { runWork, TAKES_WORK } from '../../support/core/lazy-work.js'
@@ -50,7 +53,34 @@ test('other results do not warn, and none of their code is called', async () => 
   for (const [index, value] of results.entries()) {
     const { warnings, result } = await runWork('run', () => value)
     assert.ok(result === value && warnings.length === 0, `result ${index}: ${warnings}`)
+    assert.deepEqual((await runWork('once', () => value)).warnings, [])
   }
   assert.deepEqual(calls, [])
   assert.deepEqual((await runWork('schedule', () => Readable.from([1]))).outcomes, ['succeeded'])
+})
+
+test('only jobs warn of a running child process, and their result and outcome are unchanged', async (t) => {
+  const child = execFile(process.execPath, ['-e', 'process.stdin.resume()'])
+  t.after(() => child.kill())
+  for (const method of Object.keys(TAKES_WORK)) {
+    const { warnings, outcomes, result } = await runWork(method, () => child)
+    if (method === 'once') assert.equal(result.value, child)
+    // The coordinator for node-cron calls once().
+    if (/^once$|^schedule$|node-cron/.test(method)) {
+      assert.match(warnings.join('\n'), /^HOLDFAST_LAZY_RESULT The work for "k" returned a child.*its exit code.*$/)
+      assert.deepEqual(outcomes, ['succeeded'])
+    } else assert.doesNotMatch(warnings.join('\n'), /LAZY_RESULT/, method)
+  }
+})
+
+test('a job gets no warning if its child process has ended', async () => {
+  const children = ['', 'process.stdin.resume()'].map((code) => execFile(process.execPath, ['-e', code]))
+  children[1].kill()
+  await Promise.all(children.map((child) => once(child, 'exit')))
+  const output = await promisify(execFile)(process.execPath, ['-v'])
+  for (const method of ['once', 'schedule'])
+    for (const value of [...children, output, { exitCode: null, signalCode: null }]) {
+      const { warnings, outcomes } = await runWork(method, () => value)
+      assert.deepEqual([warnings, outcomes], [[], ['succeeded']])
+    }
 })
