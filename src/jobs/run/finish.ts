@@ -2,6 +2,7 @@
 
 import type { ActiveLease } from '../../core/active-lease.js'
 import type { PatternHost } from '../../core/host.js'
+import { warnIfRunningProcess } from '../../core/lazy-result.js'
 import type { Lease } from '../../core/lease.js'
 import { SharedLease } from '../../core/reentrancy.js'
 import type { Work } from '../../core/run.js'
@@ -122,6 +123,7 @@ export async function finishRun<T>(host: PatternHost, active: ActiveLease, run: 
       await run.end({ error })
       throw error
     }
+    warnIfRunningProcess(active, value)
     await run.end()
     active.checkExpiry()
     if (run.isComplete && LOCAL_ENDS.includes(active.lost?.reason)) completed = { value }
