@@ -31,3 +31,15 @@ test('a nested call with an explicit namespace does not warn', async () => {
   const { code, stderr } = await nested('shop', 'run', '--namespace=default', 'b', '--', 'true')
   assert.deepEqual([code, stderr], [0, ''])
 })
+
+test('a slip in the namespace gets one warning, and a carriage return keeps its own code', async () => {
+  for (const [namespace, codes] of Object.entries({
+    shop: null,
+    'shop\r': ['HOLDFAST_CARRIAGE_RETURN'],
+    'shop ': ['HOLDFAST_SUSPICIOUS_NAMESPACE'],
+  }))
+    for (const [command, ...args] of [['ls'], ['run', 'k', '--', process.execPath, '-v']]) {
+      const { code, stderr } = await cli.run([command, '--namespace', namespace, ...args])
+      assert.deepEqual([code, stderr.match(/(?<=\[)HOLDFAST_\w+/g)], [0, codes])
+    }
+})
