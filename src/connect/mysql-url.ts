@@ -77,6 +77,12 @@ const ssl: Alias = (url, text) => {
   return { ssl: text }
 }
 
+/** The advice covers `useSSL` too, because it would contradict the new parameter. */
+const useSslInstead: Alias = refused(
+  'replace it, and any useSSL or tls, with ssl=verify (checks the certificate and the host name), ssl=verify-ca ' +
+    '(checks only the certificate), ssl=encrypt (checks neither) or ssl=false (no encryption)',
+)
+
 const ALIASES: Aliases = {
   ...SQL_ALIASES,
   // The stores depend on their own pool, character set and result format.
@@ -91,10 +97,15 @@ const ALIASES: Aliases = {
   sslaccept: mapped({ strict: VERIFY, accept_invalid_certs: ENCRYPT }),
   useSSL: mapped({ true: VERIFY, false: DISABLED }),
   tls: mapped({ true: VERIFY, yes: VERIFY, 'skip-verify': ENCRYPT, false: DISABLED }),
-  'tls-verify': refused('use ssl=verify or ssl=encrypt'),
+  'tls-verify': useSslInstead,
+  verifyServerCertificate: useSslInstead,
+  trustServerCertificate: useSslInstead,
+  disableSslHostnameVerification: useSslInstead,
+  requireSSL: useSslInstead,
+  rejectUnauthorized: useSslInstead,
   sslcert: refused("use ssl-ca for the server's authority, or ssl-cert for a client certificate"),
-  ssl_verify_cert: refused('use ssl=verify'),
-  ssl_verify_identity: refused('use ssl=verify'),
+  ssl_verify_cert: useSslInstead,
+  ssl_verify_identity: useSslInstead,
   ssl_ca: renamed('ssl-ca'),
   socketPath: renamed('socket'),
   unix_socket: renamed('socket'),

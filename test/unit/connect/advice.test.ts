@@ -101,3 +101,20 @@ test('other connection strings get advice for their own form', () => {
   ] as const)
     assert.match(refusalOf(text), advice)
 })
+
+test("the refusal of another MySQL driver's TLS parameter lists the values of ssl, and each of them works", () => {
+  for (const parameter of [
+    'verifyServerCertificate=false',
+    'trustServerCertificate=true',
+    'requireSSL=true',
+    'ssl_verify_cert=false',
+  ]) {
+    const refusal = refusalOf(`mysql://app:secret@db/shop?useSSL=true&${parameter}`)
+    assert.match(refusal, /replace it, and any useSSL/)
+    const advised = refusal.match(/(?<= )ssl=[\w-]+/g).map((each) => parseStoreUrl(`mysql://db/shop?${each}`))
+    assert.deepEqual(
+      advised.map((store) => store.kind === 'mysql' && store.transport.ssl),
+      ['verify', 'verify-ca', 'encrypt', 'false'],
+    )
+  }
+})
