@@ -2,6 +2,7 @@ import { StoreError, StoreUnsafeError } from '../../../errors.js'
 import { type Environment, sleep } from '../../../runtime/environment.js'
 import { backoff } from '../../../util/backoff.js'
 import { markPermanent } from '../../../util/permanent-error.js'
+import { adviseUrl } from '../../../util/wrong-argument.js'
 import type { Query } from '../../sql-table/client.js'
 import { markWrongServer } from '../../sql-table/dialect.js'
 import { codeOf, describeError } from '../errors.js'
@@ -121,7 +122,8 @@ export class TableExecutor {
   #resultError(): Error {
     return markPermanent(
       new StoreUnsafeError(
-        `${this.location}: query() returned an unexpected result; it must resolve with row objects or { rows }`,
+        `${this.location}: query() returned an unexpected result; it must resolve with row objects or { rows }, ` +
+          `as that of a pg.Pool does. ${adviseUrl('locks=table')}`,
       ),
     )
   }
