@@ -78,7 +78,9 @@ export function mysqlGuard<Connection extends MysqlConnection>(
 ): SqlGuard<Connection> {
   // Only the callback-style pool of mysql2 has a promise() method.
   if (typeof pool?.getConnection !== 'function' || typeof (pool as { promise?: unknown }).promise === 'function')
-    throw new TypeError('mysqlGuard: pool must be a mysql2/promise pool; in your own transaction, use checkFence')
+    throw new TypeError(
+      'mysqlGuard: pool must be a mysql2/promise pool, such as pool.promise(); in your own transaction, use checkFence',
+    )
   const { schema, idleMs = 10_000, ...rest } = options
   check.positiveDuration('idleMs', idleMs, 2 ** 31 - 1)
   const connect = async () => createSession(await pool.getConnection(), Math.ceil(idleMs / 1000))
