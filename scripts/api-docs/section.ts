@@ -13,6 +13,12 @@ const anchorOf = (heading: string): string =>
     .replace(/[^\w -]/g, '')
     .replaceAll(' ', '-')
 
+/** The space becomes a hyphen in the anchor. A heading such as `Store.traits` would take that of `StoreTraits`. */
+const headingOf = (owner: string, member: string): string => `\`${member}\` (${owner})`
+
+export const linkToMember = (owner: string, member: string, file = ''): string =>
+  `[\`${member}\`](${file}#${anchorOf(headingOf(owner, member))})`
+
 /** The comments of overloads repeat each other, so the paragraphs that all of them have come first, and only once. */
 function printSignatures(signatures: readonly Signature[]): string[] {
   const paragraphs = signatures.map(({ text }) => text.split('\n\n'))
@@ -29,24 +35,24 @@ export function printSection(
   summary: string,
   code: string,
   links: ReadonlyMap<string, string>,
+  inheritedLinks: readonly string[] = [],
 ): string[] {
   const uses = (part: string): string => {
     const words = new Set(part.replace(/\/\*\*[\s\S]*?\*\//g, '').match(/[\w$]+/g))
     const used = [...words].flatMap((word) => links.get(word) ?? [])
     return used.length > 0 ? `Uses ${used.join(', ')}.` : ''
   }
-  // The space becomes a hyphen in the anchor. A heading such as `Store.traits` would take the anchor of `StoreTraits`.
-  const headingOf = (member: string): string => `\`${member}\` (${name})`
   const { head, members } = splitMembers(code)
-  const index = [...members.keys()].map((member) => `[\`${member}\`](#${anchorOf(headingOf(member))})`)
+  const index = [...members.keys()].map((member) => linkToMember(name, member))
   return [
     `## \`${name}\``,
     summary,
     codeBlock(head),
     uses(head),
     members.size >= MANY_MEMBERS ? `Members: ${index.join(', ')}.` : '',
+    inheritedLinks.length > 0 ? `Inherited members: ${inheritedLinks.join(', ')}.` : '',
     ...[...members].flatMap(([member, signatures]) => [
-      `### ${headingOf(member)}`,
+      `### ${headingOf(name, member)}`,
       ...printSignatures(signatures),
       uses(signatures.map((signature) => signature.code).join('\n')),
     ]),

@@ -20,7 +20,7 @@ export const MAX_MS = 2 ** 31 - 1
 /** Fencing tokens must fit a signed 64-bit column, so the floor has to leave room for later tokens. */
 export const MAX_FENCE_FLOOR = 2n ** 62n
 
-/** The options of `createLeases`. Invalid values and combinations throw. */
+/** The options of `connect()` and `createLeases()`. Invalid values and combinations throw. */
 export interface LeasesOptions {
   /** Separates groups of keys: equal keys in different namespaces do not conflict. Default `'default'`. */
   readonly namespace?: string

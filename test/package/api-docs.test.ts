@@ -94,3 +94,25 @@ test("a member has a heading, a signature and prose, and does not take a type's 
   const page = [...blocks, '## `StoreTraits`'].join('\n\n')
   assert.deepEqual([...anchors(page)], ['store', 'traits-store', 'open-store', 'plain-store', 'storetraits'])
 })
+
+test('a type links the members that it inherits, but not those that it omits or declares again', (t) => {
+  const root = mkdtempSync(join(tmpdir(), 'holdfast-api-docs-'))
+  t.after(() => rmSync(root, { recursive: true }))
+  writeFiles(root, {
+    'package.json': JSON.stringify({ name: 'p', exports: { '.': { types: { default: './a.d.ts' } } } }),
+    'a.d.ts': `
+      export interface A {
+        /** Documented. */
+        ttlMs: number; omitted: number; again: number; close(): void }
+      export interface B extends A { plain: string }
+      export interface C extends Omit<B, 'omitted'> { again: 1 }`,
+  })
+  const [, links] = apiPages(root)
+    .get('p.md')
+    .match(/## `C`.*Inherited members: (.*?)\.\n/s)
+  assert.deepEqual(links.split(', ').sort(), [
+    '[`close()`](p.md#close-a)',
+    '[`plain`](p.md#b)',
+    '[`ttlMs`](p.md#ttlms-a)',
+  ])
+})
