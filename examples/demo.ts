@@ -33,6 +33,7 @@ async function killedMidWork(directory: string): Promise<void> {
     `bob took over ${gap} ms later, with a larger fence: ${BigInt(second.fence ?? 0) > BigInt(first.fence ?? 0)}`,
   )
   await bob.waitFor('done')
+  console.log('\nThe SQLite store notices a dead holder. On Redis or a SQL table, bob would wait for the TTL to end.')
 }
 
 async function pausedPastItsTtl(directory: string): Promise<void> {

@@ -1,13 +1,14 @@
-/** Runs the code and settings of `docs/guides/orms.md`. drizzle-kit is tested in `integration/all-stores/schema`. */
+/** Runs the code and settings of `docs/guides/orms.md`. `integration/all-stores/schema` has `drizzle-kit push`. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync, symlinkSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, type TestContext, test } from 'node:test'
 import { fenceMigration, isStaleFence } from '../../src/fencing/index.js'
 import type { Request } from '../support/children/orm-application.js'
-import { cliFixture } from '../support/cli/fixture.js'
-import { installTools, writeFiles } from '../support/host/packaging.js'
+import type { InvoiceRequest } from '../support/children/orm-requests.js'
+import { cliFixture, MAIN } from '../support/cli/fixture.js'
+import { consumerTool, installTools, writeFiles } from '../support/host/packaging.js'
 import { toolchainBin } from '../support/host/toolchains.js'
 import { ORMS } from '../support/orms/clients.js'
 import { prismaProject } from '../support/orms/prisma-migrate.js'
@@ -15,6 +16,7 @@ import { JsonChild } from '../support/processes/json-child.js'
 import { edited, example, section } from '../support/repository/manual.js'
 import { mariadbServer } from '../support/servers/mariadb.js'
 import { postgresServer } from '../support/servers/postgres.js'
+import { until } from '../support/waiting/until.js'
 
 const DIALECTS = ['postgres', 'mysql'] as const
 type Dialect = (typeof DIALECTS)[number]
@@ -83,6 +85,21 @@ const SCHEMA_TOOLS: Record<string, { actions: Request['action'][]; settings?: st
   Sequelize: { actions: ['update'] },
 }
 
+const dialectsOf = (name: string): readonly Dialect[] => (name.includes('postgres.js') ? ['postgres'] : DIALECTS)
+
+const OWN_TRANSACTIONS = section('guides/fencing', 'Your own transactions')
+const TIMEOUT = edited(OWN_TRANSACTIONS.match(/SET LOCAL [^"]+/)[0], /10s/, '2s')
+/** Whether the guide advises the idle timeout for this client. */
+const takesTimeout = (name: string): boolean =>
+  !(name.endsWith('postgres.js 3') && OWN_TRANSACTIONS.includes('set the timeout only on version 4'))
+
+const TRIGGERS = section('reference/fencing', 'Rows and triggers')
+/** The reference's declaration of the token's column, for an ORM that takes it as options. */
+function declaredColumn(name: string): string {
+  const options = TRIGGERS.match(new RegExp(`^\\| ${name.split(' ')[0]} \\| \`({.*)\``, 'm'))?.[1]
+  return `lockVersion: { ...${options}, ${TRIGGERS.match(/comment: '.*?'/)[0]} }`
+}
+
 for (const name of Object.keys(ORMS))
   describe(name, () => {
     let child: JsonChild<{ event: string; outcome?: string }>
@@ -97,7 +114,7 @@ for (const name of Object.keys(ORMS))
     }
     const insert = (id: number) => `INSERT INTO invoices (id) VALUES (${id})`
 
-    for (const dialect of DIALECTS)
+    for (const dialect of dialectsOf(name))
       test(`${name} on ${dialect}: a stale token is refused, and its transaction is rolled back`, async () => {
         const { url, sql } = await createDatabase(dialect)
         const write = (id: number, fence: number) => ask({ action: 'write', url, fence, statements: [insert(id)] })
@@ -112,11 +129,10 @@ for (const name of Object.keys(ORMS))
         )
       })
 
-    for (const pause of ['commits', 'waits'] as const)
+    for (const pause of takesTimeout(name) ? (['commits', 'waits'] as const) : [])
       test(`${name}: a holder that resumes after the idle timeout and ${pause} loses only its write`, async () => {
         const { url, sql } = await createDatabase('postgres')
-        const [timeout] = example('guides/fencing', 'Your own transactions', 'ts').match(/SET LOCAL [^"]+/)
-        const statements = [edited(timeout, /10s/, '2s'), insert(2)]
+        const statements = [TIMEOUT, insert(2)]
         const outcome = ask({ action: 'write', url, fence: 1, statements, pause })
         await child.waitFor('checked', child.events.length)
         await sql("SET lock_timeout = '60s'; LOCK holdfast_fences")
@@ -129,9 +145,7 @@ for (const name of Object.keys(ORMS))
     const { actions = [], settings } = SCHEMA_TOOLS[name] ?? {}
     for (const dialect of DIALECTS)
       for (const action of actions) {
-        const row = new RegExp(`^\\| ${name.split(' ')[0]} \\| \`(.*)\``, 'm')
-        const page = section('reference/fencing', 'Rows and triggers')
-        const columns = `lockVersion: { ...${page.match(row)[1]}, ${page.match(/comment: '.*?'/)[0]} }`
+        const columns = declaredColumn(name)
         const apply = async (t: TestContext, request: Omit<Request, 'action'>) => {
           const directory = join(createProject(t, name === 'MikroORM 6' ? previous : current), 'migrations')
           assert.equal(await ask({ action, directory, ...request }), 'ok')
@@ -158,6 +172,158 @@ for (const name of Object.keys(ORMS))
             assert.equal(keptTrigger, name === 'MikroORM 6')
           })
       }
+  })
+
+type Application = JsonChild<{ event: string; outcome?: string }>
+
+async function untilStopped(child: Application): Promise<void> {
+  const { event, outcome } = await child.waitFor(() => true)
+  assert.equal(event, 'stopping', outcome)
+  await until('the holder has stopped', async () =>
+    /\) T /.test(readFileSync(`/proc/${child.process.pid}/stat`, 'utf8')),
+  )
+}
+const outcomeOf = async (child: Application): Promise<string> => (await child.waitFor('done')).outcome
+
+const BLOCKED_STATEMENTS: Record<Dialect, string> = {
+  postgres: 'SELECT 1 FROM pg_locks WHERE NOT granted',
+  mysql: `SELECT 1 FROM information_schema.global_status
+    WHERE variable_name = 'INNODB_ROW_LOCK_CURRENT_WAITS' AND variable_value > 0`,
+}
+
+for (const name of Object.keys(ORMS))
+  for (const dialect of dialectsOf(name))
+    describe(`${name} on ${dialect}, through its own API`, () => {
+      const [orm] = name.split(' ')
+      const code = edited(example('guides/orms', orm, 'ts'), /'postgres'/, `'${dialect}'`)
+
+      async function openShop(t: TestContext) {
+        const { url, sql } = await createDatabase(dialect)
+        await sql('ALTER TABLE invoices ADD total INTEGER NOT NULL DEFAULT 0, ADD note TEXT')
+        const columns = `total: { type: 'integer' }, ${declaredColumn(name)}`
+        function start(request: Partial<InvoiceRequest>): Application {
+          const program = new URL('../support/children/orm-requests.js', import.meta.url)
+          const child: Application = new JsonChild(program, [name], { node: join(toolchainBin('node22'), 'node') })
+          t.after(() => child.kill())
+          child.process.stdin.write(`${JSON.stringify({ url, code, columns, ...request })}\n`)
+          return child
+        }
+        return { sql, start, total: async () => Number(await sql('SELECT total FROM invoices')) }
+      }
+
+      async function addTenTimes(t: TestContext, request: Partial<InvoiceRequest>): Promise<number> {
+        const { start, total } = await openShop(t)
+        assert.equal(await outcomeOf(start({ action: 'addTenTimes', ...request })), 'ok')
+        return total()
+      }
+
+      for (const readsFirst of [false, true])
+        test(`ten concurrent increments give ten${readsFirst ? ', after a read before the lock' : ''}`, async (t) => {
+          assert.equal(await addTenTimes(t, { readsFirst }), 10)
+        })
+
+      if (orm === 'MikroORM') {
+        const withoutFork = (): string => edited(code, /\.fork\(\)/, '')
+
+        test('control: without fork(), nine of ten increments are lost', async (t) => {
+          assert.equal(await addTenTimes(t, { readsFirst: true, code: withoutFork() }), 1)
+        })
+
+        test("the request's unsaved change survives, whereas clear: true discards it", async (t) => {
+          const clearing = edited(withoutFork(), /^\}\)/m, '}, { clear: true })')
+          for (const recipe of [code, clearing]) {
+            const { start, sql, total } = await openShop(t)
+            assert.equal(await outcomeOf(start({ action: 'addWithUnsavedNote', code: recipe })), 'ok')
+            assert.equal(await total(), 1)
+            assert.deepEqual(await sql('SELECT count(note) FROM invoices'), [recipe === code ? '1' : '0'])
+          }
+        })
+      }
+
+      /** Stops a holder that is about to add 1, and resumes it when its successor has added 100 or is waiting to. */
+      async function overtake(t: TestContext, pause: InvoiceRequest['pause'], timeout?: string) {
+        const { start, sql, total } = await openShop(t)
+        const holder = start({ action: 'add', fence: '1', pause, timeout })
+        await untilStopped(holder)
+        const successor = start({ action: 'add', fence: '2', amount: 100 })
+        if (timeout) await outcomeOf(successor)
+        else await until('the successor waits', async () => (await sql(BLOCKED_STATEMENTS[dialect])).length > 0)
+        holder.resume()
+        assert.equal(await outcomeOf(successor), 'ok')
+        await holder.waitFor('worked')
+        return [(await outcomeOf(holder)).split(':')[0], await total()]
+      }
+
+      const hasTimeout = dialect === 'postgres' && takesTimeout(name)
+      for (const pause of name.includes('postgres.js') ? (['busy', 'quiet'] as const) : (['busy'] as const))
+        test(`a paused holder with a ${pause} pool does not overwrite its successor`, async (t) => {
+          if (hasTimeout) assert.deepEqual(await overtake(t, pause, TIMEOUT), ['failed', 100])
+          else assert.deepEqual(await overtake(t, pause), ['ok', 101])
+        })
+
+      if (name.endsWith('postgres.js 3'))
+        test('control: with the timeout, a paused holder overwrites its successor, or crashes', async (t) => {
+          assert.deepEqual(await overtake(t, 'busy', TIMEOUT), ['failed', 1])
+          await assert.rejects(overtake(t, 'quiet', TIMEOUT), /TypeError: Cannot read properties of null/)
+        })
+
+      test("a trigger refuses a stale write by the reference's safe call, and accepts the unsafe ones", async (t) => {
+        const row = TRIGGERS.match(new RegExp(`^\\|[\\w, ]*${orm}[\\w, ]*\\|(.*)\\|(.*)\\|$`, 'm'))
+        assert.ok(row, `the reference names no safe call for ${orm}`)
+        const [safe, unsafe] = row.slice(1).map((cell): string[] => cell.match(/[\w.]+\(\)/g) ?? [])
+        assert.notDeepEqual(safe, [])
+        const fence = 1_800_000_000_000_000n
+        for (const call of [...safe, ...unsafe]) {
+          const { start, sql, total } = await openShop(t)
+          const holder = start({ action: 'addUnderTrigger', fence: String(fence), calls: [safe[0], call] })
+          await untilStopped(holder)
+          await sql(`UPDATE invoices SET total = 100, lock_version = lock_version + 1 WHERE lock_version = ${fence}`)
+          assert.equal(await total(), 100)
+          holder.resume()
+          const expected = safe.includes(call) ? ['stale', 100] : ['ok', 1]
+          assert.deepEqual([call, await outcomeOf(holder), await total()], [call, ...expected])
+        }
+      })
+    })
+
+for (const dialect of DIALECTS)
+  test(`drizzle-kit on ${dialect}: the reference's order installs the triggers, and the others fail`, async (t) => {
+    const { url, sql } = await createDatabase(dialect, ['SELECT 1'])
+    const [core, kitDialect] = dialect === 'postgres' ? ['pg', 'postgresql'] : ['mysql', 'mysql']
+    const cwd = writeFiles(createProject(t, consumerTool('.')), {
+      'drizzle.config.ts': `export default { dialect: '${kitDialect}', schema: 'schema.ts',
+        dbCredentials: { url: '${url}' } }`,
+    })
+    async function shell(command: string): Promise<string> {
+      const script = `holdfast() { node "$MAIN" "$@"; }\n${command}`
+      const { code, stdout, stderr } = await cli.spawn('sh', ['-c', script], { cwd, env: { MAIN } }).ended
+      assert.equal(code, 0, stdout + stderr)
+      return stdout
+    }
+    const kit = (args: string) => shell(`node node_modules/drizzle-kit/bin.cjs ${args}`)
+    function generate(column: string): Promise<string> {
+      writeFiles(cwd, {
+        'schema.ts': `import { sql } from 'drizzle-orm'
+          import { bigint, text, ${core}Table } from 'drizzle-orm/${core}-core'
+          export const invoices = ${core}Table('invoices', { note: text(), ${column} })`,
+      })
+      return kit('generate --name step')
+    }
+    const column = example('reference/fencing', 'Rows and triggers', 'text')
+    await generate('')
+    await generate(column)
+    const generated = readFileSync(join(cwd, 'drizzle/0001_step.sql'), 'utf8')
+    const ours = await shell(edited(example('reference/fencing', 'Rows and triggers', 'sh', 1), /postgres/, dialect))
+    writeFiles(cwd, { 'drizzle/0001_step.sql': generated.replace(/ALTER TABLE .*lock_version.*?;/, () => ours) })
+    await kit('migrate')
+    await sql("INSERT INTO invoices VALUES ('', 5)")
+    await assert.rejects(sql(STALE_UPDATE), isStaleFence)
+    assert.match(await generate(column), /No schema changes/)
+
+    const { up, down } = fenceMigration({ dialect, table: 'invoices' })
+    await assert.rejects(sql(generated), /already exists|Duplicate column/)
+    await sql(...down, generated)
+    await assert.rejects(sql(...up), /already exists|Duplicate column/)
   })
 
 describe('Prisma Migrate', () => {

@@ -108,6 +108,7 @@ test('a NestJS provider runs once for each release at startup, and then by a con
         await Promise.all(apps.map((app) => app.close()))
       }
       console.log('scheduling')
+      delete process.env.RELEASE
       await start({ REPORT_CRON: '* * * * * *' })
     }
     main()`

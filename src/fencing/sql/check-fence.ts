@@ -43,6 +43,10 @@ export interface CheckFenceOptions extends GuardOptions {
  * With that timeout, a `pg` pool needs `pool.on('connect', (client) => client.on('error', () => {}))` as well as its
  * own `error` listener, also under Drizzle or Kysely. Otherwise the closed connection crashes the process.
  *
+ * **With postgres.js, also under Drizzle, set the timeout only on version 4 or later.** On version 3, a holder that
+ * resumes after the timeout can overwrite the next holder's write, or crash. Leave the timeout off there, also in the
+ * settings of the role and the server. The next holder then waits for the paused one.
+ *
  * On MySQL, set the session's `wait_timeout`, which also closes connections that are idle outside a transaction.
  * SQLite has no such timeout, so there the next holder is blocked until the paused process resumes or is killed.
  *

@@ -1,16 +1,18 @@
-/** Runs examples from the guides to locks and fencing, with rivals, pauses and crashes. */
+/** Runs examples from the manual, with rivals, pauses and crashes. */
 import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { after, describe, type TestContext, test } from 'node:test'
+import { promisify } from 'node:util'
 import createKnex from 'knex'
 import pg from 'pg'
 import { connect } from '../../../src/connect/index.js'
 import { checkFence, fenceMigration } from '../../../src/fencing/index.js'
 import type { Lease } from '../../../src/index.js'
 import { JsonChild } from '../../support/processes/json-child.js'
-import { edited, example, runExample } from '../../support/repository/manual.js'
+import { edited, example, runExample, section } from '../../support/repository/manual.js'
 import { establishedPostgres } from '../../support/servers/postgres.js'
 import { until } from '../../support/waiting/until.js'
 
@@ -173,4 +175,42 @@ describe('the recipe that refreshes a token', () => {
     assert.deepEqual(await getTokens(caller), Array(100).fill('late'))
     assert.equal(calls.length, 1)
   })
+})
+
+describe('the recipe for webhooks', () => {
+  const onPage = example('guides/one-key-per-entity', 'Handling each webhook once', 'ts')
+
+  async function deliver(code: string, ids: unknown[]) {
+    const [handled, answers] = [[], []]
+    for (const id of ids) {
+      const scope = { leases, event: { id }, handle: () => handled.push(id), console: { log() {} } }
+      answers.push(await runExample(code, scope, 'status').catch(({ message }) => message))
+    }
+    return { handled, answers }
+  }
+
+  test('handles each event once, and rejects those without an ID', async () => {
+    assert.deepEqual(await deliver(onPage, ['a', 'a', 7, undefined, null, '']), {
+      handled: ['a', 7],
+      answers: [200, 200, 200, ...Array(3).fill('the event has no ID')],
+    })
+  })
+
+  test('control: without its check, it drops events and answers 200', async () => {
+    const unchecked = edited(onPage, /^if .*/, '')
+    assert.deepEqual(await deliver(unchecked, [undefined, undefined]), { handled: [undefined], answers: [200, 200] })
+  })
+})
+
+test("with either of the manual's grants, a backup role can dump holdfast's schema", async () => {
+  await leases.once('backup', { slot: 'a' }, () => {})
+  const dump = () => promisify(execFile)(server.program('pg_dump'), [server.url('backup', 'postgres')])
+  const page = ['stores/postgres', 'Tables and permissions'] as const
+  for (const grant of [example(...page, 'sql'), section(...page).match(/`(GRANT .*?)`/)[1]]) {
+    await server.sql('CREATE USER backup; GRANT SELECT ON ALL TABLES IN SCHEMA public TO backup')
+    await assert.rejects(dump(), /permission denied for schema holdfast/)
+    await server.sql(`${grant}; CREATE TABLE holdfast.created_later ()`)
+    assert.match((await dump()).stdout, /COPY holdfast\.lease_records/)
+    await server.sql('DROP TABLE holdfast.created_later; DROP OWNED BY backup; DROP USER backup')
+  }
 })

@@ -24,10 +24,16 @@ export function postgresJs(url: string, options: object = {}): PostgresJs {
 }
 
 /**
- * Creates a Prisma client without models, from Prisma's own runtime, query compiler and driver adapter. This replaces
- * `prisma generate`, because the Prisma CLI downloads an engine from outside the npm registry.
+ * Creates a Prisma client from Prisma's own runtime, query compiler and driver adapter. This replaces
+ * `prisma generate`, because the Prisma CLI downloads an engine from outside the npm registry. `models` has the
+ * body of each model in the schema, with scalar fields only.
  */
-export function prismaClient(url: string): Prisma {
+export function prismaClient(url: string, models: Record<string, string> = {}): Prisma {
+  const declarations = Object.entries(models).map(([name, body]) => `model ${name} {\n${body}\n}\n`)
+  const dataModel = Object.entries(models).map(([model, body]) => [
+    model,
+    { fields: [...body.matchAll(/^ *(\w+) +(\w+)/gm)].map(([, name, type]) => ({ name, type, kind: 'scalar' })) },
+  ])
   const provider = url.startsWith('mysql:') ? 'mysql' : 'postgresql'
   const compiler = `@prisma/client/runtime/query_compiler_fast_bg.${provider}`
   const PrismaClient = load('@prisma/client/runtime/client').getPrismaClient({
@@ -35,8 +41,8 @@ export function prismaClient(url: string): Prisma {
     clientVersion: load('@prisma/client/package.json').version,
     engineVersion: '',
     previewFeatures: [],
-    inlineSchema: `datasource db {\n  provider = "${provider}"\n}\n`,
-    runtimeDataModel: { models: {}, enums: {}, types: {} },
+    inlineSchema: `datasource db {\n  provider = "${provider}"\n}\n${declarations.join('')}`,
+    runtimeDataModel: { models: Object.fromEntries(dataModel), enums: {}, types: {} },
     parameterizationSchema: { strings: [], graph: 'AAAA' },
     compilerWasm: {
       importName: './query_compiler_fast_bg.js',

@@ -1,9 +1,19 @@
 /** Opens each ORM of `docs/guides/orms.md`. They are loaded untyped, so that the build does not depend on them. */
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import { ROOT } from '../host/packaging.js'
+import { consumerTool, ROOT } from '../host/packaging.js'
 import { prismaClient } from '../host/sql-clients.js'
 import { example, runExample } from '../repository/manual.js'
+import {
+  drizzleInvoices,
+  type Invoices,
+  knexInvoices,
+  kyselyInvoices,
+  mikroOrmInvoices,
+  prismaInvoices,
+  sequelizeInvoices,
+  typeOrmInvoices,
+} from './invoices.js'
 
 export interface Setup {
   readonly url: string
@@ -18,6 +28,7 @@ export interface Setup {
 export interface Orm {
   /** The variables of the guide's fenced write. */
   readonly scope: Record<string, unknown>
+  readonly invoices: Invoices
   /** Makes the database match the entities. */
   update?(): Promise<unknown>
   /** Generates a migration from the entities, and applies it. */
@@ -26,6 +37,7 @@ export interface Orm {
 
 const load = createRequire(join(ROOT, 'tools/orms/package.json'))
 const loadPrevious = createRequire(join(ROOT, 'tools/orms/previous/package.json'))
+const loadConsumer = createRequire(consumerTool('@prisma'))
 const isPostgres = (url: string): boolean => url.startsWith('postgres:')
 
 /** A `pg` pool gets the listeners of the fencing guide. */
@@ -37,7 +49,9 @@ async function openPool(url: string): Promise<object> {
 }
 
 async function mikroOrm(from: NodeJS.Require, { url, settings, columns, directory }: Setup): Promise<Orm> {
-  const { MikroORM, EntitySchema } = from(isPostgres(url) ? '@mikro-orm/postgresql' : '@mikro-orm/mariadb')
+  const { MikroORM, EntitySchema, RequestContext } = from(
+    isPostgres(url) ? '@mikro-orm/postgresql' : '@mikro-orm/mariadb',
+  )
   const id = { type: 'integer', primary: true, autoincrement: false, unsigned: false }
   const properties = { id, note: { type: 'text', nullable: true }, ...columns }
   const orm = await MikroORM.init({
@@ -49,6 +63,7 @@ async function mikroOrm(from: NodeJS.Require, { url, settings, columns, director
   })
   return {
     scope: { orm },
+    invoices: mikroOrmInvoices(orm, RequestContext),
     update: () => orm.schema[from === load ? 'update' : 'updateSchema'](),
     async migrate() {
       // Applying a migration refreshes the snapshot from the database, so the second can drop what the first kept.
@@ -60,12 +75,26 @@ async function mikroOrm(from: NodeJS.Require, { url, settings, columns, director
   }
 }
 
+function drizzleOrm(from: NodeJS.Require, driver: string, client: unknown): Orm {
+  const db = from(`drizzle-orm/${driver}`).drizzle(client)
+  const core = from(driver === 'mysql2' ? 'drizzle-orm/mysql-core' : 'drizzle-orm/pg-core')
+  return { scope: { db, sql: from('drizzle-orm').sql }, invoices: drizzleInvoices(db, from('drizzle-orm'), core) }
+}
+
+async function drizzleOnPostgresJs(from: NodeJS.Require, { url }: Setup): Promise<Orm> {
+  const postgres = from('postgres')
+  return drizzleOrm(loadConsumer, 'postgres-js', (postgres.default ?? postgres)(url))
+}
+
 export const ORMS: Record<string, (setup: Setup) => Promise<Orm>> = {
-  Prisma: async ({ url }) => ({ scope: { prisma: prismaClient(url) } }),
-  async Drizzle({ url }) {
-    const { drizzle } = load(isPostgres(url) ? 'drizzle-orm/node-postgres' : 'drizzle-orm/mysql2')
-    return { scope: { db: drizzle(await openPool(url)), sql: load('drizzle-orm').sql } }
+  async Prisma({ url }) {
+    const column = example('reference/fencing', 'Rows and triggers', 'text', 1)
+    const prisma = prismaClient(url, { Invoice: `id Int @id\ntotal Int\n${column}\n@@map("invoices")` })
+    return { scope: { prisma }, invoices: prismaInvoices(prisma) }
   },
+  Drizzle: async ({ url }) => drizzleOrm(load, isPostgres(url) ? 'node-postgres' : 'mysql2', await openPool(url)),
+  'Drizzle with postgres.js 4': (setup) => drizzleOnPostgresJs(loadConsumer, setup),
+  'Drizzle with postgres.js 3': (setup) => drizzleOnPostgresJs(loadPrevious, setup),
   'MikroORM 7': (setup) => mikroOrm(load, setup),
   'MikroORM 6': (setup) => mikroOrm(loadPrevious, setup),
   async TypeORM({ url, columns: more }) {
@@ -76,6 +105,7 @@ export const ORMS: Record<string, (setup: Setup) => Promise<Orm>> = {
     await dataSource.initialize()
     return {
       scope: { dataSource },
+      invoices: typeOrmInvoices(dataSource),
       update: () => dataSource.synchronize(),
       async migrate() {
         // `migration:generate` writes these statements to a file.
@@ -87,16 +117,18 @@ export const ORMS: Record<string, (setup: Setup) => Promise<Orm>> = {
   async Sequelize({ url, columns }) {
     const sequelize = new (load('sequelize').Sequelize)(url, { logging: false })
     const attributes = { id: { type: 'INTEGER', primaryKey: true }, note: { type: 'TEXT' }, ...columns }
-    sequelize.define('Invoice', attributes, { tableName: 'invoices', timestamps: false })
-    return { scope: { sequelize }, update: () => sequelize.sync({ alter: true }) }
+    const model = sequelize.define('Invoice', attributes, { tableName: 'invoices', timestamps: false })
+    return { scope: { sequelize }, invoices: sequelizeInvoices(model), update: () => sequelize.sync({ alter: true }) }
   },
   async Kysely({ url }) {
     // MikroORM 7 brings another version of Kysely into tools/orms.
     const { Kysely, CompiledQuery, PostgresDialect, MysqlDialect } = createRequire(import.meta.url)('kysely')
     const dialect = new (isPostgres(url) ? PostgresDialect : MysqlDialect)({ pool: await openPool(url) })
-    return { scope: { db: new Kysely({ dialect }), CompiledQuery } }
+    const db = new Kysely({ dialect })
+    return { scope: { db, CompiledQuery }, invoices: kyselyInvoices(db) }
   },
-  Knex: async ({ url }) => ({
-    scope: { knex: load('knex')({ client: isPostgres(url) ? 'pg' : 'mysql2', connection: url }) },
-  }),
+  async Knex({ url }) {
+    const knex = load('knex')({ client: isPostgres(url) ? 'pg' : 'mysql2', connection: url })
+    return { scope: { knex }, invoices: knexInvoices(knex) }
+  },
 }
