@@ -67,7 +67,7 @@ test('a server that reports Galera is refused', async () => {
 
 test('an unusable client is explained without revealing it', async () => {
   for (const given of [undefined, null, {}, () => {}, 'secret'])
-    assert.throws(() => mysqlTableStore(given as never), /^TypeError: .* mysql2 pool.* a value of type \w+$/)
+    assert.throws(() => mysqlTableStore(given as never), /^TypeError: (?!.*secret).* mysql2 pool.* of type \w+\. If/)
   assert.throws(() => mysqlTableStore('mysql://app:secret@db/shop' as never), /^TypeError: (?!.*secret).* connect\(\)/)
   assert.throws(() => mysqlTableStore(Promise.resolve() as never), /await it first/)
   await assert.rejects(mysqlTableStore({ query() {} }).acquire(claimOf('k', 'a'), call), unsafe(/did not return rows/))
