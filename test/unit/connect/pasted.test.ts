@@ -57,7 +57,8 @@ for (const [text, cause] of [
   ['postgres://h?ssl=maybe', /ssl must be true or false/],
   ['postgres://h?ssl=false&channel_binding=require', /needs TLS/],
   ['mysql://h/d?ssl=verify&ssl-mode=DISABLED', /contradict/],
-  ['mysql://h/d?requireSSL=true', /unknown parameter/],
+  ['mysql://h/d?requireSSL=true', /requireSSL is not supported/],
+  ['mysql://h/d?enabledTLSProtocols=TLSv1.3', /unknown parameter/],
 ] as const) {
   test(`names the fault in ${text}`, () => assert.throws(() => splitUrlList(text).map(parseStoreUrl), cause))
 }
