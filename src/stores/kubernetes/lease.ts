@@ -70,8 +70,9 @@ export function toEntry(lease: Lease): CasEntry<Lease> {
 }
 
 /**
- * Tells who has ever written a Lease. `managedFields` forgets a program whose fields are overwritten, so each write
- * records the answer so far. It records `holdfast` as its own ID, which a write by an older release then outdates.
+ * Tells whether another program has ever written a Lease. `managedFields` forgets a program once its fields are
+ * overwritten, so each write keeps the answer in an annotation. If only holdfast has written, the annotation is the ID
+ * of that write. An older release does not update it, so after its write the IDs differ and the answer is `unknown`.
  */
 export function writersOf(lease: Lease): 'holdfast' | 'others' | 'unknown' {
   const { annotations = {}, managedFields = [], creationTimestamp = '' } = lease.metadata

@@ -10,7 +10,7 @@ const MAX_IN_FLIGHT = 2
 /** A release that waits to be sent with an acquisition. */
 export interface Predecessor {
   readonly ref: ClaimRef
-  /** Reports whether the acquisition has ended the lease. If not, it is released alone. The first call counts. */
+  /** Tells the release whether the acquisition ended its lease. If not, it is sent alone. Later calls are ignored. */
   settle(wasEnded: Promise<boolean> | false): void
   /** Resolves when the release has succeeded or failed. */
   readonly finished: Promise<unknown>
