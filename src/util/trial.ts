@@ -1,8 +1,8 @@
 /**
- * What `core/check/` adds to the calls of the built-in stores. These fields are not part of the store interface, and
+ * What `core/check/` and the built-in stores tell each other. These fields are not part of the store interface, and
  * other stores ignore them. They are plain data, so they pass through wrappers and to the heartbeat thread.
  */
-import type { CallOptions, Claim, Probe } from '../store.js'
+import type { CallOptions, Claim, Finding, Probe } from '../store.js'
 
 export interface TrialClaim extends Claim {
   /**
@@ -33,3 +33,15 @@ export interface MemberCall extends CallOptions {
 
 /** Ends a finding about a member that cannot grant leases. */
 export const NO_VOTE = '; this member has no vote'
+
+/** `restartGrace` marks the warning that a restart grace period is running. */
+export type GraceFinding = Finding & { readonly restartGrace?: true }
+
+/** Marks the refusal of a server that will soon be ready, for example because it is loading its data. */
+export const markStarting = <E>(error: E): E => Object.assign(error as E & object, { isStarting: true })
+
+/** Finds the mark on an error, its causes or the errors of its servers. The depth is limited in case of a cycle. */
+export function isStarting(error: unknown, depth = 8): boolean {
+  const { isStarting: mark, cause, errors } = Object(error)
+  return mark === true || (depth > 0 && [cause, errors].flat().some((each) => each && isStarting(each, depth - 1)))
+}

@@ -7,6 +7,7 @@ import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { LazyAbortController, unlessAborted } from '../../util/cancellation.js'
 import { errorMessage } from '../../util/error-message.js'
 import { isPermanent } from '../../util/permanent-error.js'
+import { isStarting } from '../../util/trial.js'
 import * as validate from '../../util/validate.js'
 import { onCancel, type PatternHost } from '../host.js'
 import { unavailableError } from '../messages.js'
@@ -44,7 +45,7 @@ const WARN_AFTER_MS = 3_000
 const PAUSE_MS = { first: 100, max: 1_000 }
 /** How many rounds may fail in a way that a dropped connection would explain. */
 const MAX_UNCERTAIN_ROUNDS = 3
-/** The refusals of a server that is loading its data, recovering or electing a leader. */
+/** How servers and custom stores say that they will soon be ready. The built-in stores use `markStarting`. */
 const STARTING = /retry later|starting up|no leader/
 
 interface Progress {
@@ -106,7 +107,7 @@ async function repeat(
   const { ttlMs, lockDelayMs, extraTtlMs, fenceFloor, life, callTimeoutMs } = host.options.resolve('try').options
   const endsAt = environment.clock.now() + limitMs
   for (let round = 0, uncertain = 0; ; round++) {
-    // No plain key is mapped to a name with this suffix, and Kubernetes prunes its Lease.
+    // The suffix keeps the trial from locking another program's plain key, and lets Kubernetes delete its Lease later.
     const key = { namespace, name: `trial-${environment.random.id().slice(0, 16)}#holdfast-check` }
     const terms = { key, ttlMs, lockDelayMs: lockDelayMs + extraTtlMs, fenceFloor, label, life }
     const timeoutMs = Math.min(CALL_TIMEOUT_MS * 2 ** round, Math.max(limitMs, CALL_TIMEOUT_MS))
@@ -119,6 +120,7 @@ async function repeat(
         waitForStore ||
         code === 'ERR_LEASE_NOT_READY' ||
         classifySilence(cause) !== undefined ||
+        isStarting(cause) ||
         STARTING.test(errorMessage(cause)) ||
         (effectOf(cause) !== 'none' && ++uncertain < MAX_UNCERTAIN_ROUNDS)
       if (signal.aborted || error instanceof StoreUnsafeError || isPermanent(cause) || !mayPass)

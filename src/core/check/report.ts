@@ -5,6 +5,7 @@ import type { Finding, Store } from '../../store.js'
 import { errorMessage } from '../../util/error-message.js'
 import { formatMs } from '../../util/message-style.js'
 import { explainTimeout } from '../../util/timeout-error.js'
+import type { GraceFinding } from '../../util/trial.js'
 import type { Warn } from '../../util/warnings.js'
 import { unavailableError } from '../messages.js'
 import { CallTimeoutError } from '../store-errors.js'
@@ -38,12 +39,14 @@ export function describeDelay(store: Store, failure: unknown, limitMs: number): 
 export function reportFindings(
   store: Store,
   warn: Warn,
-  found: readonly Finding[],
+  found: readonly GraceFinding[],
   grace: Extract<Trial, { kind: 'not-ready' }> | undefined,
 ): Finding[] {
   const findings = [...found]
-  const isAboutGrace = ({ level, message }: Finding) =>
-    level === 'warning' && /not ready|grants no leases/.test(message)
+  // A custom store has only its wording.
+  const isMarked = found.some(({ restartGrace }) => restartGrace)
+  const isAboutGrace = ({ level, message, restartGrace }: GraceFinding) =>
+    isMarked ? restartGrace : level === 'warning' && /not ready|grants no leases/.test(message)
   if (grace?.graceWarning) {
     warn('HOLDFAST_RESTART_GRACE', grace.graceWarning)
     if (!findings.some(isAboutGrace)) findings.push({ level: 'warning', message: grace.graceWarning })
