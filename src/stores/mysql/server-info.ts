@@ -131,8 +131,7 @@ export async function inspectServer(
   if (!refusal) findings.push(...failoverFindings(new Map([...facts, ...status]), 'session', location))
   const { notDurable, isPercona } = classify(facts)
   if (notDurable) add('warning', `${notDurable}, so fencing tokens can repeat after a host crash; set it to 1`)
-  for (const finding of restartGraceFindings(readiness, receivedAt, settings, refusal ? undefined : 'mysql'))
-    add(...finding)
+  findings.push(...restartGraceFindings(location, readiness, receivedAt, settings, refusal ? undefined : 'mysql'))
   add(
     'info',
     `all databases on this server share the same keys; give each application its own ${optionName('namespace')}`,

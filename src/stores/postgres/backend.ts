@@ -1,6 +1,6 @@
 import type { Backend } from '../sql-session/backend.js'
 import { type Connect, open } from './driver.js'
-import { codeOf, describeError, isServerLimit, SQLSTATE, sqlStateOf } from './errors.js'
+import { codeOf, describeError, isServerLimit, markIfStarting, SQLSTATE, sqlStateOf } from './errors.js'
 import { STATEMENT_TIMEOUT } from './facts.js'
 import { failoverFindings } from './failover.js'
 import { isFenceTableUnavailable, isLockTimeout, LOCK_WAIT_MS } from './fences.js'
@@ -21,7 +21,7 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
   product: 'PostgreSQL',
   tuning: { ...settings.connectTuning, maxRenewals: MAX_CHECKS, handsOver: true },
   connectTimeoutMs: settings.connectTimeoutMs,
-  open: (events) => open(connect, events),
+  open: (events) => open(connect, events).catch((error) => Promise.reject(markIfStarting(error))),
   isServerError: (error) => sqlStateOf(error) !== null,
   describeError: (error) =>
     isPreparedStatementError(error) ? describeSharedSession(describeError(error)) : describeError(error),

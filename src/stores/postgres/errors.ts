@@ -1,5 +1,6 @@
 import { errorMessage } from '../../util/error-message.js'
 import { hasStrayParameter, STRAY_PARAMETER_ADVICE } from '../../util/stray-parameter.js'
+import { markStarting } from '../../util/trial.js'
 import { describeCertificateError, type TlsSettings } from '../shared/certificates.js'
 
 export const SQLSTATE = {
@@ -47,6 +48,8 @@ export function codeOf(error: unknown, depth = 3): string {
 
 export const isServerLimit = (error: unknown): boolean =>
   [SQLSTATE.outOfMemory, SQLSTATE.tooManyConnections].includes(codeOf(error))
+
+export const markIfStarting = <E>(error: E): E => (codeOf(error) === '57P03' ? markStarting(error) : error)
 
 const EXPLANATIONS: Readonly<Record<string, string>> = {
   '28P01':

@@ -73,7 +73,7 @@ export async function inspectServer(
  * Without a fence table, nothing records when a promotion was first seen. A synchronous standby has replayed every
  * grant and renewal, however, so the grace period can start at the last replayed commit, by the former primary's clock.
  */
-function initialGrace(facts: Facts, settings: Settings): Pick<ServerInfo, 'readyAt' | 'why'> {
+function initialGrace(facts: Facts, settings: Settings): Pick<ServerInfo, 'readyAt' | 'why' | 'cause'> {
   const now = settings.environment.clock.now()
   const locksLostMs = Math.max(facts.startedMs, facts.statsResetMs ?? 0)
   const replayedMs = !settings.isFenced && (facts.timeline ?? 1) > 1 ? (facts.replayedMs ?? 0) : 0
@@ -161,6 +161,5 @@ function collectFindings(
   if (settings.pooler === 'session')
     add('info', 'the pooler is assumed to be in session mode; in any other mode a key can have two holders')
   const now = settings.environment.clock.now()
-  for (const finding of restartGraceFindings(grace, now, settings, refusal ? undefined : 'postgres')) add(...finding)
-  return findings
+  return [...findings, ...restartGraceFindings(location, grace, now, settings, refusal ? undefined : 'postgres')]
 }

@@ -4,7 +4,7 @@ import { StoreError } from '../../errors.js'
 import type { CallOptions, Finding, Holding, Key, RevokeOutcome, StoreTraits } from '../../store.js'
 import { errorMessage } from '../../util/error-message.js'
 import { Steps } from '../../util/steps.js'
-import { NO_VOTE, type QuorumProbe } from '../../util/trial.js'
+import { type GraceFinding, NO_VOTE, type QuorumProbe } from '../../util/trial.js'
 import type { QuorumContext } from './context.js'
 import { fanOut, type Replies, untilMajority } from './fan-out.js'
 import { findGrant, mergeHoldings } from './holdings.js'
@@ -190,7 +190,9 @@ function collectFindings({ all, majority }: QuorumContext['members']): Finding[]
   return all.flatMap(({ location, server, exclusionReason, error }) => {
     const withLocation = (message: string) => (message.startsWith(location) ? message : `${location}: ${message}`)
     const reason = error === null ? 'no response' : errorMessage(error)
-    const found: Finding[] = (server?.findings ?? []).map(({ level, isIncident, message }) => ({
+    const own: readonly GraceFinding[] = server?.findings ?? []
+    const found: Finding[] = own.map(({ level, isIncident, message, restartGrace }) => ({
+      ...(restartGrace && { restartGrace }),
       ...(isIncident && impaired > all.length - majority && { isIncident }),
       level: level === 'unsafe' && unsafe <= all.length - majority ? 'warning' : level,
       message: withLocation(message),

@@ -6,7 +6,7 @@ import { isDamagedRecord, markDamaged } from '../../util/damaged-record.js'
 import { errorMessage, stripLocation } from '../../util/error-message.js'
 import { isPermanent, markPermanent } from '../../util/permanent-error.js'
 import { shortFormOf, shortMessage, withShortForm } from '../../util/short-form.js'
-import { graceAdvice, withoutGraceAdvice } from '../shared/grace-advice.js'
+import { graceAdvice, type NotReady } from '../shared/grace-advice.js'
 import { type Member, type MemberReport, mayHaveTakenEffect } from './member.js'
 import type { Members } from './members.js'
 
@@ -181,13 +181,14 @@ export function explainDefeat(
     const missing = Math.min(Math.max(majority - ready, 1), delays.length)
     const unavailable = votes.filter(([member, vote]) => (vote ? !isReady(vote) : member.isUnresponsive))
     const details = formatReports(unavailable.map(reportVote))
-    const hasAdvice = notReady.some(({ why }) => withoutGraceAdvice(why) !== why)
+    const hasAdvice = notReady.some(({ cause }: NotReady) => cause)
     const advice = hasAdvice ? `. ${graceAdvice(undefined, "each member's URL")}` : ''
-    const why = `too few members are ready (${majority} of ${votes.length} are needed): ${details}${advice}`
+    const cause = `too few members are ready (${majority} of ${votes.length} are needed): ${details}`
     return {
       kind: 'not-ready',
       ...(notReady.some((vote) => vote.restartGrace) && { restartGrace: true }),
-      why,
+      ...(hasAdvice && { cause }),
+      why: cause + advice,
       retryAfterMs: delays[missing - 1] ?? 0,
     }
   }
@@ -214,7 +215,7 @@ function reportVote([member, vote]: VoteEntry): MemberReport {
     case 'held':
       return [member, vote.holder === undefined ? 'held' : `held by ${vote.holder}`]
     default:
-      return [member, `not ready: ${withoutGraceAdvice(vote.why)}`]
+      return [member, `not ready: ${(vote as NotReady).cause ?? vote.why}`]
   }
 }
 

@@ -5,6 +5,7 @@ import { errorMessage } from '../../util/error-message.js'
 import { forAudience } from '../../util/message-style.js'
 import { redactText } from '../../util/redact.js'
 import { markSilence, silenceOf } from '../../util/timeout-error.js'
+import { markStarting } from '../../util/trial.js'
 import { escapeGlob } from './keys.js'
 import { shardsObstacle } from './obstacles.js'
 import { describeTlsError } from './tls.js'
@@ -59,6 +60,7 @@ export function redactError(error: unknown): Error {
   const redacted = Object.assign(new Error(redactedMessage(error)), { name })
   const silence = silenceOf(error)
   if (silence) markSilence(redacted, silence)
+  if (['LOADING', 'BUSY', 'TRYAGAIN'].includes(serverErrorCode(error) ?? '')) markStarting(redacted)
   const code = typeof error === 'object' && error !== null && 'code' in error ? error.code : undefined
   return code === undefined ? redacted : Object.assign(redacted, { code })
 }
@@ -161,7 +163,7 @@ export function toStoreError(error: unknown, { location, prefix }: Origin): Stor
 
 /** Creates the error for a command that failed inside a script. The lease is written last, so the effect is `none`. */
 export function scriptCommandError(command: string, message: string, { location, prefix }: Origin): StoreError {
-  const cause = new Error(message)
+  const cause = redactError(new Error(message))
   const denied = /NOPERM|can't run this command|can't access at least one of the keys/.test(message)
   const meaning = REJECTIONS[serverErrorCode(cause) ?? '']
   const text = denied

@@ -18,7 +18,7 @@ const MAX_TRACKED_RUN_IDS = 16
 export interface GracePeriod {
   /** The end of the restart grace period on the local monotonic clock. */
   readonly readyAt: number
-  /** Explains the wait. */
+  /** Explains the wait, without the advice. */
   readonly why: string
 }
 
@@ -61,13 +61,15 @@ export function computeGracePeriod(
     clockProblem === null
       ? `the server started ${Math.round(ageMs / 1000)} s ago (${risk})`
       : `the server's uptime is unreliable (${clockProblem})`,
-    clockProblem === null ? '' : 'Each new process may wait again until you synchronize both clocks with NTP. ',
+    clockProblem === null ? '' : '. Each new process may wait again until you synchronize both clocks with NTP',
   )
   return { readyAt, why }
 }
 
-const explain = (cause: string, remedy = ''): string =>
-  `${cause}, so a restart grace period applies. ${remedy}${graceAdvice('docs/stores/redis.md#restart-grace-period')}`
+const explain = (cause: string, remedy = ''): string => `${cause}, so a restart grace period applies${remedy}`
+
+export const withGraceAdvice = (why: string): string =>
+  `${why}. ${graceAdvice('docs/stores/redis.md#restart-grace-period')}`
 
 /**
  * Returns the part of the uptime that a step of the server's clock does not explain. A step adds to the uptime what it
@@ -99,5 +101,5 @@ export const describeRecordedRestart = (settings: Settings): string =>
       )
     : explain(
         'this is the first use of the server since it started, failed over or lost its data',
-        `If the wait keeps starting over, this server needs ${noServerChecksName()}. `,
+        `. If the wait keeps starting over, this server needs ${noServerChecksName()}`,
       )

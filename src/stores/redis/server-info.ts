@@ -2,6 +2,8 @@
 import { StoreError, StoreUnsafeError } from '../../errors.js'
 import type { Finding } from '../../store.js'
 import { formatMs, optionName } from '../../util/message-style.js'
+import { markStarting } from '../../util/trial.js'
+import { graceFinding } from '../shared/grace-advice.js'
 import { isCrossSlot, redactedMessage, replyToList, replyToText, serverErrorCode } from './errors.js'
 import { evictionFindings, monitorsEviction, warnAboutEviction } from './eviction.js'
 import type { Counter } from './keys.js'
@@ -22,6 +24,7 @@ import {
   MAX_CLOCK_SKEW_MS,
   NO_GRACE_PERIOD,
   type UptimeReading,
+  withGraceAdvice,
 } from './restart-grace.js'
 
 /** Information about one server process. A restart changes `runId`. */
@@ -115,7 +118,7 @@ async function readFacts(
   const receivedAt = clock.now()
   const runId = runIdOrNull(info.get('run_id') ?? null)
   if (info.get('loading') === '1')
-    throw new StoreError(`${location}: the server is still loading its data; retry later`, 'none')
+    throw markStarting(new StoreError(`${location}: the server is still loading its data; retry later`, 'none'))
 
   const timeUs = Number(replyToText(timeReply[0])) * 1e6 + Number(replyToText(timeReply[1]))
   const lowestSkewMs = timeUs / 1000 - receivedWall
@@ -290,8 +293,7 @@ function collectFindings(
     )
   if (settings.trustRestart)
     add('warning', `${optionName('trustRestart')} is set: a key can have two holders after a restart that loses data`)
-  else if (readyAt > clock.now())
-    add('warning', `not ready for another ${formatMs(Math.ceil(readyAt - clock.now()))}: ${why}`)
+  else if (readyAt > clock.now()) findings.push(graceFinding(location, readyAt - clock.now(), withGraceAdvice(why)))
   for (const { level, message } of evictionFindings(info, settings)) add(level, message)
   if (Math.abs(clockSkewMs) > MAX_CLOCK_SKEW_MS)
     add(

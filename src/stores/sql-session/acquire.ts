@@ -9,6 +9,7 @@ import {
   unlessAborted,
 } from '../../util/cancellation.js'
 import { skipsGrace } from '../../util/trial.js'
+import { graceRefusal } from '../shared/grace-advice.js'
 import { keyId } from '../shared/key-id.js'
 import type { AbandonedLocks } from './abandoned-locks.js'
 import type { QueueEntry, WaitQueue } from './backend.js'
@@ -122,8 +123,7 @@ export class Acquirer {
     const session = await this.#getSession(signal, claim)
     if (session.preparing && !(await this.#awaitPreparation(session, signal, hasFailed))) return 'request-failed'
     const leftMs = graceLeftMs(session, claim, this.#clock.now())
-    if (leftMs > 0)
-      return { kind: 'not-ready', why: session.server.why, retryAfterMs: Math.ceil(leftMs), restartGrace: true }
+    if (leftMs > 0) return graceRefusal(session.server, leftMs)
     const lock = this.#lockOf(claim.key)
     // A waiter can queue behind this store's own lost connection. Any other caller would take it for a holder.
     if (this.#abandoned.has(lock))

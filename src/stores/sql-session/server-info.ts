@@ -1,6 +1,6 @@
 import type { Finding, LeaseWarning } from '../../store.js'
-import { formatMs, optionName } from '../../util/message-style.js'
-import { graceAdvice, tableAdvice, trustRestartAdvice } from '../shared/grace-advice.js'
+import { optionName } from '../../util/message-style.js'
+import { graceAdvice, graceFinding, tableAdvice, trustRestartAdvice } from '../shared/grace-advice.js'
 
 /** What a session learned about its server when it connected. */
 export interface ServerInfo {
@@ -21,8 +21,9 @@ export interface ServerInfo {
   readonly refusal: Error | null
   /** When the restart grace period ends, on the local clock. */
   readonly readyAt: number
-  /** The explanation that callers receive until `readyAt`. */
+  /** The explanation that callers receive until `readyAt`. `cause` leaves out the advice. */
   readonly why: string
+  readonly cause: string
   readonly findings: readonly Finding[]
   /** Problems that are reported both as findings and as warnings of the running store. */
   readonly warnings?: readonly Pick<LeaseWarning, 'code' | 'message'>[]
@@ -41,32 +42,28 @@ export function restartGrace(
   now: number,
   { trustRestart, maxTtlMs }: { readonly trustRestart: boolean; readonly maxTtlMs: number },
   sessionLocksOn?: 'postgres' | 'mysql',
-): Pick<ServerInfo, 'readyAt' | 'why'> {
+): Pick<ServerInfo, 'readyAt' | 'why' | 'cause'> {
   const neededMs = trustRestart ? 0 : maxTtlMs * MARGIN.rate + MARGIN.ms
   // A server of unknown age counts as just started.
   const knownAgeMs = Number.isFinite(ageMs) ? Math.max(ageMs, 0) : 0
   const advice = sessionLocksOn ? `${tableAdvice(sessionLocksOn)}. ${trustRestartAdvice()}` : graceAdvice()
-  return {
-    readyAt: now + neededMs - knownAgeMs,
-    why: `the server ${event} ${Math.round(knownAgeMs / 1_000)} s ago, so a restart grace period applies. ${advice}`,
-  }
+  const cause = `the server ${event} ${Math.round(knownAgeMs / 1_000)} s ago, so a restart grace period applies`
+  return { readyAt: now + neededMs - knownAgeMs, cause, why: `${cause}. ${advice}` }
 }
 
 /** Warns if the restart grace period is still running or has been disabled, and recommends the table store once. */
 export function restartGraceFindings(
+  location: string,
   grace: Pick<ServerInfo, 'readyAt' | 'why'> | null,
   now: number,
   { trustRestart }: { readonly trustRestart: boolean },
   sessionLocksOn?: 'postgres' | 'mysql',
-): (readonly [Finding['level'], string])[] {
-  if (!trustRestart && grace && grace.readyAt > now)
-    return [['warning', `not ready for another ${formatMs(Math.ceil(grace.readyAt - now))}: ${grace.why}`]]
-  const findings: [Finding['level'], string][] = []
+): Finding[] {
+  if (!trustRestart && grace && grace.readyAt > now) return [graceFinding(location, grace.readyAt - now, grace.why)]
+  const findings: Finding[] = []
+  const add = (level: Finding['level'], message: string) => findings.push({ level, message: `${location}: ${message}` })
   if (trustRestart)
-    findings.push([
-      'warning',
-      `${optionName('trustRestart')} is set: a key can have two holders after a server restart`,
-    ])
-  if (sessionLocksOn) findings.push(['info', `a restart ends all session locks. ${tableAdvice(sessionLocksOn)}`])
+    add('warning', `${optionName('trustRestart')} is set: a key can have two holders after a server restart`)
+  if (sessionLocksOn) add('info', `a restart ends all session locks. ${tableAdvice(sessionLocksOn)}`)
   return findings
 }

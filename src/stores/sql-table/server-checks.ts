@@ -5,6 +5,7 @@ import { markPermanent } from '../../util/permanent-error.js'
 import { skipsGrace } from '../../util/trial.js'
 import type { Warn } from '../../util/warnings.js'
 import { resultWithin } from '../../util/within.js'
+import { graceRefusal } from '../shared/grace-advice.js'
 import { MAX_TTL_MS } from '../shared/options.js'
 import { restartGrace, restartGraceFindings } from '../sql-session/server-info.js'
 import { PoolBatcher } from './batcher.js'
@@ -162,7 +163,7 @@ export class ServerChecks {
       )
     this.#warn('HOLDFAST_NOT_DURABLE', `${this.#describe(server)} to avoid a grace period after each restart.`)
     const grace = skipsGrace(claim) ? null : this.#graceOf(server)
-    return grace && { kind: 'not-ready', why: grace.why, retryAfterMs: Math.ceil(grace.readyAt), restartGrace: true }
+    return grace && graceRefusal(grace, grace.readyAt)
   }
 
   /** A brief probe may use the extra connection, so that a full pool is not taken for a sleeping server. */
@@ -180,8 +181,7 @@ export class ServerChecks {
     if (refusal) findings.push({ level: 'unsafe', message: refusal.message })
     if (server.notDurable === null) return { id, incarnation, version, serverTimeMs, findings, traits }
     findings.push({ level: 'warning', message: this.#describe(server) })
-    for (const [level, message] of restartGraceFindings(this.#graceOf(server), 0, this.#settings))
-      findings.push({ level, message: `${this.#location}: ${message}` })
+    findings.push(...restartGraceFindings(this.#location, this.#graceOf(server), 0, this.#settings))
     return { id, incarnation, version, serverTimeMs, findings, traits }
   }
 

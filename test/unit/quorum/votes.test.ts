@@ -268,7 +268,7 @@ describe('the outcome of a defeat', () => {
   })
 
   test('a restart grace period at any member is marked, and its advice is given once', () => {
-    const inGrace = notReady(5, { restartGrace: true, why: `restarted. ${graceAdvice()}` })
+    const inGrace = notReady(5, { restartGrace: true, cause: 'restarted', why: 'restarted. Any advice at all' })
     const { restartGrace, why } = defeat([inGrace, inGrace, 'not-ready'])
     assert.equal(restartGrace, true)
     assert.ok(why.endsWith(`a and b and c: not ready: restarted. ${graceAdvice(undefined, "each member's URL")}`), why)

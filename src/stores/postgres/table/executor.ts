@@ -4,7 +4,7 @@ import { backoff } from '../../../util/backoff.js'
 import { markPermanent } from '../../../util/permanent-error.js'
 import type { Query } from '../../sql-table/client.js'
 import { markWrongServer } from '../../sql-table/dialect.js'
-import { codeOf, describeError } from '../errors.js'
+import { codeOf, describeError, markIfStarting } from '../errors.js'
 import { onPrimary } from '../poolers.js'
 import type { Values } from './encoding.js'
 import type { TableReply } from './pool.js'
@@ -115,7 +115,7 @@ export class TableExecutor {
     if (code === IN_FAILED_TRANSACTION) return transactionError(this.location)
     const effect = NOT_EXECUTED.test(code) || code === 'ECONNREFUSED' ? 'none' : 'unknown'
     const message = describeError(cause).replaceAll(/\n+/g, ' ').trim()
-    return new StoreError(`${this.location}: ${message}`, effect, { cause })
+    return new StoreError(`${this.location}: ${message}`, effect, { cause: markIfStarting(cause) })
   }
 
   #resultError(): Error {

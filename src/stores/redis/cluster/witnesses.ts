@@ -7,6 +7,7 @@ import { StoreError } from '../../../errors.js'
 import type { Clock } from '../../../runtime/environment.js'
 import { type Address, formatAddress } from '../../../util/address.js'
 import { errorMessage } from '../../../util/error-message.js'
+import { isStarting } from '../../../util/trial.js'
 
 /** How long a witness's slot map counts, from the time of the request. */
 const CONFIRMATION_TTL_MS = 1_000
@@ -88,7 +89,7 @@ export class Witnesses<Node extends Member> {
       view.askedAt > since && (isImporting || view.masterIds.has(node.state.id ?? ''))
     return new Promise((resolve, reject) => {
       const times: number[] = []
-      const failures: string[] = []
+      const failures: Error[] = []
       const unasked = [...others]
       const ask = (count: number) => {
         for (const witness of unasked.splice(0, count))
@@ -106,7 +107,7 @@ export class Witnesses<Node extends Member> {
         resolve()
       }
       const onFailure = ({ address }: Node, error: unknown) => {
-        failures.push(`${formatAddress(address)}: ${errorMessage(error)}`)
+        failures.push(new Error(`${formatAddress(address)}: ${errorMessage(error)}`, { cause: error }))
         if (others.length - failures.length >= needed) return ask(1)
         stopAsking()
         reject(this.#unconfirmedError(node, masters.length, failures))
@@ -129,12 +130,13 @@ export class Witnesses<Node extends Member> {
     return state.view.askedAt
   }
 
-  #unconfirmedError({ address }: Node, masters: number, failures: readonly string[]): StoreError {
+  #unconfirmedError({ address }: Node, masters: number, failures: readonly Error[]): StoreError {
     return new StoreError(
       `${this.#cluster.location}: could not confirm the master ${formatAddress(address)}: ` +
-        `fewer than half of the ${masters} masters reported it (${failures.slice(0, 3).join('; ')}). ` +
+        `fewer than half of the ${masters} masters reported it (${failures.slice(0, 3).map(errorMessage).join('; ')}). ` +
         'It may have been replaced; check that the other masters are running and reachable',
       'unknown',
+      { cause: failures.find((each) => isStarting(each)) },
     )
   }
 }
