@@ -1,6 +1,6 @@
 /** Parses and formats the parts that all server URLs share. */
 import { type Address, formatAddress } from '../util/address.js'
-import { quoteInput, redactUrl, shorten } from '../util/redact.js'
+import { mayHaveEncodedSeparator, quoteInput, redactUrl, shorten } from '../util/redact.js'
 import { InputError } from './input-error.js'
 
 export interface Credentials {
@@ -16,8 +16,10 @@ export interface UrlParts {
   readonly parameters: ReadonlyMap<string, string>
 }
 
-export const invalidUrl = (url: string, reason: string, options?: ErrorOptions): Error =>
-  new InputError(`invalid store URL ${shorten(redactUrl(url))}: ${reason}`, options)
+export function invalidUrl(url: string, reason: string, options?: ErrorOptions): Error {
+  const shown = mayHaveEncodedSeparator(url) ? reason.replace(/"(?:[^"\\]|\\.)*"/g, '"***"') : reason
+  return new InputError(`invalid store URL ${shorten(redactUrl(url))}: ${shown}`, options)
+}
 
 export const UNEXPANDED = 'it seems to contain a variable that was not expanded; write its value instead'
 

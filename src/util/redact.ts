@@ -12,6 +12,7 @@ export function redactUrl(text: string): string {
   // This @ may end the credentials or be part of a parameter, so both sides may be secret.
   const parameter = whole.search(/\?|(?:password|pwd)\s*=/i)
   if (parameter !== -1 && parameter < whole.lastIndexOf('@')) return `${scheme}***`
+  if (mayHaveEncodedSeparator(whole)) return `${scheme}***`
   const rest = whole.replace(/((?:password|pwd)\s*=).*/is, '$1***')
   const at = rest.lastIndexOf('@')
   if (at === -1 && !scheme.endsWith('//')) return scheme + rest
@@ -19,6 +20,9 @@ export function redactUrl(text: string): string {
   const query = masked.indexOf('?')
   return scheme + (query === -1 ? masked : `${masked.slice(0, query)}?***`)
 }
+
+/** If the `@` before the host was encoded, and one in the password was not, the password goes on after the last `@`. */
+export const mayHaveEncodedSeparator = (url: string): boolean => url.includes('%40', url.lastIndexOf('@'))
 
 const HOST = /^(?:\[[0-9a-f:.]+\]|[\w.-]+)(?::\d{1,5})?$/i
 
@@ -39,7 +43,8 @@ const PLACEHOLDERS = ['://user:password@', '://:password@']
 
 /** Returns `://user:password@` from a value that contains a URL with credentials, or `null`. */
 export function findCredentials(value: string): string | null {
-  const head = value.slice(0, value.lastIndexOf('@') + 1)
+  // The @ before the host may have been encoded by mistake.
+  const head = /^.*@(?:\S*%40)?|^.*:\/\/[^/?\s]*%40/s.exec(value)?.[0] ?? ''
   const match = CREDENTIALS.exec(head)
   const found = match && head.slice(match.index + match[0].length - '://'.length)
   return found === null || PLACEHOLDERS.includes(found) ? null : found

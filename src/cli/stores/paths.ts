@@ -28,6 +28,16 @@ export function defaultLeaseFile(): string {
   return join(directory, 'leases.db')
 }
 
+/** `HOLDFAST_DEFAULT_STORE` advises naming the default file, which must also work on a host that has never used it. */
+export function prepareIfDefault(path: string): void {
+  try {
+    const { base, subdirectories } = findStateLocation()
+    if (resolve(path) === join(base, ...subdirectories, 'leases.db')) defaultLeaseFile()
+  } catch {
+    // A named file needs no home directory, and the store reports a directory that is missing.
+  }
+}
+
 function findStateLocation(): StateLocation {
   const state = process.env.XDG_STATE_HOME
   // The XDG Base Directory Specification requires relative paths to be ignored.

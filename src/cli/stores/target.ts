@@ -13,7 +13,7 @@ import { muteLibraries } from '../output/output.js'
 import type { Parsed } from '../parser/args.js'
 import { readFlags } from '../parser/flags.js'
 import { STORE_FLAGS } from '../specs/spec.js'
-import { defaultLeaseFile } from './paths.js'
+import { defaultLeaseFile, prepareIfDefault } from './paths.js'
 
 /** Also accepted among the URLs in `HOLDFAST_STORE`, so that a nested call can inherit a two-member quorum. */
 const ALLOW_FEWER = '--allow-fewer'
@@ -40,6 +40,7 @@ export function resolveTarget(parsed: Parsed): Target {
   const words = fromFlag ? flagUrls : readStoreVariable()
   const urls = fromFlag ? flagUrls : words.filter((word) => word !== ALLOW_FEWER)
   const members = urls.map((url) => parseMember(url, fromFlag))
+  if (members[0]?.kind === 'sqlite') prepareIfDefault(members[0].path)
   if (members.length === 0) members.push({ kind: 'sqlite', path: defaultLeaseFile() })
   if (members.length > 1) validateQuorum(members, allowFewer || urls.length < words.length)
   const args = [

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe } from 'node:test'
 import { isolatedTest } from '../../support/cli/fixture.js'
@@ -30,6 +30,15 @@ describe('without a store', { concurrency: 2 }, () => {
     assert.equal(second.code, 75)
     assert.doesNotMatch(second.stderr, /warning/)
     await cli.start(['elect', 'k', ...ECHO], { env }).waitForOutput(/HOLDFAST_DEFAULT_STORE/)
+  })
+
+  isolatedTest('the advice works on a fresh runner, and no other directory is created', async (cli) => {
+    const env = { CI: 'true', XDG_STATE_HOME: join(cli.directory, 'fresh') }
+    const [, url] = WARNING.exec(await stderrOf(cli, ['k'], env))
+    rmSync(env.XDG_STATE_HOME, { recursive: true })
+    const other = await cli.run(['run', '--store', url.replace('leases.db', 'other.db'), 'k', ...ECHO], { env })
+    assert.deepEqual([other.code, existsSync(env.XDG_STATE_HOME)], [69, false])
+    assert.equal(await stderrOf(cli, ['--store', url, 'k'], env), '')
   })
 
   isolatedTest("only a key's first slot warns", async (cli) => {
