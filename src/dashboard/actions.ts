@@ -1,5 +1,5 @@
 /** What the buttons do. */
-import { countWaiting, isScheduled, UNVERIFIED } from '../display/job-reasons.js'
+import { countWaiting, isScheduled } from '../display/job-reasons.js'
 import { missedTimes } from '../display/missed-times.js'
 import { mayOfferRerun, timeToRerun } from '../display/undone.js'
 import type { Leases } from '../index.js'
@@ -28,7 +28,9 @@ const NOT_RERUN: Record<RerunObstacle, string> = {
   running: 'a run for that time is in progress, or may be starting',
   queued: 'a run for that time is queued already, or may still start although it was withdrawn or seems missed',
   unlisted: 'the history no longer shows how that time ended; to run it anyway, use holdfast trigger --planned-at',
-  unverified: UNVERIFIED,
+  unverified:
+    'a run for that time has no recorded end, and may still be running or have succeeded; ' +
+    'once you are sure that it has ended without doing the work, use holdfast trigger --planned-at',
 }
 
 /** The planned time that a rerun names, in the form of `toISOString()`. */

@@ -506,3 +506,31 @@ test('the limit of a survey drops no schedule, and healthy keys before failed or
   assert.deepEqual(await survey(4), ['failed paused z1 z2 z3', 'a b c', false])
   assert.deepEqual(await survey(1), ['failed z1 z2 z3', 'a b c paused', true])
 })
+
+test('after a failed start of a trigger, a rerun is refused only if the trigger has since used its slot', async () => {
+  for (const restarts of [true, false]) {
+    const fleet = createFleet(START)
+    const replica = fleet.replica()
+    replica.schedule(DAILY, (_lease, { triggered }) => assert.ok(triggered))
+    await fleet.until(+TWO + 10 * MINUTE)
+    const rerun = () => fleet.env.runUntil(fleet.replica().leases[OPERATOR_API].rerun('job', TWO, 'ada'))
+    let [hasFailedStart, claimedBy] = [false, undefined]
+    fleet.intercept = ({ method, name, args }) => {
+      if (method !== 'writeRecord') return
+      // The first write under each lease only announces the start.
+      const isSlot = name === 'job' && claimedBy === args[0].owner
+      if (name === 'job') claimedBy = args[0].owner
+      const isHistory = name === 'job#holdfast-history'
+      if (hasFailedStart && !restarts && name === 'job') return replica.kill()
+      if (hasFailedStart ? isHistory : isSlot) throw new StoreError('permission denied', 'none')
+      hasFailedStart ||= isHistory && args[1].value.includes('"attempt":0')
+    }
+    assert.equal(await rerun(), undefined)
+    await fleet.env.advance(2 * MINUTE)
+    void replica.kill()
+    fleet.intercept = () => {}
+    await fleet.env.advance(2 * HOUR)
+    assert.deepEqual([await fleet.outcomes(), fleet.starts.length], [['failed', 'failed'], restarts ? 2 : 1])
+    assert.equal(await rerun(), restarts ? 'unverified' : undefined)
+  }
+})
