@@ -1,3 +1,4 @@
+import { checkOnce } from '../../test/support/simulation/job-once-rules.js'
 import { checkJob, newTally } from '../../test/support/simulation/job-rules.js'
 
 export const summary =
@@ -7,7 +8,7 @@ export async function run([count = '10000', first = '1']: readonly string[]): Pr
   const tally = newTally()
   let failed = 0
   for (let seed = Number(first); seed < Number(first) + Number(count); seed++) {
-    const [violation] = await checkJob(seed, tally)
+    const [violation] = [...(await checkJob(seed, tally)), ...(await checkOnce(seed, tally))]
     if (violation) console.log(violation)
     if (violation) failed++
     if (seed % 250 === 0) console.log(`up to seed ${seed}`)

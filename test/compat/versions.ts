@@ -44,7 +44,7 @@ const RELEASES = [
     commit: 'fd3303c42f352d38c15dade085ad8f5f945964d1',
     introduced: ['check', 'withdrawals', 'queuedTimes', 'givenUpTimes', 'tokenSkips', 'tortureHistory'],
   },
-  { commit: 'a92f87b650b99d57041e3fab74952efa8369a401', introduced: [] },
+  { commit: 'a92f87b650b99d57041e3fab74952efa8369a401', introduced: ['failureGauge'] },
   { commit: 'a15138013edd89493a6b2d493bac307eb8bf1b8b', introduced: [] },
 ] as const
 

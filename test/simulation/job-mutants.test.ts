@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { symlinkSync } from 'node:fs'
 import { test } from 'node:test'
 import { explain } from '../../src/display/job-reasons.js'
+import { checkOnce } from '../support/simulation/job-once-rules.js'
 import { checkPresses, newPressTally } from '../support/simulation/job-press-rules.js'
 import { checkJob, newTally } from '../support/simulation/job-rules.js'
 import { mutate } from '../support/simulation/mutants.js'
@@ -281,7 +282,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     14,
   ],
   ['gauge high', 'a running retry defers nothing', ['throw'], gauge('last === running ||', 'last !== running &&'), 14],
-  ['gauge high', 'a stopped extra run counts', ['withdraw', 'slow'], gauge('stoppedBy === undefined', 'true'), 5],
+  ['gauge high', 'a stopped extra run counts', ['withdraw', 'slow'], gauge('!isStopped)', 'true)'), 5],
   [
     'gauge low',
     'a retry that will not come is still expected',
@@ -299,7 +300,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'gauge dips',
     'a new replica takes a run for alive',
     ['crash later'],
-    gauge('matches(open, this.#inherited)', 'false'),
+    gauge("#status = 'unread'", "#status = 'complete'"),
   ],
   ['wrong replica', 'a replica reports only once', ['throw'], cron('presence', 'this.#plan(pauseMs)', '')],
   ['over the limit', 'a job does not wait for its place', ['limit', 'slow'], cron('job', ' || sleepMs > 0', '')],
@@ -321,3 +322,16 @@ test('mutant, untrue: a run without a record is said not to have started', (t) =
     explain(job, wall)?.replace(/no start is recorded for the run of ([^:]*)/, 'the run for $1 did not start')
   return assertCaught(t, 'untrue', ['failover'], { explain: claimMore }, 6)
 })
+
+for (const [name, edit] of Object.entries({
+  'a skipped call keeps its 0': gauge("'complete' : 'partial'", "'complete' : 'complete'"),
+  'a skipped call withdraws a 1': gauge("'complete' : 'partial'", "'complete' : 'unread'"),
+  'the runner does not report its success': gauge('this.noteRead(isStart ||', 'void (isStart ||'),
+}))
+  test(`mutant, once gauge: ${name}`, async (t) => {
+    const code = await codeWith(t, edit)
+    for (let seed = 1; seed <= 40; seed++)
+      if ((await checkOnce(seed, newTally(), code)).length > 0)
+        return assert.deepEqual(await checkOnce(seed, newTally()), [])
+    assert.fail('the mutant survived')
+  })

@@ -1,4 +1,4 @@
-import { JOB_METRICS, SHARED_JOB_GAUGES } from '../../integrations/metrics/job-table.js'
+import { JOB_METRICS, jobGaugeValues, SHARED_JOB_GAUGES } from '../../integrations/metrics/job-table.js'
 import type { JobHealth } from '../../jobs/history/events.js'
 import { type Family, formatSeries } from './textfile.js'
 
@@ -6,12 +6,7 @@ export const jobGauges = (jobs: readonly JobHealth[]): Family[] =>
   SHARED_JOB_GAUGES.map((gauge) => {
     const metric = JOB_METRICS[gauge]
     const values = new Map<string, number>()
-    for (const { key, lastSuccessAt, isOverdue, isPaused = false } of jobs) {
-      const value = { lastSuccess: lastSuccessAt && lastSuccessAt / 1000, overdue: +isOverdue, paused: +isPaused }[
-        gauge
-      ]
-      if (value !== undefined) values.set(formatSeries(metric.name, { key }), value)
-    }
+    for (const [key, value] of jobGaugeValues(gauge, jobs)) values.set(formatSeries(metric.name, { key }), value)
     return { metric, values }
   })
 

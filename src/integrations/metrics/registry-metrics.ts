@@ -1,7 +1,7 @@
 import type { LeaseEvent } from '../../core/events.js'
 import { LeaseError } from '../../errors.js'
 import type { Leases } from '../../leases.js'
-import { JOB_GAUGES, JOB_METRICS, jobGaugeValues, observeAlerts } from './job-table.js'
+import { JOB_GAUGES, JOB_METRICS, jobGaugeReader, observeAlerts } from './job-table.js'
 import { type KeyLabel, keyLabels } from './key-label.js'
 import type { Counter, Gauge, Histogram, Labels, PromClient, PrometheusRegistry } from './prom-client.js'
 import { METRICS, type Metric, type Sample, samplesOf } from './table.js'
@@ -49,10 +49,11 @@ export class RegistryMetrics {
     this.#jobRuns = counter(JOB_METRICS.runs)
     this.#jobDuration = histogram(JOB_METRICS.duration)
     this.#jobAlerts = counter(JOB_METRICS.alerts)
+    const read = jobGaugeReader(this.#attached)
     for (const id of JOB_GAUGES) {
       const collect = () => {
         gauge.reset()
-        for (const [key, value] of jobGaugeValues(id, this.#attached.keys())) gauge.inc({ key }, value)
+        for (const [key, value] of read(id)) gauge.inc({ key }, value)
       }
       const gauge = new Gauge({ ...settings(JOB_METRICS[id]), labelNames: ['key'], collect })
     }

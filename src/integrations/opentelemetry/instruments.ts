@@ -1,5 +1,5 @@
 import type { Leases } from '../../leases.js'
-import { JOB_GAUGES, JOB_METRICS, jobGaugeValues, observeAlerts } from '../metrics/job-table.js'
+import { JOB_GAUGES, JOB_METRICS, jobGaugeReader, observeAlerts } from '../metrics/job-table.js'
 import { type KeyLabel, keyLabels } from '../metrics/key-label.js'
 import { METRICS, type Metric, type Sample, samplesOf } from '../metrics/table.js'
 import { type Api, type Attributes, type GaugeResult, type Meter, SCOPE } from './api.js'
@@ -66,9 +66,10 @@ class Instruments {
     this.countJobs = createRecorder(meter, JOB_METRICS.runs, hasKeyLabel)
     this.timeJob = createRecorder(meter, JOB_METRICS.duration, hasKeyLabel)
     this.countAlerts = createRecorder(meter, JOB_METRICS.alerts, hasKeyLabel)
+    const read = jobGaugeReader(this.sources)
     for (const id of JOB_GAUGES) {
       meter.createObservableGauge(JOB_METRICS[id].name, { description: JOB_METRICS[id].help }).addCallback((result) => {
-        for (const [key, value] of jobGaugeValues(id, this.sources.keys())) result.observe(value, { key })
+        for (const [key, value] of read(id)) result.observe(value, { key })
       })
     }
   }

@@ -34,13 +34,13 @@ export class Triggers {
     return open[0]
   }
 
-  /** Returns the triggers that may have run since the last success, and died without a history entry. */
-  unexplained(): StoredTrigger[] {
+  /** Returns whether an expired trigger may have run since the last success, and died without a history entry. */
+  hasUnexplained(): boolean {
     const { jobs, key, history } = this.#context
     const { record } = history
     const since = Math.max(record?.lastSuccessAt ?? 0, record?.completeSince ?? 0)
-    const { triggers } = jobs.controls.known(key)
-    return triggers.filter((trigger) => trigger.expiresAt > since && !record?.runsOf(triggerSlot(trigger)).length)
+    const expired = jobs.controls.known(key).triggers.filter(({ expiresAt }) => expiresAt < jobs.clock.wall())
+    return expired.some((trigger) => trigger.expiresAt > since && !record?.runsOf(triggerSlot(trigger)).length)
   }
 
   #hasExpired(trigger: StoredTrigger): boolean {

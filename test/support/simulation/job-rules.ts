@@ -409,6 +409,8 @@ export const newTally = () => ({
   crashes: 0,
   finalFailures: 0,
   excusedFailures: 0,
+  onceSuccesses: 0,
+  onceFailures: 0,
 })
 
 /**

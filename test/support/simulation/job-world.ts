@@ -240,6 +240,7 @@ export async function playJob(
     const hasAlerts = !lacksAlerts || (hasSomeAlerts && truth.lives.length % 2 === 1)
     const life = { replica, name: replica.name, calendar, isCanary, isOther, hasAlerts, skewMs, from: now(), to: NEVER }
     truth.lives.push(life)
+    scrape([life])
     clock.timer(SECOND, () => scrape([life]))
     const onError = (_error, { plannedAt, attempt }) => truth.errors.push({ plannedAt: +plannedAt, attempt, at: now() })
     const onAlert = (alert) => {

@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
-import { jobGaugeValues } from '../../../src/integrations/metrics/job-table.js'
+import { StoreError } from '../../../src/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+import { gaugeOf, gaugesOf } from '../../support/simulation/job-gauge.js'
 
 const TIME = Date.parse('2030-01-01T02:30Z')
 
-const gaugeOf = ({ leases }, key = 'job') => jobGaugeValues('lastRunFailed', [new WeakRef(leases)]).get(key)
 const fail = () => assert.fail('the job failed')
 const untilStopped = (lease) => once(lease.signal, 'abort')
 
@@ -228,7 +228,7 @@ test('a changed expression does not hide such a crash, and leaves a healthy job 
   }
 })
 
-test('an older expression that this version cannot parse does not withhold the gauge for ever', async () => {
+test('an older expression that this version cannot parse does not withhold the gauge', async () => {
   const { fleet, boot, replicas } = await setUp({ catchUpMs: 3 * MINUTE }, () => {}, 1)
   fleet.intercept = ({ method, args }) => {
     if (method === 'writeRecord') args[1].value = args[1].value.replaceAll('30 * * * *', '@unknown')
@@ -238,7 +238,7 @@ test('an older expression that this version cannot parse does not withhold the g
   await fleet.until(TIME + HOUR + MINUTE)
   const next = boot({ cron: '@daily' })
   await fleet.env.advance(MINUTE)
-  assert.deepEqual(next.values, [])
+  assert.deepEqual(next.values, [0])
   await fleet.until(TIME + 3 * HOUR)
   assert.deepEqual(next.values, [0])
 })
@@ -266,9 +266,10 @@ test('triggers that have succeeded do not delay the gauges of a new replica with
   await fleet.env.runUntil(Promise.all(keys.map((key) => first.leases.triggerJob(key))))
   await fleet.env.advance(MINUTE)
   void first.kill()
-  const { leases } = boot()
+  const next = boot()
+  assert.equal(gaugesOf(next).size, 0)
   await fleet.env.advance(2 * SECOND)
-  const values = jobGaugeValues('lastRunFailed', [new WeakRef(leases)])
+  const values = gaugesOf(next)
   assert.deepEqual([fleet.starts.length, values.size, new Set(values.values())], [300, 300, new Set([0])])
 })
 
@@ -376,4 +377,44 @@ test('the gauge stays until the last schedule of a key has stopped', async () =>
   assert.equal(gaugeOf(replicas[0]), 1)
   await fleet.env.runUntil(replicas[0].job.stop())
   assert.equal(gaugeOf(replicas[0]), undefined)
+})
+
+test('a long jitter does not hide a crash before the entry, even if its lease has yet to expire', async () => {
+  for (const downMs of [SECOND, MINUTE]) {
+    const { fleet, boot } = await setUp({}, () => {}, 1)
+    crashBeforeEntry(fleet)
+    await fleet.until(TIME + downMs)
+    const next = boot({ jitterMs: 30 * MINUTE })
+    await fleet.until(TIME + MINUTE + 2 * SECOND)
+    assert.deepEqual(next.values, [1])
+  }
+})
+
+test('a stopped trigger that is then killed counts, and is warned of, only if it was for a planned time', async () => {
+  for (const plannedAt of [undefined, new Date('2029-12-01')]) {
+    const { fleet, boot, replicas, operate } = await setUp({ cron: '@monthly' }, () => new Promise(() => {}), 1)
+    await operate('triggerJob', { plannedAt })
+    const survivor = boot()
+    await operate('stopJob')
+    void replicas[0].kill()
+    await fleet.env.advance(3 * MINUTE)
+    const next = boot()
+    await fleet.env.advance(3 * MINUTE)
+    const warnings = fleet.warnings.filter((code) => code === 'HOLDFAST_JOB_DIED').length
+    assert.deepEqual([survivor.values, next.values, warnings], plannedAt ? [[0, 1], [1], 2] : [[0], [0], 0])
+  }
+})
+
+test('while the slots are unreadable, a new replica reports a recorded failure, but no 0', async () => {
+  for (const hasFailed of [true, false]) {
+    const { fleet, boot } = await setUp({}, () => hasFailed && fail(), 1)
+    await fleet.until(TIME + MINUTE)
+    fleet.intercept = ({ name }) => name === 'job' && Promise.reject(new StoreError('permission denied', 'none'))
+    const next = boot()
+    await fleet.env.advance(MINUTE)
+    assert.deepEqual(next.values, hasFailed ? [1] : [])
+    fleet.intercept = () => {}
+    await fleet.env.advance(MINUTE)
+    assert.deepEqual(next.values, [+hasFailed])
+  }
 })

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { sleep } from '../../../src/index.js'
 import { createFleet, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+import { gaugesOf } from '../../support/simulation/job-gauge.js'
 
 const DUE = Date.parse('2030-01-01T02:00Z')
 const NIGHTLY = { cron: '0 2 * * *' }
@@ -32,6 +33,24 @@ test('three replicas declare 2,200 jobs on a busy store within 30 s, and get no 
   t.diagnostic(`${seconds} s, ${sent()} calls, ${fleet.warnings.length} warnings`)
   assert.deepEqual(fleet.warnings, [])
   assert.ok(seconds <= 30, `${seconds} s`)
+})
+
+test('with metrics, they still register within 30 s, and a run that is due during the reads starts at once', async (t) => {
+  const fleet = createFleet('2030-01-01T01:59:30Z', { roundTripMs: 2 })
+  const written = answerEvery(fleet, 1)
+  const replicas = [fleet.replica(), fleet.replica(), fleet.replica()]
+  const values = () => replicas.reduce((sum, replica) => sum + gaugesOf(replica).size, 0)
+  assert.equal(values(), 0)
+  for (const replica of replicas)
+    for (const key of keys(2_200)) replica.schedule(key === 'job 0' ? NIGHTLY : { cron: '0 9 * * *' }, undefined, key)
+  await fleet.until(DUE)
+  assert.equal(written.size, 2_200)
+  assert.ok(values() < 6_600, 'the reads are still in progress')
+  await fleet.env.advance(SECOND)
+  assert.equal(fleet.starts.length, 1)
+  t.diagnostic(`started after ${fleet.starts[0].at - DUE} ms`)
+  await fleet.env.advance(15 * SECOND)
+  assert.deepEqual([values(), fleet.warnings], [6_600, []])
 })
 
 test('a new replica reads each history once, and does not try a time that has run', async () => {

@@ -1,0 +1,89 @@
+/** `holdfast_job_last_run_failed` for `once()`, in virtual time at a round trip of 60 ms. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { StoreError } from '../../../src/index.js'
+import { createFleet, DAY, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+import { callTo, holdBack } from '../../support/simulation/held-calls.js'
+import { gaugeOf, minByKey } from '../../support/simulation/job-gauge.js'
+
+const fail = () => assert.fail('the job failed')
+const succeed = () => {}
+
+function setUp() {
+  const fleet = createFleet('2030-01-01T02:00Z')
+  const [a, b] = [1, 2].map(() => fleet.replica({ ttlMs: MINUTE, callTimeoutMs: 10 * SECOND }))
+  const call = (replica, end = succeed) =>
+    replica.leases
+      .once('job', { everyMs: DAY, overdueAfterMs: 2 * DAY }, () => replica.sleep(3 * SECOND).then(end))
+      .catch(() => {})
+  /** Resolves with the gauges of both replicas on the next day. */
+  const night = async (runner, end, skipper) => {
+    void call(runner, end)
+    await fleet.env.advance(SECOND)
+    assert.equal((await fleet.env.runUntil(call(skipper))).reason, 'held')
+    await fleet.env.advance(DAY)
+    return [gaugeOf(a), gaugeOf(b)]
+  }
+  return { fleet, a, b, call, night }
+}
+
+test('a replica that skips withdraws its 0, keeps its 1, and lets a success on either replica end the alert', async () => {
+  const { a, b, night } = setUp()
+  assert.deepEqual(await night(a, fail, b), [1, undefined])
+  assert.deepEqual(await night(b, succeed, a), [1, 0])
+  assert.deepEqual(await night(a, fail, b), [1, undefined])
+  assert.deepEqual(await night(a, succeed, b), [0, 1])
+  assert.deepEqual(await night(b, fail, a), [undefined, 1])
+})
+
+test('a process whose calls overlap reports how its run ended', async () => {
+  const { a, night } = setUp()
+  for (const end of [succeed, fail, fail, succeed]) assert.equal((await night(a, end, a))[0], +(end === fail))
+})
+
+test('an overlapping call that ends after the run does not withdraw its 0', async () => {
+  const { fleet, a, call, night } = setUp()
+  await night(a, fail, a)
+  const run = call(a)
+  await fleet.env.advance(SECOND)
+  const skipped = call(a)
+  const deliver = await holdBack(fleet, callTo('peekRecord', 'job#holdfast-history'))
+  await fleet.env.runUntil(run)
+  deliver()
+  assert.deepEqual([(await fleet.env.runUntil(skipped)).reason, gaugeOf(a)], ['held', 0])
+})
+
+test('a runner that dies leaves no 0 behind, and does not take an earlier failure with it', async () => {
+  for (const earlier of [succeed, fail]) {
+    const { fleet, a, b, call, night } = setUp()
+    await night(b, earlier, a)
+    await night(a, a.kill, b)
+    assert.equal(minByKey([a, b]), earlier === fail ? 1 : undefined)
+    const sent = b.sent
+    await fleet.env.advance(DAY)
+    assert.equal(b.sent, sent, 'nothing polls')
+    const run = call(b)
+    await fleet.env.advance(SECOND)
+    assert.equal(minByKey([a, b]), 1)
+    await fleet.env.runUntil(run)
+    assert.equal(minByKey([a, b]), 0)
+  }
+})
+
+test('a pause that has ended leaves no 0 on a replica that skips', async () => {
+  const { fleet, a, b, call, night } = setUp()
+  await night(a, succeed, b)
+  await fleet.env.runUntil(a.leases.pauseJob('job'))
+  assert.deepEqual([(await fleet.env.runUntil(call(b))).reason, gaugeOf(b)], ['paused', 0])
+  await fleet.env.runUntil(a.leases.resumeJob('job'))
+  assert.deepEqual(await night(a, fail, b), [1, undefined])
+})
+
+test('the runner reports a failure that the store refuses to record', async () => {
+  const { fleet, a, b, night } = setUp()
+  const failWithStore = () => {
+    fleet.intercept = () => Promise.reject(new StoreError('connection refused', 'none'))
+    fail()
+  }
+  assert.deepEqual(await night(a, failWithStore, b), [1, undefined])
+})
