@@ -1,5 +1,5 @@
 # Attaches the tarball and the single executable to the release of a tag. If the secret NPM_TOKEN is set, it also
-# publishes the tarball to npm. This workflow has not been run.
+# publishes the tarball to npm.
 name: Release
 
 on:

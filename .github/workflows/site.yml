@@ -1,5 +1,4 @@
 # Publishes the manual to GitHub Pages. In the repository's settings, set the source of Pages to "GitHub Actions".
-# This workflow has not been run.
 name: Site
 
 on:

@@ -185,7 +185,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
   onAdmitted(): void {
     const { localKey } = this
     const deferMs = this.store.tuning?.awaitLocalHolderMs
-    // If `waitMs` ends during the deferral, the call needs another waiter's refusal to report.
+    // A call that defers sends no request. If it times out, it reports an earlier waiter's refusal, so one must exist.
     const mayDefer = deferMs && localKey.holder?.isHeld && localKey.lastFailure?.kind === 'held'
     if (!mayDefer) return this.#startAttempt()
     this.#enter('deferring')

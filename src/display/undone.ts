@@ -119,7 +119,7 @@ function countListed(job: JobStatus): string | undefined {
   return count === 1 && !isExplained ? '1 planned time failed or was missed, and has not succeeded since' : undefined
 }
 
-/** Returns whether undone times may have left the list. */
+/** Returns whether newer entries may have pushed a time that still needs a rerun out of the job's last ten runs. */
 function mayHaveLostTimes(job: JobStatus): boolean {
   const { runs } = job
   const isTruncated = gapsOf(job)?.isTruncated ?? runs.length >= MAX_RUNS

@@ -75,7 +75,7 @@ export class Calls {
       this.#unansweredClaims.delete(owner)
       return outcome
     } catch (error) {
-      // In the other cases, a retry or a release follows.
+      // If this or an earlier request may have taken effect, the claim stays until the core retries or releases it.
       if (!isRetry && effectOf(error) === 'none') this.#unansweredClaims.delete(owner)
       throw error
     }
