@@ -72,7 +72,7 @@ test('a quorum gives the advice once', async (t) => {
   await assertGrants(...urls.map((url) => `${url}?trust-restart=yes`))
 })
 
-const TABLE = /For a new setup, add locks=table.* existing setup must follow "Changing stores".*#changing-stores/
+const TABLE = /For a new setup, add locks=table.* existing setup must follow "Changing stores".*changing-stores\.md/
 
 async function checkSql(url: string): Promise<void> {
   for (const message of await messagesOf(url)) assert.match(message, new RegExp(`${HOW_LONG}.*${TABLE.source}`))
