@@ -27,7 +27,7 @@ function setUp() {
   return { fleet, a, b, call, night }
 }
 
-test('a replica that skips withdraws its 0, keeps its 1, and lets a success on either replica end the alert', async () => {
+test('a replica that skips withdraws its 0 but not its 1, and any success ends the alert', async () => {
   const { a, b, night } = setUp()
   assert.deepEqual(await night(a, fail, b), [1, undefined])
   assert.deepEqual(await night(b, succeed, a), [1, 0])

@@ -35,7 +35,7 @@ test('three replicas declare 2,200 jobs on a busy store within 30 s, and get no 
   assert.ok(seconds <= 30, `${seconds} s`)
 })
 
-test('with metrics, they still register within 30 s, and a run that is due during the reads starts at once', async (t) => {
+test('with metrics, they still register within 30 s, and the reads do not hold up a due run', async (t) => {
   const fleet = createFleet('2030-01-01T01:59:30Z', { roundTripMs: 2 })
   const written = answerEvery(fleet, 1)
   const replicas = [fleet.replica(), fleet.replica(), fleet.replica()]

@@ -131,9 +131,10 @@ export class Witnesses<Node extends Member> {
   }
 
   #unconfirmedError({ address }: Node, masters: number, failures: readonly Error[]): StoreError {
+    const reasons = failures.slice(0, 3).map(errorMessage).join('; ')
     return new StoreError(
       `${this.#cluster.location}: could not confirm the master ${formatAddress(address)}: ` +
-        `fewer than half of the ${masters} masters reported it (${failures.slice(0, 3).map(errorMessage).join('; ')}). ` +
+        `fewer than half of the ${masters} masters reported it (${reasons}). ` +
         'It may have been replaced; check that the other masters are running and reachable',
       'unknown',
       { cause: failures.find((each) => isStarting(each)) },
