@@ -8,6 +8,7 @@ import type { Clock } from '../../../runtime/environment.js'
 import { type Address, formatAddress } from '../../../util/address.js'
 import { errorMessage } from '../../../util/error-message.js'
 import { within } from '../../../util/within.js'
+import { isStarting } from '../../../util/trial.js'
 
 /** How long a witness's slot map counts, from the time of the request. */
 const CONFIRMATION_TTL_MS = 1_000
@@ -92,7 +93,7 @@ export class Witnesses<Node extends Member> {
       view.askedAt > since && (isImporting || view.masterIds.has(node.state.id ?? ''))
     return new Promise((resolve, reject) => {
       const times: number[] = []
-      const failures: string[] = []
+      const failures: Error[] = []
       const unasked = [...others]
       const ask = (count: number) => {
         for (const witness of unasked.splice(0, count))
@@ -110,7 +111,7 @@ export class Witnesses<Node extends Member> {
         resolve()
       }
       const onFailure = ({ address }: Node, error: unknown) => {
-        failures.push(`${formatAddress(address)}: ${errorMessage(error)}`)
+        failures.push(new Error(`${formatAddress(address)}: ${errorMessage(error)}`, { cause: error }))
         if (others.length - failures.length >= needed) return ask(1)
         stopAsking()
         reject(this.#unconfirmedError(node, masters.length, failures))
@@ -144,12 +145,14 @@ export class Witnesses<Node extends Member> {
     return done
   }
 
-  #unconfirmedError({ address }: Node, masters: number, failures: readonly string[]): StoreError {
+  #unconfirmedError({ address }: Node, masters: number, failures: readonly Error[]): StoreError {
+    const reasons = failures.slice(0, 3).map(errorMessage).join('; ')
     return new StoreError(
       `${this.#cluster.location}: could not confirm the master ${formatAddress(address)}: ` +
-        `fewer than half of the ${masters} masters reported it (${failures.slice(0, 3).join('; ')}). ` +
+        `fewer than half of the ${masters} masters reported it (${reasons}). ` +
         'It may have been replaced; check that the other masters are running and reachable',
       'unknown',
+      { cause: failures.find((each) => isStarting(each)) },
     )
   }
 }
