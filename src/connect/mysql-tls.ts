@@ -51,10 +51,10 @@ export class PreferredTls {
   #state: 'untried' | 'working' | 'unusable' = 'untried'
   #isClosed = false
 
-  /** After two ignored handshakes, over half of the timeout is left for a login without TLS. */
+  /** After two ignored handshakes, half of the timeout is left for a login without TLS. */
   constructor(hooks: Hooks, connectTimeoutMs = 3_000) {
     this.#hooks = hooks
-    this.#patienceMs = connectTimeoutMs / 5
+    this.#patienceMs = connectTimeoutMs / 4
   }
 
   /** Call this for each new socket, before the greeting can arrive. */

@@ -13,6 +13,7 @@ import { loginGate } from '../support/network/login-gate.js'
 import { mariadbServer } from '../support/servers/mariadb.js'
 import { pgbouncer } from '../support/servers/pgbouncer.js'
 import { postgresServer } from '../support/servers/postgres.js'
+import { until } from '../support/waiting/until.js'
 import { current, firstReleaseWith } from './versions.js'
 
 const VERSIONS = [firstReleaseWith('idleLogout'), current]
@@ -103,6 +104,31 @@ describe('side by side', { concurrency: true }, () => {
         assert.equal(lookups.get(host), 1)
       })
     }
+
+    test(`${version.name}: on a mysql2 pool, slow logins spoil neither a hook, a late release nor end()`, async (t) => {
+      const gate = await loginGate(t, mariadb.port)
+      const pool = mariadb.pool({ port: gate.port, connectTimeout: 30_000 })
+      const hooks: Promise<unknown>[] = []
+      const prepare = (connection) => connection.query('SET @a = 1').then(() => connection.query('SET @b = 1'))
+      pool.pool.on('connection', (each) => hooks.push(prepare(each.promise()).then(() => 'ok', String)))
+      const options = { ...settings(), ttlMs: 600_000, callTimeoutMs: 1_500 }
+      const store = (await version.load('./mysql')).mysqlTableStore(pool)
+      const leases = (await version.load('.')).createLeases(store, options)
+      const lease = await leases.acquire('k', WAIT)
+      await sleep(3_000)
+      await Promise.all(hooks)
+      gate.admit = () => sleep(7_000)
+      gate.cut()
+      await lease.release().catch(() => {})
+      await leases.close()
+      await using successor = await open(version, mysql.url(mariadb.port), options)
+      await assertRuns(successor)
+      await until('every login has reached the server', async () => gate.waiting.size === 0)
+      await sleep(3_000)
+      assert.deepEqual(new Set(await Promise.all(hooks)), new Set(['ok']))
+      await pool.end()
+      assert.equal(gate.abandoned, 0)
+    })
 
     test(`${version.name}: MySQL with TLS at 150 ms`, async (t) => {
       const proxy = await tcpProxy({ port: mariadb.port, latencyMs: 150 })

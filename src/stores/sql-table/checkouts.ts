@@ -10,6 +10,8 @@ import type { Login } from './login.js'
 const TICK_MS = 125
 /** When a login is late. It must also have lasted some ticks, so that a pause of this process is not held against it. */
 const LATE = { minMs: 750, inLatencies: 8, beforeFirstReplyMs: 1_500, ticks: 4 }
+/** The application's hooks get this long in addition. Their connection cannot be closed to make room. */
+const HOOKS_MS = 5_000
 /** Logins follow each other quickly while that can still save a lease with the default TTL. Then the gap grows. */
 const BACKOFF = { afterMs: 7_500, silenceShare: 1 / 4 }
 /** When a login is closed at the latest, unless the pool allows it more time. */
@@ -45,7 +47,9 @@ interface Attempt {
   readonly login: Login
   readonly number: number
   readonly startedAt: number
-  /** When the lookup of the server's name ended. */
+  /** Whether it began only because an earlier login was unanswered. */
+  readonly isSpare: boolean
+  /** When the wait for the server began, which is after the lookup of its name. */
   sentAt: number
   ticks: number
   closeAt: number
@@ -76,7 +80,8 @@ export class Checkouts<Reply> {
   #purging = 0
   #count = 0
   #timer: Timer | undefined
-  #isClosed = false
+  /** The latest login, even if it has failed. */
+  #newest: Attempt | undefined
 
   constructor(pool: ConnectionPool<Reply>, share: number, replies: Replies, clock: Clock) {
     this.#pool = pool
@@ -93,7 +98,9 @@ export class Checkouts<Reply> {
   /** Whether a login is late, and nothing has been answered since it began. */
   get isSilent(): boolean {
     const { repliedAt = Number.NEGATIVE_INFINITY } = this.#replies
-    return [...this.#attempts].some((each) => isUnanswered(each) && each.startedAt >= repliedAt)
+    return [...this.#attempts].some(
+      (each) => isUnanswered(each) && each.startedAt >= repliedAt && each.login.stage() !== 'hooks',
+    )
   }
 
   take(isRenewal: boolean): Promise<PooledConnection<Reply>> {
@@ -116,11 +123,6 @@ export class Checkouts<Reply> {
     }
   }
 
-  /** From now on, work fails as soon as its login is late. */
-  close(): void {
-    this.#isClosed = true
-  }
-
   #enqueue(waiter: Waiter<Reply>): void {
     if (this.#waiters.push(waiter) > 1)
       this.#waiters.sort((a, b) => Number(b.isRenewal) - Number(a.isRenewal) || a.number - b.number)
@@ -136,33 +138,30 @@ export class Checkouts<Reply> {
     if (this.#attempts.size === 0) return true
     const inState = (state: Attempt['state']) => [...this.#attempts].filter((each) => each.state === state)
     const expected = inState('new').length
-    if (this.#pool.idleCount() === 0 && (this.#waiters.length <= expected || !this.#isLoginDue())) return false
-    if (this.#used < this.#share && !this.#pool.isFull()) return true
+    const hasIdle = this.#pool.idleCount() > 0
+    if (!hasIdle && this.#waiters.length <= expected) return false
+    const isFull = this.#pool.isFull()
+    // A login that began in the pool's queue would not be recognised, so only the application is waited for there.
+    const mayQueue = isFull && expected === 0 && this.#used < Math.min(this.#share, this.#pool.size)
+    if (mayQueue && !this.isSilent) return true
+    if (!hasIdle && !this.#isLoginDue()) return false
+    if (this.#used < this.#share && !isFull) return true
     if (inState('leaving').length > 0) return false
     const [, surplus] = inState('late').filter(({ login }) => login.stage() === 'login')
-    if (surplus) {
-      this.#withdraw(surplus)
-      return this.#prepareRequest()
-    }
-    // A login that began in the pool's queue would not be recognised, so only the application is waited for there.
-    return expected === 0 && this.#used < Math.min(this.#share, this.#pool.size)
+    if (!surplus) return mayQueue
+    this.#withdraw(surplus)
+    return this.#prepareRequest()
   }
 
   #isLoginDue(): boolean {
-    const attempts = [...this.#attempts]
-    const [oldest, newest] = [attempts.find(isUnanswered), attempts.at(-1)]
+    const [oldest, newest] = [[...this.#attempts].find(isUnanswered), this.#newest]
     if (!oldest || !newest) return true
-    if (newest.state === 'new') return false
-    const now = this.#clock.now()
-    const { repliedAt } = this.#replies
-    const silentSince = Math.max(oldest.sentAt, repliedAt ?? oldest.sentAt)
-    const silentMs = newest.sentAt - silentSince
-    if (now - newest.sentAt >= newest.login.maxGapMs) return true
+    if (newest.state === 'new' && this.#attempts.has(newest)) return false
+    const silentMs = newest.sentAt - oldest.sentAt
+    const backoffMs = silentMs < BACKOFF.afterMs ? 0 : silentMs * BACKOFF.silenceShare
     // A server that has never replied may be waking up, and no lease depends on it.
-    if (repliedAt === undefined) return now - newest.sentAt >= silentMs
-    // Another login is not urgent while the open connections are answered.
-    if (now - silentSince < LATE.minMs) return false
-    return silentMs < BACKOFF.afterMs || now - newest.sentAt >= silentMs * BACKOFF.silenceShare
+    const gapMs = Math.max(this.#replies.repliedAt === undefined ? silentMs : backoffMs, LATE.minMs)
+    return this.#clock.now() >= newest.sentAt + Math.min(gapMs, newest.login.maxGapMs)
   }
 
   /** If the pool begins a login, the waiter returns to the queue, so that it does not depend on that login. */
@@ -193,8 +192,18 @@ export class Checkouts<Reply> {
 
   #track(login: Login): Attempt {
     const now = this.#clock.now()
-    const times = { startedAt: now, sentAt: now, closeAt: now + Math.max(CLOSE.afterMs, login.timeoutMs() ?? 0) }
-    const attempt: Attempt = { login, number: this.#count++, ...times, ticks: 0, isOvertaken: false, state: 'new' }
+    const attempt: Attempt = {
+      login,
+      number: this.#count++,
+      startedAt: now,
+      isSpare: [...this.#attempts].some(isUnanswered),
+      sentAt: now,
+      ticks: 0,
+      closeAt: now + Math.max(CLOSE.afterMs, login.timeoutMs() ?? 0),
+      isOvertaken: false,
+      state: 'new',
+    }
+    this.#newest = attempt
     this.#attempts.add(attempt)
     this.#tickLater()
     return attempt
@@ -207,11 +216,15 @@ export class Checkouts<Reply> {
       earlier.isOvertaken = true
       earlier.closeAt = Math.min(earlier.closeAt, this.#clock.now() + CLOSE.afterOvertakenMs)
     }
-    if (attempt.state === 'leaving') return connection.discard()
-    const waiter = isWanted(attempt) && this.#waiters.shift()
-    if (!waiter) return connection.release()
-    waiter.resolve(connection)
+    if (!isWanted(attempt)) return connection.discard()
+    const waiter = this.#waiters.shift()
+    if (waiter) waiter.resolve(connection)
+    else connection.release()
     this.#serve()
+    if (this.#waiters.length > 0) return
+    // They would hold up the application's `pool.end()`.
+    for (const each of this.#attempts)
+      if (each.isSpare && isWanted(each) && each.login.stage() !== 'hooks') this.#withdraw(each)
   }
 
   #onFailed(attempt: Attempt, error: unknown): void {
@@ -220,6 +233,9 @@ export class Checkouts<Reply> {
     const timeoutMs = attempt.login.timeoutMs()
     // The driver's timer can fire slightly early.
     if (timeoutMs && this.#clock.now() - attempt.startedAt >= timeoutMs * 0.99) return this.#timeOut(attempt, timeoutMs)
+    // The server may have refused a second connection only because the first is still open.
+    const mayBeSlow = (each: Attempt) => each.number < attempt.number && isWanted(each) && !each.isOvertaken
+    if (attempt.isSpare && [...this.#attempts].some(mayBeSlow)) return
     const index = this.#waiters.findLastIndex(({ number }) => number < attempt.number)
     if (index >= 0) this.#waiters.splice(index, 1)[0]?.reject(error)
   }
@@ -258,16 +274,18 @@ export class Checkouts<Reply> {
     const { login, startedAt } = attempt
     // Further lookups would only queue in the thread pool, ahead of the application's.
     if (login.stage() === 'lookup') attempt.sentAt = now
-    if (attempt.state === 'new' && ++attempt.ticks >= LATE.ticks && now >= attempt.sentAt + this.#patienceMs(login))
+    const patienceMs = this.#patienceMs(login) + (login.stage() === 'hooks' ? HOOKS_MS : 0)
+    if (attempt.state === 'new' && ++attempt.ticks >= LATE.ticks && now >= attempt.sentAt + patienceMs)
       attempt.state = 'late'
     if (login.stage() === 'hooks') return
-    const timeoutMs = login.timeoutMs() ?? Number.POSITIVE_INFINITY
-    const isLate = attempt.state === 'late'
-    if (now >= attempt.closeAt || (attempt.state !== 'new' && this.#pool.hasEnded?.())) this.#abandon(attempt)
-    else if (isWanted(attempt) && (now >= startedAt + timeoutMs || (isLate && this.#isClosed))) {
-      this.#timeOut(attempt, Math.min(now - startedAt, timeoutMs))
+    const timeoutMs = login.timeoutMs() ?? CLOSE.afterMs
+    // mysql2 would fail `pool.end()` if one of the pool's logins were closed.
+    const holdsUpEnd = !login.setAside && this.#pool.hasEnded?.()
+    if (isWanted(attempt) && now >= startedAt + timeoutMs) {
+      this.#timeOut(attempt, timeoutMs)
       this.#withdraw(attempt)
-    } else if (isLate && attempt.isOvertaken) this.#withdraw(attempt)
+    } else if (now >= attempt.closeAt) this.#abandon(attempt)
+    else if (attempt.state === 'late' && (attempt.isOvertaken || holdsUpEnd)) this.#withdraw(attempt)
   }
 
   #patienceMs({ maxGapMs }: Login): number {

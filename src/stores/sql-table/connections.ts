@@ -119,11 +119,6 @@ export class Connections<Reply = unknown> {
     return this.#nextReply.promise
   }
 
-  close(): void {
-    this.extra?.close()
-    this.#health.checkouts?.close()
-  }
-
   /**
    * Starts housekeeping once no task is running. It would otherwise take the idle connection between two statements of
    * a caller, who would then wait for a new one.

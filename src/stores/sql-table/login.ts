@@ -6,11 +6,11 @@ export interface Login {
   readonly maxGapMs: number
   /** The pool's limit on the time of the login, if it has one. */
   timeoutMs(): number | undefined
-  /** In the last stage, the server has answered, and the application's hooks are using the connection. */
+  /** In the last stage, other code has taken over, such as the application's hooks. The login must be left alone. */
   stage(): 'lookup' | 'login' | 'hooks'
   /**
    * Frees the login's place in the pool but leaves it open, and returns whether that was possible. If the server still
-   * answers, releasing the connection logs out. Present if the server penalises abandoned logins.
+   * answers, the connection logs out and the checkout fails. Present if the server penalises abandoned logins.
    */
   setAside?(): boolean
   /** Makes the checkout fail. */

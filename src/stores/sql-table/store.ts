@@ -352,7 +352,7 @@ export class TableStore implements Store {
     this.#checks.close()
     this.#poller.close()
     this.#grants.close()
-    this.#connections.close()
+    this.#connections.extra?.close()
     await Promise.all([this.#pruner.finish(), this.#recordPruner.finish(), this.#turns.finish(), this.#others.finish()])
   }
 

@@ -52,8 +52,8 @@ async function open(t, database, port, pool) {
 async function openDistant(t, database, sharesPool: boolean) {
   const proxy = await tcpProxy({ port: database.port, latencyMs: 60 })
   const pool = sharesPool ? database.createPool(proxy.port) : undefined
-  const opened = await open(t, database, proxy.port, pool).finally(() => t.after(() => proxy.close()))
-  return { ...opened, proxy, pool }
+  t.after(() => proxy.close())
+  return { ...(await open(t, database, proxy.port, pool)), proxy, pool }
 }
 
 describe('side by side', { concurrency: true }, () => {

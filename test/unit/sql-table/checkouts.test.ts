@@ -8,7 +8,7 @@ import { virtualEnvironment } from '../../../src/verification/simulation/index.j
 const DRIVERS = { pg: { maxGapMs: 1_750 }, mysql2: { maxGapMs: 8_000, canSetAside: true } }
 
 /** `loginMs` gives the duration of a login that begins at the given time. */
-function setUp({ maxGapMs, canSetAside, loginMs, share = 4, timeoutMs, stage = 'login', seed = 1 }) {
+function setUp({ maxGapMs, canSetAside, loginMs, share = 4, timeoutMs, stage = 'login', seed = 1, serverLimit = 99 }) {
   const environment = virtualEnvironment(seed)
   const { clock } = environment
   const start = clock.now()
@@ -18,12 +18,15 @@ function setUp({ maxGapMs, canSetAside, loginMs, share = 4, timeoutMs, stage = '
   const logIn = (onLogin) =>
     new Promise((resolve, reject) => {
       let isAside = false
+      const isRefused = state.pending >= serverLimit
       state.mostPlaces = Math.max(state.mostPlaces, ++state.places)
       state.logins++
       state.pending++
-      const timer = clock.timer(Math.min(loginMs(elapsed()), 2e9), () => {
+      const timer = clock.timer(isRefused ? 1 : Math.min(loginMs(elapsed()), 2e9), () => {
         state.pending--
-        resolve(isAside ? { release() {} } : connection)
+        if (isRefused) state.places--
+        if (isAside || isRefused) reject(new Error('no connection'))
+        else resolve(connection)
       })
       const setAside = () => {
         state.places--
@@ -45,14 +48,15 @@ function setUp({ maxGapMs, canSetAside, loginMs, share = 4, timeoutMs, stage = '
     isFull: () => false,
     checkOut: async (onLogin) => (state.idle > 0 && state.idle-- ? connection : logIn(onLogin)),
   }
-  const checkouts = new Checkouts(pool, share, { latencyMs: 60, repliedAt: start }, clock)
+  const replies = { latencyMs: 60, repliedAt: start }
+  const checkouts = new Checkouts(pool, share, replies, clock)
   /** Resolves with the time at which the connection was ready. */
   const use = async (isRenewal = false) => {
     const lent = await checkouts.take(isRenewal)
     void sleep(clock, 10).then(lent.release)
     return elapsed()
   }
-  return { environment, state, checkouts, use }
+  return { environment, state, pool, replies, use }
 }
 
 const lostUntil = (endMs: number, ms: number) => (at: number) => (at < endMs ? Number.POSITIVE_INFINITY : ms)
@@ -94,16 +98,43 @@ for (const [name, driver] of Object.entries(DRIVERS))
       assert.deepEqual([state.logins, state.pending, state.places], [logins, 0, 0])
     })
 
-    test('a closed store leaves no login in the pool', async () => {
-      const { environment, state, checkouts, use } = setUp({ ...driver, loginMs: lostUntil(1e9, 0) })
-      const failure = assert.rejects(use(), isLoginTimeout)
-      await environment.advance(5_000)
-      checkouts.close()
-      await environment.advance(1_000)
-      await failure
-      assert.equal(state.places, 0)
+    test('a slow login succeeds although the server refuses a second connection', async () => {
+      const { environment, state, use } = setUp({ ...driver, serverLimit: 1, loginMs: () => 4_000 })
+      assert.equal(await environment.runUntil(use(), 60_000), 4_000)
+      assert.ok(state.logins <= 6, `${state.logins} logins`)
+    })
+
+    test('the spare logins leave the pool as soon as a slow one has succeeded', async () => {
+      const { environment, state, use } = setUp({ ...driver, loginMs: () => 4_000 })
+      await environment.runUntil(use(), 60_000)
+      assert.deepEqual([state.mostPlaces, state.places], [4, 1])
+    })
+
+    test("one lost login does not keep the store out of a busy pool's queue", async () => {
+      const { environment, pool, replies, use } = setUp({ ...driver, loginMs: lostUntil(1, 0) })
+      const first = use()
+      Object.assign(pool, { isFull: () => true, checkOut: async () => ({ release() {} }) })
+      const servedAt = await environment.runUntil(first, 1_000)
+      replies.repliedAt = environment.clock.now()
+      assert.equal(await environment.runUntil(use(), 10_000), servedAt)
     })
   })
+
+test('a lost login does not hold up the end of a pg pool', async () => {
+  const { environment, state, pool, use } = setUp({ ...DRIVERS.pg, loginMs: lostUntil(1e9, 0) })
+  const failure = assert.rejects(use(), /ended/)
+  await environment.advance(5_000)
+  Object.assign(pool, { hasEnded: () => true, checkOut: () => Promise.reject(new Error('ended')) })
+  await environment.advance(1_000)
+  await failure
+  assert.equal(state.places, 0)
+})
+
+test('a hook that takes a few seconds causes no second login', async () => {
+  const { environment, state, use } = setUp({ ...DRIVERS.pg, stage: 'hooks', loginMs: () => 5_000 })
+  await environment.runUntil(use(), 10_000)
+  assert.equal(state.logins, 1)
+})
 
 test("a connection that the application's hooks are using is never closed", async () => {
   const { environment, state, use } = setUp({ ...DRIVERS.pg, stage: 'hooks', loginMs: () => 200_000 })

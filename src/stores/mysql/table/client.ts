@@ -17,7 +17,7 @@ import {
 import { formatLocation } from '../driver.js'
 import { serverErrno } from '../errors.js'
 import { MARIADB_PREFIX } from './lock-waits.js'
-import { type CoreConnection, logOut, MysqlLogin } from './login.js'
+import { type CoreConnection, MysqlLogin } from './login.js'
 
 /**
  * A `mysql2` pool or connection in either style, a Prisma client, or an object whose `query(text, values)` resolves to
@@ -141,13 +141,8 @@ function adaptPool(promised: Client, inner: Client, canCopy = false): Connection
       const count = inner._allConnections?.length ?? 0
       const lending = untraced(getConnection)
       const added = isOriginal && onLogin ? inner._allConnections?.get?.(count) : undefined
-      const login = added?.stream && new MysqlLogin(added, added.stream)
-      if (login) onLogin?.(login)
-      const lent = await lending.catch((error: unknown) => {
-        // A pool that has ended no longer knows of this connection.
-        if (login?.isAside) login.close()
-        throw error
-      })
+      if (added?.stream) onLogin?.(new MysqlLogin(added, added.stream))
+      const lent = await lending
       const discard = () => {
         abortSocket(lent.connection.stream)
         // destroy() drops pending commands without an error, so a pool.end() in progress would never settle.
@@ -161,7 +156,7 @@ function adaptPool(promised: Client, inner: Client, canCopy = false): Connection
       return {
         id: lent.connection,
         query: (text) => untraced(() => lent.query(text, [])).then((result) => toReply(text, result), onError),
-        release: () => (isBroken ? discard() : login?.isAside ? logOut(lent.connection) : lent.release()),
+        release: () => (isBroken ? discard() : lent.release()),
         discard,
       }
     },

@@ -3,18 +3,20 @@
  * its pool and left open, so that a server which was only frozen can still complete it.
  */
 
+import type { EventEmitter } from 'node:events'
 import { cancelDriverTimer } from '../../../runtime/time-source.js'
+import { silenceError } from '../../../util/timeout-error.js'
 import { closeLogin, type Login, type LoginSocket, watchLookup } from '../../sql-table/login.js'
 
 const MAX_GAP_MS = 8_000
 
 /** A pooled `mysql2` connection in the callback style. */
-export interface CoreConnection {
-  readonly stream?: LoginSocket & { unref?(): unknown }
+export interface CoreConnection extends EventEmitter {
+  readonly stream?: LoginSocket & { readonly destroyed?: boolean; unref?(): unknown }
   readonly config?: { readonly connectTimeout?: number }
   /** The driver's timer, for as long as its timeout applies. */
   readonly connectTimeout?: NodeJS.Timeout | null
-  on?(event: 'error', listener: () => void): unknown
+  readonly _pool?: unknown
   destroy?(): void
   _removeFromPool?(): void
   _realEnd?(callback: () => void): void
@@ -30,7 +32,6 @@ export function logOut(connection: CoreConnection): void {
 
 export class MysqlLogin implements Login {
   readonly maxGapMs = MAX_GAP_MS
-  isAside = false
   readonly #connection: CoreConnection
   /** A TLS socket later takes its place in the connection. */
   readonly #socket: NonNullable<CoreConnection['stream']>
@@ -48,22 +49,30 @@ export class MysqlLogin implements Login {
     return this.#connection.connectTimeout ? this.#connection.config?.connectTimeout : undefined
   }
 
-  stage(): 'lookup' | 'login' {
-    return this.#isLookingUp() ? 'lookup' : 'login'
+  /** After a failed TLS handshake, the pool of a URL repeats the login on another socket. */
+  stage(): ReturnType<Login['stage']> {
+    return this.#socket.destroyed ? 'hooks' : this.#isLookingUp() ? 'lookup' : 'login'
   }
 
   setAside(): boolean {
+    const connection = this.#connection
     // The server knows nothing of a socket that is still connecting, and it would keep the process running.
-    if (this.#socket.connecting || !this.#connection._removeFromPool) return false
-    this.isAside = true
-    this.#connection.on?.('error', () => {})
-    this.#connection._removeFromPool()
+    if (this.#socket.connecting || !connection._removeFromPool) return false
+    connection._removeFromPool()
+    // A pool that is ending keeps its connections.
+    if (connection._pool) return false
     this.#socket.unref?.()
+    connection.on('error', () => {})
+    // The pool's listener would pass the connection to the application's hooks.
+    connection.removeAllListeners('connect').once('connect', () => {
+      logOut(connection)
+      connection.emit('error', silenceError('the login was answered too late'))
+    })
     return true
   }
 
   close(): void {
-    this.#connection.on?.('error', () => {})
+    this.#connection.on('error', () => {})
     closeLogin(this.#socket)
   }
 }

@@ -7,8 +7,8 @@ import { StoreError } from '../../../errors.js'
 import type { Clock } from '../../../runtime/environment.js'
 import { type Address, formatAddress } from '../../../util/address.js'
 import { errorMessage } from '../../../util/error-message.js'
-import { within } from '../../../util/within.js'
 import { isStarting } from '../../../util/trial.js'
+import { within } from '../../../util/within.js'
 
 /** How long a witness's slot map counts, from the time of the request. */
 const CONFIRMATION_TTL_MS = 1_000
