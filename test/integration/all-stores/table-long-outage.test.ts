@@ -75,6 +75,7 @@ describe('side by side', { concurrency: true }, () => {
       assert.ok(most <= 5, `the store had ${most} connections`)
       await pool.query('SELECT 1')
       await until('the next term', async () => terms > before)
+      await leases.close()
       assert.match(warnings.join('\n'), /HOLDFAST_STORE_FAILING: .*the server is not answering/)
       assert.doesNotMatch(warnings.join('\n'), /pool|transaction/i)
     })

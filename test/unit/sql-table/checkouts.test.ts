@@ -69,7 +69,10 @@ for (const [name, driver] of Object.entries(DRIVERS))
         const outageMs = random.next() * (seed % 2 ? 7_000 : 200_000)
         const share = 2 + Math.floor(random.next() * 7)
         const { environment, state, use } = setUp({ ...driver, seed, share, loginMs: lostUntil(outageMs, 200) })
-        const all = Promise.all(Array.from({ length: share }, (_, i) => use(i === share - 1)))
+        // Work fails after two minutes even if the pool has no timeout, and the next call takes its place.
+        const persist = (isRenewal) =>
+          use(isRenewal).catch((error) => (outageMs > 110_000 ? use(isRenewal) : assert.fail(error)))
+        const all = Promise.all(Array.from({ length: share }, (_, i) => persist(i === share - 1)))
         const times = await environment.runUntil(all, 300_000)
         const context = JSON.stringify({ outageMs, share, times, state })
         assert.equal(times.at(-1), Math.min(...times), context)
