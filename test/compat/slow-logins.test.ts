@@ -71,7 +71,7 @@ async function abandonedLogins(t, version, seconds: number, sharesPool: boolean)
 describe('side by side', { concurrency: true }, () => {
   for (const seconds of IS_SAMPLE ? [10, 30] : [10, 30, 120])
     for (const sharesPool of [false, true])
-      test(`MySQL frozen for ${seconds} s${sharesPool ? ', shared pool' : ''}: no more logins are abandoned`, async (t) => {
+      test(`MySQL frozen for ${seconds} s${sharesPool ? ', shared pool' : ''}: no more abandoned logins`, async (t) => {
         const [old, now] = await Promise.all(VERSIONS.map((each) => abandonedLogins(t, each, seconds, sharesPool)))
         t.diagnostic(`abandoned ${old} before, and ${now} now`)
         assert.ok(now <= old, `${now} against ${old}`)

@@ -98,7 +98,7 @@ export class Commands {
 
   /**
    * After a silent connection, the pool's idle ones are probably silent too, and each would cost a call its timeout.
-   * Pings take them instead, in growing waves until the server replies to anything or the pool has to open a connection.
+   * Pings take them instead, in growing waves until the server replies to anything or the pool begins a login.
    * Further pings would fill the pool with logins, which may stay unanswered after the server is back.
    */
   async #sweep(): Promise<void> {

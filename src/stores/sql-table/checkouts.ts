@@ -8,7 +8,7 @@ import { type ConnectionPool, onReturn, type PooledConnection } from './client.j
 import type { Login } from './login.js'
 
 const TICK_MS = 125
-/** When a login is late. It must also have lasted some ticks, so that a pause of this process is not held against it. */
+/** When a login is late. It must also have lasted some ticks, so that a pause of this process does not count. */
 const LATE = { minMs: 750, inLatencies: 8, beforeFirstReplyMs: 1_500, ticks: 4 }
 /** The application's hooks get this long in addition. Their connection cannot be closed to make room. */
 const HOOKS_MS = 5_000

@@ -1,4 +1,4 @@
-/** The process that `silent-failover.ts` cuts off. Each of its clients holds a lease, and takes two short ones a second. */
+/** The process that `silent-failover.ts` cuts off. Each client holds a lease, and takes two short ones a second. */
 import { once } from 'node:events'
 import { createRequire } from 'node:module'
 import { setTimeout as sleep } from 'node:timers/promises'

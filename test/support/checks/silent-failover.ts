@@ -36,7 +36,7 @@ export interface Recovery {
   readonly messages: readonly string[]
 }
 
-/** Runs clients with default settings in a process whose connections all fail over, including those that it discovers. */
+/** Runs clients with default settings in a process whose connections all fail over, even those that it discovers. */
 export async function silentFailover(trial: Trial): Promise<Recovery[]> {
   const events = new EventEmitter().on('error', () => {})
   const [ready, done] = [once(events, 'ready'), once(events, 'done')]
