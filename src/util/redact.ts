@@ -43,8 +43,10 @@ const PLACEHOLDERS = ['://user:password@', '://:password@']
 
 /** Returns `://user:password@` from a value that contains a URL with credentials, or `null`. */
 export function findCredentials(value: string): string | null {
-  // The @ before the host may have been encoded by mistake.
-  const head = /^.*@(?:\S*%40)?|^.*:\/\/[^/?\s]*%40/s.exec(value)?.[0] ?? ''
+  // The @ before the host may have been encoded by mistake. A password in a parameter must keep its name, to be found.
+  const extended = /^.*@(?:\S*%40)?|^.*:\/\/[^/?\s]*%40/s.exec(value)?.[0] ?? ''
+  const plain = value.slice(0, value.lastIndexOf('@') + 1)
+  const head = extended.slice(plain.length).search(PASSWORD_PARAMETER) < 0 ? extended : plain
   const match = CREDENTIALS.exec(head)
   const found = match && head.slice(match.index + match[0].length - '://'.length)
   return found === null || PLACEHOLDERS.includes(found) ? null : found

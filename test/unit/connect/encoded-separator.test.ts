@@ -24,3 +24,8 @@ test('no part of a password is shown if the @ before the host is encoded', () =>
   )
   assert.equal(redactUrl('redis://user:a%40secret@host/0'), 'redis://***@host/0')
 })
+
+test('a password parameter that contains an encoded @ stays hidden', () => {
+  for (const start of ['postgres://app@db/x?', 'postgres://db/x?', 'sqlserver://db;'])
+    assert.doesNotMatch(redactText(`see ${start}password=secret%40secret now`), /secret/)
+})

@@ -36,6 +36,15 @@ test('a replica that skips withdraws its 0 but not its 1, and any success ends t
   assert.deepEqual(await night(b, fail, a), [undefined, 1])
 })
 
+test('a held key does not bring the alert back once the slot has succeeded', async () => {
+  const { fleet, a, b, call, night } = setUp()
+  await night(b, fail, a)
+  await fleet.env.runUntil(call(a))
+  await fleet.env.runUntil(b.leases.acquire('job'))
+  assert.equal((await fleet.env.runUntil(call(a))).reason, 'held')
+  assert.deepEqual([gaugeOf(a), gaugeOf(b)], [0, 1])
+})
+
 test('a process whose calls overlap reports how its run ended', async () => {
   const { a, night } = setUp()
   for (const end of [succeed, fail, fail, succeed]) assert.equal((await night(a, end, a))[0], +(end === fail))
