@@ -3,7 +3,6 @@ import { parseArgs } from 'node:util'
 import { launchDeployment } from '../src/verification/torture/deployments/launch.js'
 import { KINDS, type Kind } from '../src/verification/torture/names.js'
 import { shutDown } from '../src/verification/torture/servers/process.js'
-import { buildRelease } from '../test/compat/build-release.js'
 import { type Recovery, silentFailover } from '../test/support/checks/silent-failover.js'
 import { storeName } from './support/store-names.js'
 import { table } from './support/table.js'
@@ -41,7 +40,8 @@ export async function run(args: string[]): Promise<void> {
   const { values, positionals } = parseArgs({ args, allowPositionals: true, options: { commit: { type: 'string' } } })
   const unknown = positionals.find((name) => !NETWORK_KINDS.includes(name as Kind))
   if (unknown) throw new Error(`unknown kind ${JSON.stringify(unknown)}. Valid names: ${NETWORK_KINDS.join(', ')}`)
-  const root = values.commit && buildRelease(values.commit)
+  // That module needs a driver which only the test setup installs.
+  const root = values.commit && (await import('../test/compat/build-release.js')).buildRelease(values.commit)
   const setups = (positionals.length > 0 ? (positionals as Kind[]) : NETWORK_KINDS)
     .flatMap((kind) => (kind.endsWith('-table') ? [false, true] : [false]).map((sharesPool) => ({ kind, sharesPool })))
     .entries()

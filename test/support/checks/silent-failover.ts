@@ -4,7 +4,7 @@ import { EventEmitter, once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { TcpProxy } from '../../../src/verification/faults/index.js'
 import { WorkerProcess } from '../../../src/verification/torture/worker-process.js'
-import { ROOT } from '../../compat/build-release.js'
+import { ROOT } from '../host/packaging.js'
 
 /** Begins the outage, and returns the function that ends it. */
 export function beginFailover(proxy: TcpProxy): () => void {
