@@ -89,7 +89,8 @@ class MasterTracker {
         for (const driver of [...this.#connections]) driver.confirm(address)
         return
       } catch (error) {
-        if (attempts < DISCOVERY_ATTEMPTS) continue
+        // After the last connection has ended, nothing would close those that another attempt opens to the sentinels.
+        if (attempts < DISCOVERY_ATTEMPTS && this.#connections.size > 0) continue
         for (const driver of [...this.#connections]) driver.invalidate(error)
         return
       }
