@@ -98,7 +98,7 @@ export class Commands {
 
   /**
    * After a silent connection, the pool's idle ones are probably silent too, and each would cost a call its timeout.
-   * Pings take them instead, in growing waves until the server replies to anything or the pool begins a login.
+   * Pings take them instead, in growing waves until the server replies to anything or no idle connection is left.
    * Further pings would fill the pool with logins, which may stay unanswered after the server is back.
    */
   async #sweep(): Promise<void> {
@@ -107,18 +107,17 @@ export class Commands {
     const replies = this.#replies
     const pings: Promise<void>[] = []
     const ping = () => this.inBackground(SWEEP.timeoutMs, (signal) => this.#attempt({ ping: 1 }, signal))
-    let hasIdle = true
-    const onLogin = () => {
-      hasIdle = false
-    }
+    let lent = 0
+    const onLent = () => lent++
     const client = clientOf(this.#db)
-    client?.on?.('connectionCreated', onLogin)
+    client?.on?.('connectionCheckedOut', onLent)
     for (const size of SWEEP.waves) {
-      if (!hasIdle || replies !== this.#replies || this.#isClosed) break
+      if (replies !== this.#replies || this.#isClosed || (client?.on && lent < pings.length)) break
       pings.push(...Array.from({ length: size }, ping))
-      await sleep(this.#clock, SWEEP.everyMs)
+      // The first ping only shows whether a connection is idle, and the pool lends one at once.
+      await sleep(this.#clock, size === 1 ? 1 : SWEEP.everyMs)
     }
-    client?.off?.('connectionCreated', onLogin)
+    client?.off?.('connectionCheckedOut', onLent)
     await Promise.all(pings)
     this.#isSweeping = false
   }

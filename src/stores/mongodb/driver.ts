@@ -17,8 +17,8 @@ export interface Client {
   readonly topology?: {
     readonly description?: { readonly type: string; readonly servers: ReadonlyMap<string, { readonly type: string }> }
   }
-  on?(event: 'connectionCreated', listener: () => void): unknown
-  off?(event: 'connectionCreated', listener: () => void): unknown
+  on?(event: 'connectionCheckedOut', listener: () => void): unknown
+  off?(event: 'connectionCheckedOut', listener: () => void): unknown
   startSession?(options: object): { advanceClusterTime(time: ClusterTime): void; endSession(): Promise<void> }
 }
 
