@@ -10,7 +10,7 @@ import type { Login } from './login.js'
 const TICK_MS = 125
 /** When a login is late. It must also have lasted some ticks, so that a pause of this process does not count. */
 const LATE = { minMs: 750, inLatencies: 8, beforeFirstReplyMs: 1_500, ticks: 4 }
-/** The application's hooks get this long in addition. Their connection cannot be closed to make room. */
+/** While the application's hooks are using a new connection, its login gets this much more time before it is late. */
 const HOOKS_MS = 5_000
 /** Logins follow each other quickly while that can still save a lease with the default TTL. Then the gap grows. */
 const BACKOFF = { afterMs: 7_500, silenceShare: 1 / 4 }
@@ -55,8 +55,8 @@ interface Attempt {
   closeAt: number
   /** Whether a later login has been answered. */
   isOvertaken: boolean
-  /** A login that is `leaving` has been closed, but still has its place in the pool. */
-  state: 'new' | 'late' | 'leaving' | 'aside'
+  /** A `closing` login still has its place in the pool. One that is `aside` has given that up, but stays open. */
+  state: 'new' | 'late' | 'closing' | 'aside'
 }
 
 /**
@@ -99,7 +99,7 @@ export class Checkouts<Reply> {
   get isSilent(): boolean {
     const { repliedAt = Number.NEGATIVE_INFINITY } = this.#replies
     return [...this.#attempts].some(
-      (each) => isUnanswered(each) && each.startedAt >= repliedAt && each.login.stage() !== 'hooks',
+      (each) => isUnanswered(each) && each.startedAt >= repliedAt && each.login.stage() !== 'in-use',
     )
   }
 
@@ -146,7 +146,7 @@ export class Checkouts<Reply> {
     if (mayQueue && !this.isSilent) return true
     if (!hasIdle && !this.#isLoginDue()) return false
     if (this.#used < this.#share && !isFull) return true
-    if (inState('leaving').length > 0) return false
+    if (inState('closing').length > 0) return false
     const [, surplus] = inState('late').filter(({ login }) => login.stage() === 'login')
     if (!surplus) return mayQueue
     this.#withdraw(surplus)
@@ -224,7 +224,7 @@ export class Checkouts<Reply> {
     if (this.#waiters.length > 0) return
     // They would hold up the application's `pool.end()`.
     for (const each of this.#attempts)
-      if (each.isSpare && isWanted(each) && each.login.stage() !== 'hooks') this.#withdraw(each)
+      if (each.isSpare && isWanted(each) && each.login.stage() !== 'in-use') this.#withdraw(each)
   }
 
   #onFailed(attempt: Attempt, error: unknown): void {
@@ -255,7 +255,7 @@ export class Checkouts<Reply> {
   }
 
   #abandon(attempt: Attempt): void {
-    if (attempt.state !== 'aside') attempt.state = 'leaving'
+    if (attempt.state !== 'aside') attempt.state = 'closing'
     attempt.login.close()
   }
 
@@ -274,10 +274,10 @@ export class Checkouts<Reply> {
     const { login, startedAt } = attempt
     // Further lookups would only queue in the thread pool, ahead of the application's.
     if (login.stage() === 'lookup') attempt.sentAt = now
-    const patienceMs = this.#patienceMs(login) + (login.stage() === 'hooks' ? HOOKS_MS : 0)
+    const patienceMs = this.#patienceMs(login) + (login.stage() === 'in-use' ? HOOKS_MS : 0)
     if (attempt.state === 'new' && ++attempt.ticks >= LATE.ticks && now >= attempt.sentAt + patienceMs)
       attempt.state = 'late'
-    if (login.stage() === 'hooks') return
+    if (login.stage() === 'in-use') return
     const timeoutMs = login.timeoutMs() ?? CLOSE.afterMs
     // mysql2 would fail `pool.end()` if one of the pool's logins were closed.
     const holdsUpEnd = !login.setAside && this.#pool.hasEnded?.()

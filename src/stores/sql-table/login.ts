@@ -6,8 +6,8 @@ export interface Login {
   readonly maxGapMs: number
   /** The pool's limit on the time of the login, if it has one. */
   timeoutMs(): number | undefined
-  /** In the last stage, other code has taken over, such as the application's hooks. The login must be left alone. */
-  stage(): 'lookup' | 'login' | 'hooks'
+  /** `in-use` means that the application's hooks or a retry of the login have taken over. It must not be closed. */
+  stage(): 'lookup' | 'login' | 'in-use'
   /**
    * Frees the login's place in the pool but leaves it open, and returns whether that was possible. If the server still
    * answers, the connection logs out and the checkout fails. Present if the server penalises abandoned logins.

@@ -134,13 +134,13 @@ test('a lost login does not hold up the end of a pg pool', async () => {
 })
 
 test('a hook that takes a few seconds causes no second login', async () => {
-  const { environment, state, use } = setUp({ ...DRIVERS.pg, stage: 'hooks', loginMs: () => 5_000 })
+  const { environment, state, use } = setUp({ ...DRIVERS.pg, stage: 'in-use', loginMs: () => 5_000 })
   await environment.runUntil(use(), 10_000)
   assert.equal(state.logins, 1)
 })
 
 test("a connection that the application's hooks are using is never closed", async () => {
-  const { environment, state, use } = setUp({ ...DRIVERS.pg, stage: 'hooks', loginMs: () => 200_000 })
+  const { environment, state, use } = setUp({ ...DRIVERS.pg, stage: 'in-use', loginMs: () => 200_000 })
   await environment.runUntil(use(), 300_000)
   assert.deepEqual([state.abandoned, state.mostPlaces], [0, 4])
 })

@@ -51,7 +51,7 @@ export class MysqlLogin implements Login {
 
   /** After a failed TLS handshake, the pool of a URL repeats the login on another socket. */
   stage(): ReturnType<Login['stage']> {
-    return this.#socket.destroyed ? 'hooks' : this.#isLookingUp() ? 'lookup' : 'login'
+    return this.#socket.destroyed ? 'in-use' : this.#isLookingUp() ? 'lookup' : 'login'
   }
 
   setAside(): boolean {

@@ -124,7 +124,7 @@ function adaptLogin(pool: PgPool, client: PgClient | undefined): Login | undefin
   return {
     maxGapMs: MAX_LOGIN_GAP_MS,
     timeoutMs: () => (isLoggedIn ? undefined : Number(pool.options?.connectionTimeoutMillis) || undefined),
-    stage: () => (isLoggedIn ? 'hooks' : isLookingUp() ? 'lookup' : 'login'),
+    stage: () => (isLoggedIn ? 'in-use' : isLookingUp() ? 'lookup' : 'login'),
     close: () => closeLogin(client.connection?.stream),
   }
 }
