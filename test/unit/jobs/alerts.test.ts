@@ -333,3 +333,15 @@ test('a new listener hears nothing of an expired trigger that was cleared from t
   await fleet.env.advance(MINUTE)
   assert.deepEqual([heard(), fleet.warnings], [[], []])
 })
+
+test('a first run that hangs has its misses reported, even if its time came while schedule() was called', async () => {
+  const fleet = createFleet('2030-01-01T00:59:59.990Z')
+  const replica = fleet.replica({ hasSteadyWall: false })
+  const heard = []
+  const onAlert = ({ outcome, plannedAt }) => void heard.push(`${outcome} ${plannedAt.toISOString().slice(11, 19)}`)
+  replica.schedule({ cron: '*/10 * * * * *', onAlert }, () => new Promise(() => {}))
+  replica.clock.block(20)
+  await fleet.until('2030-01-01T01:00:40Z')
+  assert.deepEqual(fleet.started(), ['2030-01-01T01:00'])
+  assert.deepEqual(heard, ['missed 01:00:10', 'missed 01:00:20'])
+})
