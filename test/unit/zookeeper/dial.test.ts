@@ -26,7 +26,8 @@ async function dial(how: typeof resumeSession, ...servers: Server[]) {
     clock,
     timeoutMs: 3_000,
     open: ({ port }) => connections[connections.push({ port, isOpen: true }) - 1],
-    handshake: (connection, withinMs) =>
+    probe: (connection, withinMs) => options.handshake(connection, withinMs, false),
+    handshake: (connection, withinMs, takesSession = true) =>
       new Promise((resolve, reject) => {
         const { afterMs, refuses } = servers[connection.port](clock.now() - start)
         connection.end = (reason) => {
@@ -35,7 +36,7 @@ async function dial(how: typeof resumeSession, ...servers: Server[]) {
         }
         clock.timer(Math.min(afterMs, withinMs), () => {
           if (afterMs > withinMs || refuses) return connection.end(refuses ? 'refused' : 'timed out')
-          if (connection.isOpen) owner = connection
+          if (connection.isOpen && takesSession) owner = connection
           resolve({})
         })
       }),
@@ -52,7 +53,7 @@ async function dial(how: typeof resumeSession, ...servers: Server[]) {
     connections.filter(({ isOpen }) => isOpen),
     result.connection ? [result.connection] : [],
   )
-  if (how === resumeSession && result.connection) assert.equal(result.connection, owner)
+  if (how !== startSession && result.connection) assert.equal(result.connection, owner)
   return { port: result.server?.port, message: result.message, ms, count }
 }
 
@@ -86,3 +87,27 @@ for (const how of [resumeSession, startSession]) {
     assert.ok(ms < 3_500 && count < 32, `${count} connections in ${ms} ms`)
   })
 }
+
+test('a session resumes soon after a failover that swallowed its handshakes, whenever that ends', async () => {
+  for (const promptMs of [370, 3_000])
+    for (const size of [1, 3])
+      for (let endsAt = 100; endsAt < 2_400 * size; endsAt += 100) {
+        const server: Server = (now) => ({ afterMs: now < endsAt ? 1e6 : 120 })
+        const { port, ms } = await dial((options) => resumeSession(options, promptMs), ...Array(size).fill(server))
+        assert.ok(port !== undefined && ms <= endsAt + 750, `${ms} ms for an outage of ${endsAt} ms`)
+      }
+})
+
+test('probes do not delay a session whose servers are all slow', async () => {
+  assert.equal((await dial(resumeSession, slow(2_900))).ms, 2_900)
+  assert.equal((await dial(resumeSession, slow(2_900), slow(2_900), slow(2_900))).ms, 3 * 370 + 2_900)
+})
+
+test('a server that is slow only to resume a session gets its whole time after one probe', async () => {
+  const withFastProbes = (options) => {
+    const probe = async (connection) => Object.assign(connection, { isOpen: false, end() {} })
+    return resumeSession({ ...options, probe }, 370)
+  }
+  const { port, count } = await dial(withFastProbes, slow(2_900))
+  assert.deepEqual({ port, count }, { port: 0, count: 3 })
+})

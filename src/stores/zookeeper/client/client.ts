@@ -201,12 +201,16 @@ export class Client {
     try {
       return await resume()
     } catch (error) {
-      if (!this.#outage || this.#clock.now() - this.#outage.since < session.timeoutMs) throw error
+      if (this.#mayBeAlive(session)) throw error
     }
     const { connection } = await startSession(this.#dialOptions(null))
     connection.end('the server accepts new sessions')
     // It may have started only just now.
     return resume().catch(() => undefined)
+  }
+
+  #mayBeAlive(session: ZooKeeperSession): boolean {
+    return !this.#outage || this.#clock.now() - this.#outage.since < session.timeoutMs
   }
 
   #dialOptions(previous: ZooKeeperSession | null): DialOptions {
@@ -220,6 +224,8 @@ export class Client {
       open: (server) => this.#open(server),
       handshake: (connection, withinMs) =>
         connection.handshake(resumed, requestedMs, withinMs).finally(() => this.#dialling.delete(connection)),
+      // Probes add load to an ensemble that is in trouble, which is worthwhile only if they can save the leases.
+      probe: previous && this.#mayBeAlive(previous) ? this.#dialOptions(null).handshake : undefined,
     }
   }
 

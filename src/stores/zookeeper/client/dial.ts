@@ -9,6 +9,7 @@ import type { ConnectResponse } from './messages.js'
 
 /** While a server is silent, another one is tried in parallel after this long, and one that refused is asked again. */
 const STAGGER_MS = 250
+const PROBE_EVERY_MS = 500
 
 export interface DialOptions {
   /** In the order in which to try them. */
@@ -18,6 +19,8 @@ export interface DialOptions {
   /** Throws if the client is closed. */
   open(server: Address): Connection
   handshake(connection: Connection, withinMs: number): Promise<ConnectResponse>
+  /** A handshake that starts an empty session, and so leaves the current one where it is. */
+  readonly probe?: DialOptions['handshake'] | undefined
 }
 
 export interface Dialled {
@@ -125,14 +128,53 @@ export async function resumeSession(options: DialOptions, promptMs: number): Pro
 
   const firstMs = servers.length > 1 ? Math.min(promptMs, timeoutMs) : timeoutMs
   const turns = servers.map((server) => ({ server, withinMs: firstMs }))
-  for (const { server, withinMs } of turns) {
+  // Only one handshake is given up for a probe, because a server may be slower to resume a session than to start one.
+  let mayProbe = true
+  for (const [index, { server, withinMs }] of turns.entries()) {
     const attempt = begin({ server, withinMs })
+    const probe: DialOptions['probe'] = mayProbe && refusers.length === 0 ? options.probe : undefined
+    const probing = probeUntil(attempt.result, { ...options, probe }).then((responder) => {
+      if (responder) attempt.connection.end('timed out: a later connection was answered first')
+      return responder
+    })
     const dialled = await (withinMs < timeoutMs ? attempt.result : awaitSlow(attempt))
     if (dialled) return dialled
-    if (attempt.elapsedMs() < withinMs) askAgain(server, attempt.elapsedMs())
+    const responder = await probing
+    mayProbe &&= !responder
+    if (responder) turns.splice(index + 1, 0, { server: responder, withinMs: timeoutMs })
+    else if (attempt.elapsedMs() < withinMs) askAgain(server, attempt.elapsedMs())
     else if (withinMs < timeoutMs) turns.push({ server, withinMs: timeoutMs })
   }
   throw unreachableError(failures)
+}
+
+/**
+ * Resolves with a server that answers a later connection before `pending` settles. A handshake that was sent during
+ * a failover may never be answered, and waiting out its timeout could cost the session's leases.
+ */
+function probeUntil(pending: Promise<unknown>, options: DialOptions): Promise<Address | undefined> {
+  const { servers, clock, timeoutMs, open, probe } = options
+  const probes: Connection[] = []
+  let timer: Timer | undefined
+  return new Promise<Address | undefined>((resolve) => {
+    const plan = (): void => {
+      timer = clock.timer(PROBE_EVERY_MS, () => void probeNext().catch(() => {}), { afterIo: true })
+    }
+    const probeNext = async (): Promise<void> => {
+      const server = servers[probes.length % servers.length]
+      if (!server || !probe) return
+      const connection = open(server)
+      probes.push(connection)
+      plan()
+      await probe(connection, timeoutMs)
+      resolve(server)
+    }
+    plan()
+    void pending.then(() => resolve(undefined))
+  }).finally(() => {
+    timer?.cancel()
+    for (const each of probes) each.end('the probe is over')
+  })
 }
 
 function unreachableError(failures: ReadonlyMap<Address, unknown>): DisconnectedError {
