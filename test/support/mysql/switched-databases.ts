@@ -1,7 +1,7 @@
 /** The table store on a pool whose connections the application moves to other databases. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import type { Pool } from 'mysql2/promise'
+import { createConnection, type Pool } from 'mysql2/promise'
 import { createLeases, type LeaseWarning } from '../../../src/index.js'
 import { quoteIdentifier } from '../../../src/stores/mysql/privileges.js'
 import { type MysqlQueryable, mysqlTableStore } from '../../../src/stores/mysql.js'
@@ -96,6 +96,17 @@ export function switchedDatabaseTests(fixture: TableFixture): void {
     assert.deepEqual([await tablesIn(configured), warnings], [[], []])
   })
 
+  test('leases follow a single connection that moves for good after a first lock', async (t) => {
+    const [first, final] = await createDatabases()
+    await using _held = await open(t, poolOn(final)).leases.acquire('held')
+    const connection = await createConnection({ host: '127.0.0.1', port: server.port, user: 'root', database: first })
+    const { leases } = open(t, connection)
+    t.after(() => connection.end())
+    await leases.run('create the database', () => {})
+    await connection.query(`USE ${final}`)
+    assert.equal((await leases.tryRun('held', () => {})).ran, false)
+  })
+
   const UNBOUND: Record<string, (first: string, other: string) => [Pool, ((pool: Pool) => MysqlQueryable)?]> = {
     'a pool that ran USE first': (first, other) => [poolOn(other, `USE ${first}`)],
     'a client that hides its settings': (first) => [poolOn(first), rowsOnly],
@@ -122,7 +133,10 @@ export function switchedDatabaseTests(fixture: TableFixture): void {
     await using _held = await open(t, poolOn(home)).leases.acquire('held')
     const vitess = likePlanetScale(poolOn(home))
     const query = (text: string) => vitess.query(text.replace('DATABASE() AS', "'@primary' AS"))
-    const { leases, warnings } = open(t, Object.assign({ query }, { config: { database: '@primary' } }))
+    const { leases, warnings } = open(
+      t,
+      Object.assign({ query }, { config: { connectionConfig: { database: '@primary' } } }),
+    )
     assert.equal((await leases.inspect('held'))?.state, 'held')
     assert.deepEqual([await leases.history('job'), warnings], [null, []])
   })

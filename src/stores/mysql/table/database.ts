@@ -13,13 +13,16 @@ const MISSING_TABLE = new RegExp(`Table '(.+?)\\.${TABLES}' doesn't exist`)
 
 interface Configured {
   readonly pool?: Configured
-  readonly config?: { readonly database?: unknown; readonly connectionConfig?: { readonly database?: unknown } }
+  readonly config?: { readonly connectionConfig?: { readonly database?: unknown } }
 }
 
-/** Returns the database in the settings of a `mysql2` pool or connection. `changeUser()` can overwrite it later. */
+/**
+ * Returns the database in the settings of a `mysql2` pool. `changeUser()` can overwrite it later. A single connection
+ * does not count, because a working program can move it to another database for good, and its leases with it.
+ */
 export function configuredDatabase(client: object): string | undefined {
   const { config } = (client as Configured).pool ?? (client as Configured)
-  const database = (config?.connectionConfig ?? config)?.database
+  const database = config?.connectionConfig?.database
   return typeof database === 'string' ? database : undefined
 }
 
