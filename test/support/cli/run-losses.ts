@@ -1,6 +1,7 @@
 /** Injects faults into `holdfast run` and checks that its process tree is dead before the next holder starts. */
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { constants } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { openRaw } from '../sqlite/raw.js'
@@ -21,13 +22,15 @@ export const LOSSES = {
   backup: 'kill -9 of the backup watchdog, and once it is replaced, of holdfast and the watchdog together',
   /** The control case: no process is left to kill the command, so the round must detect an overlap. */
   all: 'kill -9 of holdfast and both watchdogs together',
+  /** Another control case: the command shows no activity, but anyone could resume it. */
+  'all-stopped': 'the same, and then SIGSTOP of the process tree',
 } as const
 export type Loss = keyof typeof LOSSES
 
 export interface Round {
   /** The time from the tree's last activity to the start of the next command. Negative if they overlapped. */
   readonly gapMs: number
-  /** The processes that were still alive when the next command started. */
+  /** The processes that could still work when the next command started, with their states. */
   readonly alive: readonly string[]
   /** The time from the fault to the start of the next command. */
   readonly afterMs: number
@@ -43,16 +46,38 @@ export function failingLocks(cli: CliFixture): string {
   return shim
 }
 
-/** The next holder's command, which prints the surviving processes and the time. */
+/**
+ * The next holder's command, which prints the time and the state of each remaining process. It reads the pending
+ * signals first, so that a signal which is delivered meanwhile shows in the state.
+ */
 const NEXT = `for name in ${FAMILY.join(' ')}; do
   read -r pid < "$0/$name.pid"
-  read -r stat < "/proc/$pid/stat" || continue
-  case \${stat##*) } in Z*|X*) ;; *) echo "alive $name" ;; esac
+  pending=
+  while read -r field mask; do
+    case $field in SigPnd:|ShdPnd:) pending="$pending $mask" ;; esac
+  done < "/proc/$pid/status"
+  read -r stat < "/proc/$pid/stat" && echo "process $name$pending \${stat##*) }"
 done 2>/dev/null
 echo "started $(date +%s%N)"`
 
+/** The kernel's flag for a process that has begun to exit. */
+const PF_EXITING = 4
+
+/**
+ * A killed process needs CPU time to exit, so on a busy machine it stays listed, although it can run no more of its
+ * own code. A stopped one can be resumed.
+ */
+function parseProcess(line: string): { name: string; state: 'dead' | 'stopped' | 'running' } {
+  const [, name, ownSignals, sharedSignals, state, , , , , , flags] = line.split(' ')
+  const pending = BigInt(`0x${ownSignals}`) | BigInt(`0x${sharedSignals}`)
+  const isPending = (signal: NodeJS.Signals) => (pending >> BigInt(constants.signals[signal] - 1)) % 2n === 1n
+  if ('ZX'.includes(state) || Number(flags) & PF_EXITING || isPending('SIGKILL')) return { name, state: 'dead' }
+  return { name, state: state === 'T' || isPending('SIGSTOP') ? 'stopped' : 'running' }
+}
+
 /** Longer than any TTL that is used here. */
 const STUCK_MS = 6_000
+const KILL_MS = 10_000
 
 export async function runRound(cli: CliFixture, loss: Loss, ttl: string, delayMs: number): Promise<Round> {
   const directory = join(cli.directory, `${loss}-${delayMs}-${process.hrtime.bigint()}`)
@@ -73,28 +98,34 @@ export async function runRound(cli: CliFixture, loss: Loss, ttl: string, delayMs
   await pause(delayMs)
   const faultAt = Date.now()
   await injectFault(cli, loss, first, key, fault)
+  if (loss === 'all-stopped') for (const name of FAMILY) process.kill(pidOf(directory, name), 'SIGSTOP')
   // If holdfast is stopped during a write, it keeps the lease file locked until it resumes.
   if (loss === 'stop') setTimeout(() => first.process.kill('SIGCONT'), STUCK_MS).unref()
   const { stdout } = await next.ended
   const startedAt = Number(/started (\d+)/.exec(stdout)?.[1]) / 1e6
-  const survivors = [...stdout.matchAll(/^alive (\w+)$/gm)].map(([, name]) => name ?? '')
+  const listed = (stdout.match(/^process .*/gm) ?? []).map(parseProcess)
+  // holdfast stops a tree, searches for more members, and then kills them all. On a busy machine the search is slow.
+  // A stopped process must therefore die without help, and `gapMs` shows whether it worked again before that.
+  const isLeftStopped = ({ name, state }) => state === 'stopped' && alive(pidOf(directory, name))
+  await eventually('the stopped processes are dead', () => !listed.some(isLeftStopped), KILL_MS).catch(() => {})
+  const survivors = listed.filter((each) => each.state === 'running' || isLeftStopped(each))
   const lastAt = Math.max(...FAMILY.map((name) => Number(ticks(directory, name).at(-1)) / 1e6))
-  for (const name of FAMILY) if (loss === 'all') killAll(pidOf(directory, name))
+  for (const { name } of survivors) killAll(pidOf(directory, name))
   // SQLite would keep retrying the failed lock for many seconds.
   if (loss === 'error') rmSync(fault)
   if (loss === 'hang') first.process.kill('SIGKILL')
   first.process.kill('SIGCONT')
   const { code, stderr } = await first.ended
-  return { gapMs: startedAt - lastAt, alive: survivors, afterMs: startedAt - faultAt, code, stderr }
+  const names = survivors.map(({ name, state }) => `${name} (${state})`)
+  return { gapMs: startedAt - lastAt, alive: names, afterMs: startedAt - faultAt, code, stderr }
 }
 
 /** @throws if the process tree overlapped with the next holder's command. */
 export function assertNoOverlap(loss: Loss, { gapMs, alive, afterMs }: Round): void {
   const when = `the next holder's command started ${afterMs.toFixed(1)} ms after the fault`
+  const activity = `${Math.abs(gapMs).toFixed(1)} ms ${gapMs > 0 ? 'earlier' : 'later'}`
   if (alive.length > 0)
-    throw new Error(
-      `${loss}: ${alive.join(', ')} still ran when ${when}; last activity was ${(-gapMs).toFixed(1)} ms later`,
-    )
+    throw new Error(`${loss}: ${alive.join(', ')} could still work when ${when}; last activity was ${activity}`)
   if (!(gapMs > 0)) throw new Error(`${loss}: the process tree ran for another ${-gapMs} ms when ${when}`)
 }
 
@@ -114,6 +145,7 @@ async function injectFault(cli: CliFixture, loss: Loss, { process: first }: Runn
     case 'both':
       return killAll(pid, watchdog)
     case 'all':
+    case 'all-stopped':
       // Stopped first, so that none of them reacts to the death of another.
       for (const each of [pid, backup, watchdog]) if (each > 0) process.kill(each, 'SIGSTOP')
       return killAll(backup, watchdog, pid)

@@ -39,7 +39,7 @@ const cli = cliFixture()
 const TTL = '5s'
 
 /** The expected exit code of holdfast for each fault. */
-const CODES: Record<Loss, number | null> = {
+const CODES = {
   hang: null,
   error: 76,
   revoke: 76,
@@ -48,12 +48,11 @@ const CODES: Record<Loss, number | null> = {
   watchdog: null,
   both: null,
   backup: null,
-  all: null,
 }
 
 describe('I16, B208, B210: the process tree is dead before the next command starts', { concurrency: 3 }, () => {
   for (const [loss, what] of Object.entries(LOSSES) as [Loss, string][]) {
-    if (loss === 'all') continue
+    if (loss.startsWith('all')) continue
     isolatedTest(what, async (cli) => {
       const seen = await runRound(cli, loss, TTL, 50)
       assertNoOverlap(loss, seen)
@@ -63,7 +62,12 @@ describe('I16, B208, B210: the process tree is dead before the next command star
 
   isolatedTest('control: killing holdfast and both watchdogs causes an overlap, which is detected', async (cli) => {
     const seen = await runRound(cli, 'all', TTL, 50)
-    assert.throws(() => assertNoOverlap('all', seen), /command.+still ran/)
+    assert.throws(() => assertNoOverlap('all', seen), /command \(running\).+could still work/)
+  })
+
+  isolatedTest('control: a process tree that is stopped but never killed is detected', async (cli) => {
+    const seen = await runRound(cli, 'all-stopped', TTL, 50)
+    assert.throws(() => assertNoOverlap('all-stopped', seen), /command \(stopped\).+could still work/)
   })
 })
 
