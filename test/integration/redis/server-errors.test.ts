@@ -8,9 +8,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type Leases, StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
 import { freePort } from '../../../src/verification/torture/servers/ports.js'
 import type { RawConnection } from '../../../src/verification/torture/servers/resp.js'
-import { TESTS_A_DEADLINE } from '../../support/host/stalls.js'
+import { skippableEnvironment } from '../../support/core/skippable-clock.js'
 import { assertRenewalsFailed, EventLog, waitForLoss } from '../../support/redis/events.js'
-import { now, ownerAt, redisFixture, SHORT_TTL } from '../../support/redis/fixture.js'
+import { now, ownerAt, redisFixture } from '../../support/redis/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/waiting/until.js'
@@ -64,10 +64,17 @@ const CONDITIONS: readonly Condition[] = [
   },
   {
     description: 'loading its data',
-    // Redis serves clients about every 1,000 keys while loading, so use many keys and a short delay.
-    args: ['--appendonly', 'yes', '--appendfsync', 'always', '--key-load-delay', '1'],
-    prepare: ({ connection }) =>
-      connection.send('EVAL', 'for i = 1, 60000 do redis.call("SET", "data:" .. i, "x") end', 0),
+    // With these settings, Redis serves its clients after each key of a snapshot. In the log of commands it does so
+    // only after 1,024 keys, whose delays add up to more than a call timeout on a busy machine.
+    args: [
+      ...['--appendonly', 'yes', '--appendfsync', 'always', '--rdbcompression', 'no'],
+      ...['--key-load-delay', '20000', '--loading-process-events-interval-bytes', '1024'],
+    ],
+    async prepare({ connection }) {
+      await connection.send('EVAL', 'for i = 1, 2000 do redis.call("SET", "data:" .. i, string.rep("x", 1024)) end', 0)
+      await connection.send('BGREWRITEAOF')
+      while (/aof_rewrite_in_progress:1/.test(String(await connection.send('INFO', 'persistence')))) await sleep(10)
+    },
     async begin({ server }) {
       await server.kill()
       await server.start({ loading: true })
@@ -162,12 +169,18 @@ describe('temporary server errors', { concurrency: 6 }, () => {
     test(`${condition.description}: the error is reported and the lease survives`, () => checkRecovery(condition))
   }
 
-  test('an error that outlasts the TTL is named in the loss message', TESTS_A_DEADLINE, async () => {
+  test('an error that outlasts the TTL is named in the loss message', async () => {
     const server = await redisServer()
-    const fixture = await redisFixture(server, DRIVER, SHORT_TTL)
+    // With a short TTL, one stall could end the lease before any renewal has had a reply.
+    const { environment, skip } = skippableEnvironment()
+    const fixture = await redisFixture(server, DRIVER, { ttlMs: TTL_MS, renewEveryMs: 300, environment })
     try {
       const lease = await fixture.leases.acquire('held')
       await server.send('CONFIG', 'SET', 'min-replicas-to-write', '1')
+      const isRefusal = (event) => event.type === 'at-risk' && /NOREPLICAS/.test(event.error.message)
+      await until('two renewals are refused', async () => fixture.events.filter(isRefusal).length >= 2)
+      assert.ok(lease.held)
+      skip(lease.remainingMs)
       assert.equal((await waitForLoss(lease)).reason, 'expired')
       assertRenewalsFailed(lease, fixture.events, /NOREPLICAS/)
     } finally {
