@@ -82,11 +82,19 @@ describe('a damaged fence table', () => {
     await fenceOf(t)
   })
 
-  test('deleted rows are recreated', async (t) => {
+  test('deleted rows are recreated, and the tokens go on rising', async (t) => {
     const leases = fixture.leases(t)
-    await (await leases.acquire('k')).release()
+    const take = () => leases.run('k', { waitMs: 0 }, ({ fence }) => fence)
+    const before = await take()
     await fixture.server.sql(`DELETE FROM ${T}`)
-    await (await leases.acquire('k', { waitMs: 0 })).release()
+    const after = await take()
+    assert.ok(after > before, `${after} followed ${before}`)
+    const [[buckets, highest]] = await fixture.server.sql(
+      `SELECT COUNT(DISTINCT bucket), CAST(MAX(fence) AS CHAR) FROM ${T}`,
+    )
+    assert.equal(Number(buckets), 64)
+    assert.ok(BigInt(highest) >= after, `the table has ${highest} after the token ${after}`)
+    assert.ok((await fenceOf(t)) > after)
   })
 })
 

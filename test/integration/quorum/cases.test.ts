@@ -196,17 +196,20 @@ describe('a quorum', { concurrency: 6 }, () => {
   test('B131: a wait that times out during a handover leaves the key free', async (t) => {
     const quorum = await startQuorum(t, 3)
     const [holder, waiter, next] = [await quorum.leases(), await quorum.leases(), await quorum.leases()]
-    let failed = 0
-    for (let round = 0; round < 16; round++) {
+    // The release comes later after a grant and earlier after a timeout, so it settles where the two race.
+    for (let timeouts = 0, releaseMs = 14; timeouts < 8; ) {
+      assert.ok(releaseMs < 5_000, 'the waits never time out')
       const lease = await holder.acquire('k', { heartbeat: false })
       const waiting = waiter.acquire('k', { waitMs: 20, heartbeat: false })
-      setTimeout(() => void lease.release(), 14 + (round % 8))
-      const got = await waiting.catch(() => null)
-      if (got) await got.release()
-      else failed++
+      const released = sleep(releaseMs).then(() => lease.release())
+      const got = await waiting.catch((error) => {
+        assert.ok(refused(error), error)
+        if (error.code === 'ERR_LEASE_HELD') timeouts++
+      })
+      releaseMs *= got ? 1.2 : 0.9
+      await Promise.all([released, got?.release()])
       await (await next.acquire('k', { waitMs: 15_000, heartbeat: false })).release()
     }
-    t.diagnostic(`${failed} of 16 waits ended without the key`)
   })
 
   test('B047 B094 B153: a holder cut off from the majority expires in time and is fenced out', async (t) => {
