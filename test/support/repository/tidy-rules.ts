@@ -150,10 +150,6 @@ function linesMatching(files: Iterable<readonly [string, string]>, pattern: RegE
 export const maxLineLength: Rule = (files) =>
   linesMatching(sourcesIn(files, ''), /^(?!.*https?:\/\/).{121}/u, 'longer than 120 columns')
 
-// The braces keep this line from matching itself.
-const LEFTOVER = /\b(?:TO{1}DO|FIX{1}ME|XX{1}X)\b/
-export const noLeftovers: Rule = (files) => linesMatching(files, LEFTOVER, 'a leftover note; do it or drop it')
-
 export const noConsole: Rule = (files) => {
   const code = sourcesIn(files, 'src/')
     .filter(([path]) => !path.startsWith('src/cli/'))

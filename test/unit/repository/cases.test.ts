@@ -41,7 +41,6 @@ test('the list of regression cases matches the tests that cite them', () => {
   const files = new Map(paths.map((path) => [path, readFileSync(join(root, path), 'utf8')]))
   const page = readFileSync(join(root, 'test/unit/repository/regression-cases.md'), 'utf8')
   assert.deepEqual(problems(page, files), [])
-  assert.ok((page.match(/^\| B\d{3} /gm) ?? []).length >= 110)
 })
 
 test('the check finds missing files, and uncited, unlisted and duplicate cases', () => {

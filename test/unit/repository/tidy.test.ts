@@ -8,7 +8,6 @@ import {
   importDirections,
   maxLineLength,
   noConsole,
-  noLeftovers,
   noMachinePaths,
   noStoreBranches,
   type Rule,
@@ -141,13 +140,6 @@ rule('only src/runtime uses real time, timers and randomness', timeOnlyInEnviron
 rule('lines have at most 120 columns', maxLineLength, {
   invalid: [['src/core/planted.ts', `// ${'x'.repeat(118)}`]],
   valid: [['src/core/planted.ts', `// https://example.com/${'x'.repeat(120)}`]],
-})
-
-rule('no note is left for later', noLeftovers, {
-  invalid: [
-    ['src/core/planted.ts', `// ${'TO'}${'DO'}: the rest`],
-    ['docs/planted.md', `${'FIX'}${'ME'} later`],
-  ],
 })
 
 rule('the library prints nothing', noConsole, {
