@@ -89,11 +89,9 @@ describe('a damaged fence table', () => {
     await fixture.server.sql(`DELETE FROM ${T}`)
     const after = await take()
     assert.ok(after > before, `${after} followed ${before}`)
-    const [[buckets, highest]] = await fixture.server.sql(
-      `SELECT COUNT(DISTINCT bucket), CAST(MAX(fence) AS CHAR) FROM ${T}`,
-    )
-    assert.equal(Number(buckets), 64)
-    assert.ok(BigInt(highest) >= after, `the table has ${highest} after the token ${after}`)
+    const stored = await fixture.server.sql(`SELECT fence FROM ${T} ORDER BY fence DESC`)
+    assert.equal(stored.length, 64)
+    assert.ok(BigInt(stored[0]) >= after, `the table has ${stored[0]} after the token ${after}`)
     assert.ok((await fenceOf(t)) > after)
   })
 })

@@ -132,7 +132,7 @@ export async function resumeSession(options: DialOptions, promptMs: number): Pro
   let mayProbe = true
   for (const [index, { server, withinMs }] of turns.entries()) {
     const attempt = begin({ server, withinMs })
-    const probe: DialOptions['probe'] = mayProbe && refusers.length === 0 ? options.probe : undefined
+    const probe = mayProbe && refusers.length === 0 ? options.probe : undefined
     const probing = probeUntil(attempt.result, { ...options, probe }).then((responder) => {
       if (responder) attempt.connection.end('timed out: a later connection was answered first')
       return responder
@@ -140,9 +140,10 @@ export async function resumeSession(options: DialOptions, promptMs: number): Pro
     const dialled = await (withinMs < timeoutMs ? attempt.result : awaitSlow(attempt))
     if (dialled) return dialled
     const responder = await probing
-    mayProbe &&= !responder
-    if (responder) turns.splice(index + 1, 0, { server: responder, withinMs: timeoutMs })
-    else if (attempt.elapsedMs() < withinMs) askAgain(server, attempt.elapsedMs())
+    if (responder) {
+      mayProbe = false
+      turns.splice(index + 1, 0, { server: responder, withinMs: timeoutMs })
+    } else if (attempt.elapsedMs() < withinMs) askAgain(server, attempt.elapsedMs())
     else if (withinMs < timeoutMs) turns.push({ server, withinMs: timeoutMs })
   }
   throw unreachableError(failures)
