@@ -17,7 +17,7 @@ import { type TableSettings, tableTraits } from './options.js'
 
 type NotReady = Extract<AcquireOutcome, { kind: 'not-ready' }>
 
-const VALID_MS = 30_000
+export const VALID_MS = 30_000
 /** A busy store repeats the check in the background at this age, so that no caller waits for it. */
 const REFRESH_MS = 20_000
 /** An overloaded store is never idle, and its check must not expire. */

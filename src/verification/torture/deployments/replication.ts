@@ -29,6 +29,8 @@ export interface Replication {
   readonly graceMs: number
   /** Resolves when every replica is up to date. */
   prepare(): Promise<unknown>
+  /** How long the clients may take to notice the settings that `prepare()` has changed. */
+  readonly noticeMs?: number
   groups(): Promise<readonly ReplicaGroup[]>
   /** Chooses the servers that are cut off together with `worker`, which holds `key`. */
   isolate(key: Key, worker: number): Promise<Isolation>

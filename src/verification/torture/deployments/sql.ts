@@ -1,6 +1,7 @@
 /** PostgreSQL and MySQL, with session locks or tables. A replica is started for each fault that needs one. */
 import { join } from 'node:path'
 import type { Key } from '../../../store.js'
+import { VALID_MS as SERVER_CHECK_VALID_MS } from '../../../stores/sql-table/server-checks.js'
 import type { CheckName } from '../history.js'
 import { faketimeClock, type SteppedClock } from '../servers/clock.js'
 import { findMysql, MysqlServer } from '../servers/mysql.js'
@@ -200,7 +201,8 @@ async function launchSql<Server extends PostgresServer | MysqlServer>(
   const graceMs = locks === 'session' ? gracePeriodMs(ttlMs) : 0
   const { setSynchronous, promises } = engine
   const pair = { graceMs, primary: () => primary, startStandby: startReplica, setSynchronous, promote }
-  const replication = relayed && sqlReplication(relayed, pair, promises)
+  const noticeMs = locks === 'table' && relayed?.isSynchronous ? SERVER_CHECK_VALID_MS : 0
+  const replication = relayed && { ...sqlReplication(relayed, pair, promises), noticeMs }
   return {
     replication,
     urls: [`${engine.url(primary)}locks=${locks}&${maxTtl(ttlMs)}`],

@@ -26,6 +26,8 @@ export function replicationFault(
   const { waives, graceMs, acknowledgements, network } = replication
   const prepare = async () => {
     await replication.prepare()
+    // A takeover is timed as users see it, whose settings did not change just before the failover.
+    if (replication.noticeMs && name !== 'stalled-replica') await delay(replication.noticeMs)
     if (name === 'lagging-replica') network.apply(lag(await replication.groups(), acknowledgements, ttlMs))
   }
   return name === 'stalled-replica' ? { prepare } : { prepare, waives, graceMs }
