@@ -53,8 +53,8 @@ const outcomes = <T>(trials: Trials<T>, of: (value: T) => string): Column =>
     return kinds.length === 1 ? kinds[0] : counted.join('; ')
   })
 
-function print(title: string, columns: Record<string, Column>): void {
-  const rows = LOCK_NAMES.map((name, lock) => [name, ...Object.values(columns).map((cell) => cell(lock))])
+function print(title: string, columns: Record<string, Column>, names: readonly string[] = LOCK_NAMES): void {
+  const rows = names.map((name, lock) => [name, ...Object.values(columns).map((cell) => cell(lock))])
   console.log(`\n${table([title, ...Object.keys(columns)], rows)}`)
 }
 
@@ -95,6 +95,7 @@ export async function run(args: readonly string[]): Promise<void> {
 
 async function reportLoad(server: PostgresServer, rounds: number): Promise<void> {
   const services = LOCK_NAMES.map((name) => new AccountService(name, server.port))
+  services.push(await AccountService.withUrl(server.port))
   /** Measures one service at a time, starting with another in each trial. */
   const inTurn = <T>(measure: (service: AccountService) => Promise<T>) =>
     repeat(rounds, async (trial) => {
@@ -117,11 +118,12 @@ async function reportLoad(server: PostgresServer, rounds: number): Promise<void>
     })
   })
   await Promise.all(services.map((service) => service.close()))
-  print('Time, ms', {
+  const durations = {
     'Uncontended lock': times(alone, (each) => each.lockMs),
     'With a read and a write': times(alone, (each) => each.requestMs),
     [`${BUSY.requests} requests for one key`]: times(busy, (each) => each.totalMs),
-  })
+  }
+  print('Time, ms', durations, [...LOCK_NAMES, 'holdfast by URL, with the guard'])
   const pooled = await repeat(rounds, () => together((name) => throughPooler(name, server)))
   print('Sharing connections', {
     'Wait beside a busy key, ms': times(busy, (each) => each.unrelatedMs),

@@ -7,7 +7,7 @@ import { formatNumber, table } from './support/table.js'
 
 export const summary =
   'schedules beside BullMQ, Graphile Worker and pg-boss: ' +
-  '[--jobs idle,1000,10000] [--only ID,...] [--warm-up 2] [--profile DIRECTORY]'
+  '[--jobs idle,1000,10000] [--only ID,...] [--warm-up 2] [--semi-space MB] [--profile DIRECTORY]'
 
 const IDS = Object.keys(SCHEDULERS) as SchedulerId[]
 const FIGURES = { CPU: 'cpuMs', 'last start': 'lastStartMs', memory: 'residentBytes' } as const
@@ -26,6 +26,7 @@ const RATIOS: readonly [Scenario, keyof typeof FIGURES, peer: SchedulerId][] = [
 interface Result extends Minute {
   readonly scenario: Scenario
   readonly id: SchedulerId
+  readonly nodeFlags: readonly string[]
 }
 
 const nameOf = (id: SchedulerId): string => `${SCHEDULERS[id].name}, ${SCHEDULERS[id].server}`
@@ -43,6 +44,7 @@ function parse(args: readonly string[]) {
       jobs: { type: 'string', default: 'idle,1000,10000' },
       only: { type: 'string' },
       'warm-up': { type: 'string', default: '2' },
+      'semi-space': { type: 'string' },
       profile: { type: 'string' },
     },
   })
@@ -58,7 +60,12 @@ function parse(args: readonly string[]) {
   const warmUp = values['warm-up']
   if (!/^[1-9]\d*$/.test(warmUp))
     throw new Error(`--warm-up must be a positive integer, but got ${JSON.stringify(warmUp)}`)
-  return { scenarios, only, warmUps: Number(warmUp), profile: values.profile }
+  const size = values['semi-space']
+  if (size !== undefined && !/^[1-9]\d*$/.test(size))
+    throw new Error(`--semi-space must be a positive integer, but got ${JSON.stringify(size)}`)
+  // Every contestant runs with and without the flag, and ratios compare only the runs without it.
+  const variants = size === undefined ? [[]] : [[], [`--max-semi-space-size=${size}`]]
+  return { scenarios, only, variants, warmUps: Number(warmUp), profile: values.profile }
 }
 
 function printResults(results: readonly Result[]): void {
@@ -67,7 +74,7 @@ function printResults(results: readonly Result[]): void {
   for (const id of new Set(results.map(({ id }) => id))) console.log(`- ${nameOf(id)}: ${SCHEDULERS[id].settings}.`)
   const head = ['Median start, ms', 'Last start, ms', 'CPU, ms', 'Traffic, kB', 'Memory, MB', 'Live heap, MB']
   const rows = results.map((each) => [
-    nameOf(each.id),
+    [nameOf(each.id), ...each.nodeFlags.map((flag) => `\`${flag}\``)].join(', '),
     jobsOf(each.scenario),
     each.runs.toLocaleString('en'),
     ...[each.medianStartMs, each.lastStartMs, each.cpuMs, each.trafficBytes / 1e3].map(formatNumber),
@@ -87,23 +94,23 @@ function printRatios(results: readonly Result[]): void {
 }
 
 export async function run(args: readonly string[]): Promise<void> {
-  const { scenarios, only, warmUps, profile } = parse(args)
+  const { scenarios, only, variants, warmUps, profile } = parse(args)
   if ((only ?? IDS).some((id) => !id.startsWith('holdfast'))) installSchedulers()
   if (profile) mkdirSync(profile, { recursive: true })
   const results: Result[] = []
   for (const scenario of scenarios) {
-    const measure = async (id: SchedulerId): Promise<Result> => {
+    const measure = async ({ id, nodeFlags }: Pick<Result, 'id' | 'nodeFlags'>): Promise<Result> => {
       console.error(`${nameOf(id)}; jobs: ${jobsOf(scenario)}`)
-      const path = profile && resolve(profile, `${id}-${scenario}`)
-      return { scenario, id, ...(await measureMinute(id, scenario, warmUps, path)) }
+      const path = profile && resolve(profile, `${id}-${scenario}${nodeFlags.join('')}`)
+      return { scenario, id, nodeFlags, ...(await measureMinute(id, scenario, warmUps, nodeFlags, path)) }
     }
-    const ids = only ?? defaultIds(scenario)
+    const runs = (only ?? defaultIds(scenario)).flatMap((id) => variants.map((nodeFlags) => ({ id, nodeFlags })))
     // Idle contestants do not compete for the cores.
-    if (scenario === 'idle') results.push(...(await Promise.all(ids.map(measure))))
-    else for (const id of ids) results.push(await measure(id))
+    if (scenario === 'idle') results.push(...(await Promise.all(runs.map(measure))))
+    else for (const each of runs) results.push(await measure(each))
   }
   printResults(results)
-  printRatios(results)
+  printRatios(results.filter(({ nodeFlags }) => nodeFlags.length === 0))
   const wrong = results.filter(({ isCorrect }) => !isCorrect)
   const failures = wrong.map(({ id, scenario }) => `${nameOf(id)} (${jobsOf(scenario)})`).join('; ')
   console.log(

@@ -1,8 +1,9 @@
 /** The service of the `advisory` benchmark. Under a lock, it reads an account, calls another service, and writes. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import pg from 'pg'
+import { connect } from '../../src/connect/index.js'
 import { postgresGuard } from '../../src/fencing/index.js'
-import { createLeases } from '../../src/index.js'
+import { createLeases, type Leases } from '../../src/index.js'
 import { postgresTableStore } from '../../src/stores/postgres.js'
 
 export const POOL_SIZE = 10
@@ -26,8 +27,9 @@ interface Locks {
 
 type OpenLocks = (pool: pg.Pool, openPool: () => pg.Pool) => Locks
 
-function holdfast(pool: pg.Pool): Locks {
-  const leases = createLeases(postgresTableStore(pool), { ttlMs: TTL_MS, onWarning() {} })
+const LEASE_OPTIONS = { ttlMs: TTL_MS, onWarning() {} }
+
+function holdfast(pool: pg.Pool, leases: Leases): Locks {
   const guard = postgresGuard(pool)
   return {
     run: (id, work) =>
@@ -88,7 +90,7 @@ const XACT = 'select pg_advisory_xact_lock(ID)'
 const SESSION: Steps = { lock: 'select pg_advisory_lock(ID)', unlock: 'select pg_advisory_unlock(ID)' }
 
 const LOCKS = {
-  'holdfast with the guard': holdfast,
+  'holdfast with the guard': (pool) => holdfast(pool, createLeases(postgresTableStore(pool), LEASE_OPTIONS)),
   'Transaction lock': (pool) => advisory(pool, inTransaction(XACT)),
   'Transaction lock, timeouts': (pool) => advisory(pool, inTransaction(`${TIMEOUTS}; ${XACT}`)),
   'Transaction lock, timeouts, polling': (pool) =>
@@ -115,14 +117,20 @@ export class AccountService {
   readonly #pool: pg.Pool
   readonly #pools: pg.Pool[] = []
 
-  constructor(name: LockName, port: number) {
+  /** holdfast opens its own connections, as in the README, and so prepares its statements. */
+  static async withUrl(port: number): Promise<AccountService> {
+    const leases = await connect(`postgres://postgres@127.0.0.1:${port}/postgres?locks=table`, LEASE_OPTIONS)
+    return new AccountService((pool) => holdfast(pool, leases), port)
+  }
+
+  constructor(lock: LockName | OpenLocks, port: number) {
     const openPool = () => {
       const pool = new pg.Pool({ host: '127.0.0.1', port, user: 'postgres', database: 'postgres', max: POOL_SIZE })
       this.#pools.push(pool)
       return pool.on('error', () => {}).on('connect', (client) => client.on('error', () => {}))
     }
     this.#pool = openPool()
-    this.locks = LOCKS[name](this.#pool, openPool)
+    this.locks = (typeof lock === 'string' ? LOCKS[lock] : lock)(this.#pool, openPool)
   }
 
   /** Opens every connection, so that no measurement includes a login. */

@@ -39,9 +39,9 @@ class Replica {
   readonly #process: ChildProcess
   readonly #exit: Promise<unknown>
 
-  constructor(setup: Setup) {
+  constructor(setup: Setup, nodeFlags: readonly string[]) {
     const program = new URL('job-replica.js', import.meta.url)
-    this.#process = fork(program, [JSON.stringify(setup)], { execArgv: ['--expose-gc'] })
+    this.#process = fork(program, [JSON.stringify(setup)], { execArgv: ['--expose-gc', ...nodeFlags] })
     this.#exit = once(this.#process, 'exit')
   }
 
@@ -66,6 +66,7 @@ export async function measureMinute(
   id: SchedulerId,
   scenario: Scenario,
   warmUps: number,
+  nodeFlags: readonly string[],
   profile?: string,
 ): Promise<Minute> {
   const isIdle = scenario === 'idle'
@@ -81,7 +82,7 @@ export async function measureMinute(
     await scheduler.records?.fill(server.url(), jobKeys(jobs), cron)
     // One at a time, because the first creates the tables.
     for (let index = 0; index < REPLICAS; index++) {
-      const replica = new Replica({ id, url, jobs, cron, profile: index === 0 ? profile : undefined })
+      const replica = new Replica({ id, url, jobs, cron, profile: index === 0 ? profile : undefined }, nodeFlags)
       replicas.push(replica)
       await replica.reply()
     }
