@@ -16,6 +16,7 @@ import { loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients
 import { until } from '../../support/waiting/until.js'
 
 const TTL_MS = 30_000
+const OPTIONS = { ttlMs: TTL_MS, renewEveryMs: 300, store: { connectTimeoutMs: 5_000 } }
 const [DRIVER = assert.fail('no client library')] = NEWEST_CLIENTS
 
 /** A server, and a connection that was opened before the condition began. */
@@ -131,7 +132,7 @@ async function checkRecovery(condition: Condition, library = DRIVER): Promise<vo
   const server = await redisServer({ args })
   const connection = await server.connection()
   const log = new EventLog()
-  const fixture = await redisFixture(server, library, { ttlMs: TTL_MS, renewEveryMs: 300, observe: log.observe })
+  const fixture = await redisFixture(server, library, { ...OPTIONS, observe: log.observe })
   try {
     await condition.prepare?.({ server, connection })
     const lease = await fixture.leases.acquire('held')
@@ -173,7 +174,7 @@ describe('temporary server errors', { concurrency: 6 }, () => {
     const server = await redisServer()
     // With a short TTL, one stall could end the lease before any renewal has had a reply.
     const { environment, skip } = skippableEnvironment()
-    const fixture = await redisFixture(server, DRIVER, { ttlMs: TTL_MS, renewEveryMs: 300, environment })
+    const fixture = await redisFixture(server, DRIVER, { ...OPTIONS, environment })
     try {
       const lease = await fixture.leases.acquire('held')
       await server.send('CONFIG', 'SET', 'min-replicas-to-write', '1')
@@ -188,17 +189,16 @@ describe('temporary server errors', { concurrency: 6 }, () => {
       await server.end()
     }
   })
+})
 
+// These run one at a time, because creating a node-redis client blocks the process for seconds on a busy machine.
+describe('a change of role', () => {
   for (const library of NEWEST_CLIENTS) {
     for (const stale of ['yes', 'no']) {
       test(`${library.name}: demoted to a replica (replica-serve-stale-data ${stale}) and promoted again`, async () => {
         const server = await redisServer({ args: ['--replica-serve-stale-data', stale] })
         const log = new EventLog()
-        const fixture = await redisFixture(server, library, {
-          ttlMs: TTL_MS,
-          renewEveryMs: 300,
-          observe: log.observe,
-        })
+        const fixture = await redisFixture(server, library, { ...OPTIONS, observe: log.observe })
         try {
           const lease = await fixture.leases.acquire('held', { heartbeat: false })
           // The master does not exist, so the replica keeps its data.
