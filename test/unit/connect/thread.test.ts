@@ -129,3 +129,54 @@ test('acquisitions wait while renewals are queued on the thread, with a warning 
   assert.equal(run.state, 'resolved')
   await end()
 })
+
+const HELD = { key: { namespace: 'n', name: 'a' }, owner: 'a', ttlMs: 1_000, lockDelayMs: 0, fence: 1n }
+const GRANT = { sentAt: 0, receivedAt: 0, ttlMs: 1_000 }
+const read = (heartbeat: boolean) => ({ type: 'keep', held: HELD, policy: { ...POLICY, heartbeat }, grant: GRANT })
+
+test('a grant that is read without a heartbeat expires one TTL after its last renewal was requested', async () => {
+  const { env, keeper, reported } = worker(100)
+  keeper.keepUnread(HELD, POLICY, GRANT)
+  await env.advance(450)
+  keeper.execute(read(false))
+  await env.advance(reported('renewed')[0].deadline - env.clock.now() + 1)
+  assert.deepEqual([reported('renewed').length, reported('lost')[0]?.reason], [1, 'expired'])
+})
+
+test('a grant that was lost before it was read is reported again, and not renewed', async () => {
+  const { env, keeper, reported } = worker(0, { renew: async () => ({ kind: 'lost', reason: 'revoked' }) })
+  keeper.keepUnread(HELD, POLICY, GRANT)
+  await env.advance(450)
+  keeper.execute(read(true))
+  assert.deepEqual(
+    reported('lost').map(({ isUnread }) => isUnread),
+    [true, false],
+  )
+})
+
+test('a release ends the renewals of an unread grant, even one that was granted twice', async () => {
+  const { env, log, keeper, calls } = worker(0)
+  keeper.keepUnread(HELD, POLICY, GRANT)
+  keeper.keepUnread(HELD, POLICY, GRANT)
+  await calls.call(1, { method: 'release', args: [HELD], options: {} })
+  await env.advance(2_000)
+  assert.deepEqual(log, ['released'])
+})
+
+test('a late limit ends a part on time, and with it the group, whenever the parts join', async () => {
+  for (const order of ['a b limit', 'a limit b', 'b limit a']) {
+    const { env, keeper, keep, reported } = worker(0)
+    for (const owner of ['a', 'b']) keep(owner)
+    await env.advance(200)
+    for (const owner of order.split(' ')) {
+      const isLimit = owner === 'limit'
+      keeper.execute(isLimit ? { type: 'set-max-hold', owner: 'a', until: 250 } : { type: 'join', owner, group: 'g' })
+      if (isLimit) await env.advance(150)
+    }
+    assert.deepEqual(
+      reported('lost').map(({ owner }) => owner),
+      ['a', 'b'],
+      order,
+    )
+  }
+})
