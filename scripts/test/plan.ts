@@ -4,8 +4,13 @@ const matcher = (patterns: readonly RegExp[]) => (file: string) => patterns.some
 
 /** `npm test` runs these. With the installation, they must take about two minutes on two slow cores. */
 export const isQuick = matcher([
-  /^unit\/(?:cases|core|fencing|memory|repository|runtime|testing|util)\//,
-  /^unit\/(?:jobs\/history|patterns\/(?:election|once|read-write|semaphore|shutdown)|simulation\/schedules)\./,
+  /^unit\/(?:cases|core|fencing|memory|runtime|testing|util)\//,
+  /^unit\/repository\/(?!reference\.|tidy\.)/,
+  /^unit\/jobs\/(?:decisions|failed-slots|history|merging|read-ahead|start-races)\./,
+  /^unit\/redis\/(?:cluster|protocol|sentinel-discovery|stalled-replies)\./,
+  /^unit\/connect\/(?:store-url|thread|thread-deadlines|tls-spellings)\./,
+  /^unit\/(?:cli\/watchdog-(?:deadlines|orders)|dashboard\/(?:escaping|handler))\./,
+  /^unit\/(?:patterns\/(?:election|once|read-write|semaphore|shutdown)|simulation\/schedules)\./,
   /^local\/(?:cases\/crash|cli\/run|fencing\/sqlite-guard|sqlite\/(?:conformance|take-over))\./,
 ])
 
