@@ -23,6 +23,7 @@ test('redactText masks passwords and nothing else', () => {
     ['got "redis://u:p@ss@h:1", not me@host', 'got "redis://***@h:1", not me@host'],
     ['--store=rediss+cluster://token@h', '--store=rediss+cluster://***@h'],
     ['redsi://u:a/b@h postgres://u:1/2@h', 'redsi://***@h postgres://***@h'],
+    ["see 'mysql://h/db?password=a'b', or", "see 'mysql://h/db?password=***', or"],
     ['jdbc:mysql://h/db?password=x&ssl=true', 'jdbc:mysql://h/db?password=***&ssl=true'],
   ] as const)
     assert.equal(redactText(text), masked)
