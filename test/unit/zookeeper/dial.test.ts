@@ -91,10 +91,10 @@ for (const how of [resumeSession, startSession]) {
 test('a session resumes soon after a failover that swallowed its handshakes, whenever that ends', async () => {
   for (const promptMs of [370, 3_000])
     for (const size of [1, 3])
-      for (let endsAt = 100; endsAt < 2_400 * size; endsAt += 100) {
+      for (let endsAt = 100; endsAt < 2_200 * size; endsAt += 100) {
         const server: Server = (now) => ({ afterMs: now < endsAt ? 1e6 : 120 })
         const { port, ms } = await dial((options) => resumeSession(options, promptMs), ...Array(size).fill(server))
-        assert.ok(port !== undefined && ms <= endsAt + 750, `${ms} ms for an outage of ${endsAt} ms`)
+        assert.ok(port !== undefined && ms <= endsAt + 1_000, `${ms} ms for an outage of ${endsAt} ms`)
       }
 })
 

@@ -5,6 +5,7 @@ import { type Address, formatAddress } from '../../../util/address.js'
 import { shareWhilePending } from '../../../util/async.js'
 import { backoff } from '../../../util/backoff.js'
 import { cancelledError, unlessAborted } from '../../../util/cancellation.js'
+import { silenceOf } from '../../../util/timeout-error.js'
 import { Batcher } from './batcher.js'
 import { Connection } from './connection.js'
 import { type Dialled, type DialOptions, resumeSession, startSession } from './dial.js'
@@ -72,6 +73,8 @@ export class Client {
   #promptHandshakeMs = 0
   #connectedAt = 0
   #isResuming = false
+  /** Whether the last connection ended because the server had stopped answering. */
+  #wasSilent = false
   #outage: { readonly since: number; attempts: number } | null = null
 
   constructor(options: ClientOptions) {
@@ -225,7 +228,8 @@ export class Client {
       handshake: (connection, withinMs) =>
         connection.handshake(resumed, requestedMs, withinMs).finally(() => this.#dialling.delete(connection)),
       // Probes add load to an ensemble that is in trouble, which is worthwhile only if they can save the leases.
-      probe: previous && this.#mayBeAlive(previous) ? this.#dialOptions(null).handshake : undefined,
+      // A server that has closed its connections is probably just busy with the handshakes of all its clients.
+      probe: previous && this.#wasSilent && this.#mayBeAlive(previous) ? this.#dialOptions(null).handshake : undefined,
     }
   }
 
@@ -240,7 +244,7 @@ export class Client {
         if (zxid > this.#lastZxid) this.#lastZxid = zxid
       },
       onSend: () => this.#connection === connection && this.#session?.lifetime.recordSend(this.#clock.now()),
-      onEnd: () => this.#onDisconnect(connection),
+      onEnd: (error) => this.#onDisconnect(connection, error),
     })
     this.#dialling.add(connection)
     return connection
@@ -263,8 +267,9 @@ export class Client {
     await Promise.all(responses)
   }
 
-  #onDisconnect(connection: Connection): void {
+  #onDisconnect(connection: Connection, error: DisconnectedError): void {
     if (this.#connection !== connection) return
+    this.#wasSilent = silenceOf(error) !== undefined
     this.#connection = null
     // Whatever the cause, a different server is more likely to respond.
     this.#next = (this.#next + 1) % this.#servers.length

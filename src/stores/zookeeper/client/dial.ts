@@ -9,7 +9,7 @@ import type { ConnectResponse } from './messages.js'
 
 /** While a server is silent, another one is tried in parallel after this long, and one that refused is asked again. */
 const STAGGER_MS = 250
-const PROBE_EVERY_MS = 500
+const PROBE_EVERY_MS = 750
 
 export interface DialOptions {
   /** In the order in which to try them. */
