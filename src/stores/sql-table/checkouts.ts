@@ -12,6 +12,11 @@ const TICK_MS = 125
 const LATE = { minMs: 750, inLatencies: 8, beforeFirstReplyMs: 1_500, ticks: 4 }
 /** While the application's hooks are using a new connection, its login gets this much more time before it is late. */
 const HOOKS_MS = 5_000
+/**
+ * Unless a statement has gone unanswered too, the server may only be busy with the logins of all its clients, as after
+ * a restart. The first spare then waits for one default renewal interval, so that it queues behind all of theirs.
+ */
+const BUSY_SERVER_MS = 3_400
 /** Logins follow each other quickly while that can still save a lease with the default TTL. Then the gap grows. */
 const BACKOFF = { afterMs: 7_500, silenceShare: 1 / 4 }
 /** When a login is closed at the latest, unless the pool allows it more time. */
@@ -33,6 +38,8 @@ function loginTimeoutError(ms: number): Error {
 export interface Replies {
   readonly latencyMs: number
   readonly repliedAt: number | undefined
+  /** When the store last gave up waiting for a reply. */
+  readonly unansweredAt: number
 }
 
 interface Waiter<Reply> {
@@ -140,17 +147,36 @@ export class Checkouts<Reply> {
     const expected = inState('new').length
     const hasIdle = this.#pool.idleCount() > 0
     if (!hasIdle && this.#waiters.length <= expected) return false
+    if (!hasIdle && this.#pool.neverWaits && this.#excessLogins >= 0) return false
     const isFull = this.#pool.isFull()
     // A login that began in the pool's queue would not be recognised, so only the application is waited for there.
     const mayQueue = isFull && expected === 0 && this.#used < Math.min(this.#share, this.#pool.size)
     if (mayQueue && !this.isSilent) return true
     if (!hasIdle && !this.#isLoginDue()) return false
+    if (!hasIdle && this.#excessLogins >= 0 && (this.#isCrowding || this.#mayBeBusy)) return mayQueue
     if (this.#used < this.#share && !isFull) return true
     if (inState('closing').length > 0) return false
     const [, surplus] = inState('late').filter(({ login }) => login.stage() === 'login')
     if (!surplus) return mayQueue
     this.#withdraw(surplus)
     return this.#prepareRequest()
+  }
+
+  /** How many more logins have a place in the pool than there are waiters. */
+  get #excessLogins(): number {
+    return [...this.#attempts].filter(isWanted).length - this.#waiters.length
+  }
+
+  /** Whether an excess login would take a place from the application. */
+  get #isCrowding(): boolean {
+    return !this.#pool.isDedicated && this.#pool.hasQueue?.() === true
+  }
+
+  get #mayBeBusy(): boolean {
+    const { repliedAt, unansweredAt } = this.#replies
+    const oldest = [...this.#attempts].find(isUnanswered)
+    const since = this.#clock.now() - BUSY_SERVER_MS
+    return repliedAt !== undefined && !!oldest && oldest.sentAt > since && unansweredAt < Math.min(repliedAt, since)
   }
 
   #isLoginDue(): boolean {
@@ -223,8 +249,7 @@ export class Checkouts<Reply> {
     this.#serve()
     if (this.#waiters.length > 0) return
     // They would hold up the application's `pool.end()`.
-    for (const each of this.#attempts)
-      if (each.isSpare && isWanted(each) && each.login.stage() !== 'in-use') this.#withdraw(each)
+    for (const each of this.#attempts) if (isWithdrawableSpare(each)) this.#withdraw(each)
   }
 
   #onFailed(attempt: Attempt, error: unknown): void {
@@ -263,6 +288,8 @@ export class Checkouts<Reply> {
     const tick = () => {
       this.#timer = undefined
       for (const attempt of this.#attempts) this.#review(attempt)
+      for (const each of [...this.#attempts].reverse())
+        if (isWithdrawableSpare(each) && this.#excessLogins > 0 && this.#isCrowding) this.#withdraw(each)
       this.#serve()
       if (this.#attempts.size > 0) this.#tickLater()
     }
@@ -297,3 +324,5 @@ export class Checkouts<Reply> {
 
 const isWanted = ({ state }: Attempt): boolean => state === 'new' || state === 'late'
 const isUnanswered = ({ state, isOvertaken }: Attempt): boolean => state !== 'new' && !isOvertaken
+const isWithdrawableSpare = (each: Attempt): boolean =>
+  each.isSpare && isWanted(each) && each.login.stage() !== 'in-use'

@@ -23,6 +23,10 @@ export interface ConnectionPool<Reply> {
   /** Whether the pool is open, and has neither an idle connection nor room for a new one. */
   isFull(): boolean
   hasEnded?(): boolean
+  /** Whether requests are waiting for a place. */
+  hasQueue?(): boolean
+  /** Whether a request fails at once if the pool is full. */
+  readonly neverWaits?: boolean
   /** Calls `onLogin` if the pool begins a login for this very request. The caller must then enforce its timeout. */
   checkOut(onLogin?: (login: Login) => void): Promise<PooledConnection<Reply>>
   /** Creates a pool of one with this pool's settings and hooks. Absent if they cannot be copied. */

@@ -20,6 +20,7 @@ export class PoolHealth<Reply> {
   readonly checkouts: Checkouts<Reply> | undefined
   /** When the server last answered a statement. */
   repliedAt: number | undefined
+  unansweredAt = Number.NEGATIVE_INFINITY
   readonly #clock: Clock
   readonly #pool: ConnectionPool<Reply> | undefined
   readonly #usedAt = new WeakMap<object, number>()
@@ -67,6 +68,7 @@ export class PoolHealth<Reply> {
    * rather than unreachable. The patience then doubles, so that abandoned statements do not pile up on it.
    */
   onSilence(sentAt: number, waitedMs: number): void {
+    this.unansweredAt = this.#clock.now()
     if (sentAt < this.#silence.at) return
     this.#silence = { at: this.#clock.now(), backoffMs: Math.min(2 * waitedMs, PATIENCE.maxBackoffMs) }
     this.purge()
@@ -106,9 +108,11 @@ export class PoolHealth<Reply> {
     const sentAt = this.#clock.now()
     if (sentAt < (this.#usedAt.get(connection.id) ?? Number.NEGATIVE_INFINITY) + IDLE_MS) return true
     const pingMs = Math.max(PING.minMs, PING.inLatencies * this.latencyMs)
-    if (!(await resultWithin(this.#clock, pingMs, connection.query('SELECT 1', [])))) return false
-    this.onReply(sentAt, connection)
-    return true
+    const ping = connection.query('SELECT 1', []).then(Boolean, () => false)
+    const hasSucceeded = await resultWithin(this.#clock, pingMs, ping)
+    if (hasSucceeded) this.onReply(sentAt, connection)
+    else if (hasSucceeded !== false) this.unansweredAt = this.#clock.now()
+    return hasSucceeded === true
   }
 
   /** Takes a connection from the store's pool, and replaces it if it has died while it was idle. */

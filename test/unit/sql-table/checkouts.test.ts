@@ -48,7 +48,7 @@ function setUp({ maxGapMs, canSetAside, loginMs, share = 4, timeoutMs, stage = '
     isFull: () => false,
     checkOut: async (onLogin) => (state.idle > 0 && state.idle-- ? connection : logIn(onLogin)),
   }
-  const replies = { latencyMs: 60, repliedAt: start }
+  const replies = { latencyMs: 60, repliedAt: start, unansweredAt: start }
   const checkouts = new Checkouts(pool, share, replies, clock)
   /** Resolves with the time at which the connection was ready. */
   const use = async (isRenewal = false) => {
@@ -113,6 +113,29 @@ for (const [name, driver] of Object.entries(DRIVERS))
       assert.deepEqual([state.mostPlaces, state.places], [4, 1])
     })
 
+    test('spare logins give way as soon as the application waits for a place, and the first goes on', async () => {
+      const { environment, state, pool, use } = setUp({ ...driver, loginMs: () => 4_000 })
+      const using = use()
+      await environment.advance(2_000)
+      assert.equal(state.places, 3)
+      Object.assign(pool, { hasQueue: () => true })
+      await environment.advance(130)
+      assert.equal(state.places, 1)
+      assert.deepEqual([await environment.runUntil(using, 60_000), state.logins], [4_000, 3])
+    })
+
+    test('without an unanswered statement, a slow login gets no spare, but a lost one does in time', async () => {
+      for (const [loginMs, logins] of [
+        [() => 3_300, 1],
+        [lostUntil(3_000, 200), 2],
+      ]) {
+        const { environment, state, replies, use } = setUp({ ...driver, loginMs })
+        replies.unansweredAt = Number.NEGATIVE_INFINITY
+        assert.ok((await environment.runUntil(use(), 60_000)) < 4_000)
+        assert.equal(state.logins, logins)
+      }
+    })
+
     test("one lost login does not keep the store out of a busy pool's queue", async () => {
       const { environment, pool, replies, use } = setUp({ ...driver, loginMs: lostUntil(1, 0) })
       const first = use()
@@ -131,6 +154,13 @@ test('a lost login does not hold up the end of a pg pool', async () => {
   await environment.advance(1_000)
   await failure
   assert.equal(state.places, 0)
+})
+
+test('a pool that refuses requests when it is full gets no spare login', async () => {
+  const { environment, state, pool, use } = setUp({ ...DRIVERS.mysql2, loginMs: () => 5_000 })
+  Object.assign(pool, { neverWaits: true })
+  await environment.runUntil(use(), 10_000)
+  assert.equal(state.logins, 1)
 })
 
 test('a hook that takes a few seconds causes no second login', async () => {

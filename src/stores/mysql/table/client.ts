@@ -52,7 +52,11 @@ interface Client {
   $queryRawUnsafe?(text: string): unknown
   promise?(): Client
   readonly pool?: Client
-  readonly config?: Config & { readonly connectionConfig?: Config; readonly connectionLimit?: number }
+  readonly config?: Config & {
+    readonly connectionConfig?: Config
+    readonly connectionLimit?: number
+    readonly waitForConnections?: boolean
+  }
   readonly _closed?: boolean
   readonly _allConnections?: {
     readonly length: number
@@ -136,6 +140,8 @@ function adaptPool(promised: Client, inner: Client, canCopy = false): Connection
     idleCount: () => idle.length,
     isFull: () => !inner._closed && idle.length === 0 && (inner._allConnections?.length ?? 0) >= size,
     hasEnded: () => inner._closed === true,
+    hasQueue: () => Boolean(inner._connectionQueue?.length),
+    neverWaits: config?.waitForConnections === false,
     ...(canCopy && { createExtra: (timeoutMs) => createExtra(inner as CorePool, timeoutMs) }),
     async checkOut(onLogin) {
       const count = inner._allConnections?.length ?? 0

@@ -101,6 +101,7 @@ function lender(pool: PgPool, send: Send): ConnectionPool<TableReply> {
     idleCount: () => Math.max(pool.idleCount - waitingCount(), 0),
     isFull: () => !pool.ending && pool.totalCount - pool.idleCount + waitingCount() >= size,
     hasEnded: () => pool.ending === true,
+    hasQueue: () => waitingCount() > pool.idleCount,
     async checkOut(onLogin) {
       // The pool lends its idle connections in the next tick. It would begin this login then, among those of others.
       if (onLogin && pool.idleCount > 0 && pool.waitingCount >= pool.idleCount) {
