@@ -418,3 +418,35 @@ test('while the slots are unreadable, a new replica reports a recorded failure, 
     assert.deepEqual(next.values, [+hasFailed])
   }
 })
+
+test('a stop that follows the death of an extra run excuses it only if the lease has yet to expire', async () => {
+  for (const isExpired of [false, true]) {
+    const { fleet, boot, replicas, operate } = await setUp({ cron: '@monthly' }, () => new Promise(() => {}), 1)
+    await operate('triggerJob')
+    void replicas[0].kill()
+    await fleet.env.advance(isExpired ? MINUTE : SECOND)
+    await operate('stopJob')
+    const next = boot()
+    await fleet.env.advance(3 * MINUTE)
+    assert.deepEqual([next.values, fleet.warnings.includes('HOLDFAST_JOB_DIED')], [[+isExpired], isExpired])
+  }
+})
+
+for (const kind of ['planned', 'triggered'])
+  test(`a stopped extra run that is killed does not hide a ${kind} run that died before its entry`, async () => {
+    const options = kind === 'planned' ? {} : { cron: '@monthly' }
+    const { fleet, boot, operate } = await setUp(options, () => new Promise(() => {}), 1)
+    crashBeforeEntry(fleet)
+    if (kind === 'triggered') await operate('triggerJob')
+    await fleet.until(TIME + MINUTE)
+    fleet.intercept = () => {}
+    await operate('triggerJob')
+    const runner = boot()
+    await fleet.env.advance(20 * SECOND)
+    await operate('stopJob')
+    void runner.kill()
+    await fleet.env.advance(MINUTE)
+    const next = boot()
+    await fleet.env.advance(3 * MINUTE)
+    assert.deepEqual([await fleet.outcomes(), next.values], [['unknown', 'unknown'], [1]])
+  })
