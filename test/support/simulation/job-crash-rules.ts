@@ -4,7 +4,7 @@ import { overlaps, SKEW_MS, TTL_MS, time } from './job-world.js'
 
 const WARNING_MS = 2 * MINUTE
 
-/** A replica without `onAlert` warns of a crash within two minutes, unless the run is retried. */
+/** A replica without `onAlert` warns of a crash within two minutes, unless the run is retried or excused. */
 export function* missingWarnings(world, tally) {
   const { runs, triggered, lives, outages, losses, wrongClocks, crashWarnings, options } = world
   if (wrongClocks.length > 0) return
@@ -25,6 +25,7 @@ export function* missingWarnings(world, tally) {
           from > run.from && from < life.from + (outcome === 'succeeded' ? 0 : -HOUR) + 2 * SKEW_MS,
       )
     for (const life of lives.filter(({ hasAlerts }) => !hasAlerts)) {
+      if (world.excusedUntil(run) > Math.max(finalAt, life.from)) continue
       let until = Math.max(finalAt, looksAt(life)) + WARNING_MS
       for (const outage of outages) if (outage.from <= until) until = Math.max(until, outage.to + TTL_MS + WARNING_MS)
       const isAsleep = options.idlePollMs && (isTriggered || life.calendar !== calendar || options.retries > 0)

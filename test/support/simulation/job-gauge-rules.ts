@@ -31,7 +31,7 @@ export function* hiddenFailures(world, tally) {
   for (const run of all) {
     if (!run.outcome || run.outcome === 'succeeded' || isStoppedExtra(world, run)) continue
     if (overlaps(outages, run.from - WRITE_MS, run.to + WRITE_MS)) continue
-    const from = finalAt(world, run)
+    const from = Math.max(finalAt(world, run), world.excusedUntil(run))
     const until = Math.min(...all.flatMap(({ outcome, to }) => (outcome === 'succeeded' && to > run.from ? to : [])))
     for (const { life, at, value } of scrapes) {
       const mayBePaused = pauses.some((pause) => pause.from <= at && !hasVisited(life, pause.to + SKEW_MS, at))

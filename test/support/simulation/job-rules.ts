@@ -26,6 +26,8 @@ const SILENCE_MS = 25 * MINUTE
 const START_MS = TTL_MS + 15 * SECOND
 /** A rerun that ends this close to the end of a window may have skipped its time. */
 const EXCUSE_MS = 30 * SECOND
+/** How long `stopJob()` may take to return, once it has found the key held. */
+const STOP_MS = 2 * SECOND
 
 const between = (times: number[], from: number, to: number) => times.some((each) => each >= from && each <= to)
 
@@ -64,6 +66,17 @@ function study(truth) {
     ...truth,
     plan,
     isRerun,
+    /**
+     * The death of a trigger for no planned time is excused while its stop is on record. Returns 0 for other runs.
+     * A stop also counts while the dead run's lease lasts, because the records do not show which came first.
+     */
+    excusedUntil(run): number {
+      if (run.outcome !== 'died' || !truth.triggered.includes(run) || isRerun(run.plannedAt)) return 0
+      const isOwn = ({ plannedAt }) => plannedAt === run.plannedAt
+      const stop = truth.storedStops.find((each) => isOwn(each) && each.at <= run.to + TTL_MS + STOP_MS)
+      if (!stop) return 0
+      return truth.storedStops.find((each) => !isOwn(each) && each.at > stop.at)?.at ?? Number.POSITIVE_INFINITY
+    },
     /** Within the skew of a change of schedule, a time may belong to either. */
     planned: intended.flatMap(({ from, calendar }, index) => {
       const next = intended[index + 1]

@@ -131,6 +131,8 @@ export async function playJob(
     presses: [],
     pauses: [],
     stops: [],
+    /** The requests that `stopJob()` has stored, also for triggered runs. Each replaces the one before. */
+    storedStops: [],
     errors: [],
     /** Each call of `onAlert`, and those that the receiver took. */
     calls: [],
@@ -222,10 +224,14 @@ export async function playJob(
       }
     }
   }
+  function noteStop(result) {
+    if (/asked|cancelled/.test(result?.outcome)) truth.storedStops.push({ plannedAt: +result.run.slot, at: now() })
+  }
   async function stopRun(run) {
     const entry = { plannedAt: run.plannedAt, at: NEVER, run }
     truth.stops.push(entry)
     const result = await stopper.stopJob('job').catch(nothing)
+    noteStop(result)
     if (/asked|cancelled/.test(result?.outcome) && +result.run.slot === run.plannedAt) entry.at = now()
   }
   function boot(calendar = intended(), isCanary = false) {
@@ -339,6 +345,7 @@ export async function playJob(
       await inject.trigger()
       await new Promise<void>((resolve) => clock.timer(delayMs, resolve))
       const result = await operator.stopJob('job', { cancelTriggers: true }).catch(nothing)
+      noteStop(result)
       for (const entry of truth.triggers) {
         const named = result?.triggers?.find(({ plannedAt }) => +plannedAt === entry.plannedAt)
         if (named?.withdrawn && !named.mayStillRun) entry.withdrawnAt ??= now()
