@@ -84,6 +84,8 @@ describe('each client library with its defaults', { concurrency: 6 }, () => {
       const ours = await redis.contender({ library }, { ttlMs: 9_000, renewEveryMs: 300 })
       const others = await redis.contender({ library }, { ttlMs: 9_000, renewEveryMs: 300 })
       const lease = await ours.leases.acquire('k')
+      // A client that has never had a reply does not wait through an outage.
+      assert.equal(await others.leases.tryAcquire('k'), null)
       const waiting = others.leases.acquire('k')
       await untilQueued(ours.leases, 'k')
       for (let round = 0; round < 5; round++) {

@@ -85,11 +85,15 @@ async function assertNotReady(fixture: RedisFixture, why: RegExp): Promise<void>
 }
 
 /** Restarts the server while a waiter is queued. Resolves when the old lease has ended and the waiter has the key. */
-async function restartWithWaiter({ server, holder, other }: Scenario) {
+async function restartWithWaiter({ server, holder, other, otherLog }: Scenario) {
   const lease = await holder.leases.acquire('k', { heartbeat: false })
   const grant = other.leases.acquire('k', { waitMs: 3 * GRACE_MS }).then((lease) => ({ lease, at: now() }))
   grant.catch(() => {})
   await untilQueued(holder.leases, 'k')
+  // Redis may not have sent its reply yet, and a client that has never had one does not wait through an outage.
+  await until('the waiter has been refused', async () =>
+    otherLog.attempts('k').some(({ outcome }) => outcome === 'held'),
+  )
   const killedAt = now()
   await killAndStart(server)
   const [loss, granted] = await Promise.all([waitForLoss(lease), grant])
