@@ -54,8 +54,8 @@ interface Attempt {
   readonly login: Login
   readonly number: number
   readonly startedAt: number
-  /** Whether it began only because an earlier login was unanswered. */
-  readonly isSpare: boolean
+  /** Whether it began while an earlier login was unanswered. */
+  readonly followsSilence: boolean
   /** When the wait for the server began, which is after the lookup of its name. */
   sentAt: number
   ticks: number
@@ -143,31 +143,37 @@ export class Checkouts<Reply> {
   /** Returns whether the pool may be asked for a connection now. Makes room for that if necessary. */
   #prepareRequest(): boolean {
     if (this.#attempts.size === 0) return true
-    const inState = (state: Attempt['state']) => [...this.#attempts].filter((each) => each.state === state)
-    const expected = inState('new').length
-    const hasIdle = this.#pool.idleCount() > 0
-    if (!hasIdle && this.#waiters.length <= expected) return false
-    if (!hasIdle && this.#pool.neverWaits && this.#excessLogins >= 0) return false
+    const expected = this.#inState('new').length
+    const needsLogin = this.#pool.idleCount() === 0
+    const wouldBeSpare = needsLogin && this.#spareCount >= 0
+    if ((needsLogin && this.#waiters.length <= expected) || (wouldBeSpare && this.#pool.neverWaits)) return false
     const isFull = this.#pool.isFull()
+    const hasRoom = this.#used < this.#share && !isFull
     // A login that began in the pool's queue would not be recognised, so only the application is waited for there.
     const mayQueue = isFull && expected === 0 && this.#used < Math.min(this.#share, this.#pool.size)
     if (mayQueue && !this.isSilent) return true
-    if (!hasIdle && !this.#isLoginDue()) return false
-    if (!hasIdle && this.#excessLogins >= 0 && (this.#isCrowding || this.#mayBeBusy)) return mayQueue
-    if (this.#used < this.#share && !isFull) return true
-    if (inState('closing').length > 0) return false
-    const [, surplus] = inState('late').filter(({ login }) => login.stage() === 'login')
-    if (!surplus) return mayQueue
-    this.#withdraw(surplus)
+    // Each waiter gets a login at once, unless the latest has ended. The server may be refusing them.
+    if (hasRoom && !wouldBeSpare && this.#attempts.has(this.#newest as Attempt)) return true
+    if (needsLogin && !this.#isLoginDue()) return false
+    if (wouldBeSpare && (this.#isCrowding || this.#mayBeBusy)) return mayQueue
+    if (hasRoom) return true
+    if (this.#inState('closing').length > 0) return false
+    const [, secondOldest] = this.#inState('late').filter(({ login }) => login.stage() === 'login')
+    if (!secondOldest) return mayQueue
+    this.#withdraw(secondOldest)
     return this.#prepareRequest()
   }
 
+  #inState(state: Attempt['state']): Attempt[] {
+    return [...this.#attempts].filter((each) => each.state === state)
+  }
+
   /** How many more logins have a place in the pool than there are waiters. */
-  get #excessLogins(): number {
+  get #spareCount(): number {
     return [...this.#attempts].filter(isWanted).length - this.#waiters.length
   }
 
-  /** Whether an excess login would take a place from the application. */
+  /** Whether a spare login would take a place from the application. */
   get #isCrowding(): boolean {
     return !this.#pool.isDedicated && this.#pool.hasQueue?.() === true
   }
@@ -222,7 +228,7 @@ export class Checkouts<Reply> {
       login,
       number: this.#count++,
       startedAt: now,
-      isSpare: [...this.#attempts].some(isUnanswered),
+      followsSilence: [...this.#attempts].some(isUnanswered),
       sentAt: now,
       ticks: 0,
       closeAt: now + Math.max(CLOSE.afterMs, login.timeoutMs() ?? 0),
@@ -249,7 +255,7 @@ export class Checkouts<Reply> {
     this.#serve()
     if (this.#waiters.length > 0) return
     // They would hold up the application's `pool.end()`.
-    for (const each of this.#attempts) if (isWithdrawableSpare(each)) this.#withdraw(each)
+    for (const each of this.#attempts) if (isWithdrawable(each)) this.#withdraw(each)
   }
 
   #onFailed(attempt: Attempt, error: unknown): void {
@@ -260,7 +266,7 @@ export class Checkouts<Reply> {
     if (timeoutMs && this.#clock.now() - attempt.startedAt >= timeoutMs * 0.99) return this.#timeOut(attempt, timeoutMs)
     // The server may have refused a second connection only because the first is still open.
     const mayBeSlow = (each: Attempt) => each.number < attempt.number && isWanted(each) && !each.isOvertaken
-    if (attempt.isSpare && [...this.#attempts].some(mayBeSlow)) return
+    if (attempt.followsSilence && [...this.#attempts].some(mayBeSlow)) return
     const index = this.#waiters.findLastIndex(({ number }) => number < attempt.number)
     if (index >= 0) this.#waiters.splice(index, 1)[0]?.reject(error)
   }
@@ -289,7 +295,8 @@ export class Checkouts<Reply> {
       this.#timer = undefined
       for (const attempt of this.#attempts) this.#review(attempt)
       for (const each of [...this.#attempts].reverse())
-        if (isWithdrawableSpare(each) && this.#excessLogins > 0 && this.#isCrowding) this.#withdraw(each)
+        if (isWithdrawable(each) && this.#spareCount > 0 && (this.#isCrowding || this.#waiters.length === 0))
+          this.#withdraw(each)
       this.#serve()
       if (this.#attempts.size > 0) this.#tickLater()
     }
@@ -324,5 +331,5 @@ export class Checkouts<Reply> {
 
 const isWanted = ({ state }: Attempt): boolean => state === 'new' || state === 'late'
 const isUnanswered = ({ state, isOvertaken }: Attempt): boolean => state !== 'new' && !isOvertaken
-const isWithdrawableSpare = (each: Attempt): boolean =>
-  each.isSpare && isWanted(each) && each.login.stage() !== 'in-use'
+const isWithdrawable = (each: Attempt): boolean =>
+  each.followsSilence && isWanted(each) && each.login.stage() !== 'in-use'

@@ -97,6 +97,8 @@ for (const [name, driver] of Object.entries(DRIVERS))
       const { environment, state, use } = setUp({ ...driver, timeoutMs: 10_000, loginMs: lostUntil(1e9, 0) })
       await environment.runUntil(assert.rejects(use(), isLoginTimeout), 11_000)
       const { logins } = state
+      await environment.advance(130)
+      assert.equal(state.places, 0, 'a spare login would keep the process running')
       await environment.advance(130_000)
       assert.deepEqual([state.logins, state.pending, state.places], [logins, 0, 0])
     })
@@ -105,6 +107,25 @@ for (const [name, driver] of Object.entries(DRIVERS))
       const { environment, state, use } = setUp({ ...driver, serverLimit: 1, loginMs: () => 4_000 })
       assert.equal(await environment.runUntil(use(), 60_000), 4_000)
       assert.ok(state.logins <= 6, `${state.logins} logins`)
+    })
+
+    test('while one login is slow, further work does not wait for its turn to log in', async () => {
+      const { environment, state, replies, use } = setUp({ ...driver, loginMs: () => 2_000 })
+      replies.unansweredAt = Number.NEGATIVE_INFINITY
+      const first = use()
+      await environment.advance(1_000)
+      const all = Promise.all([first, use(), use()])
+      assert.equal(state.logins, 3)
+      await environment.runUntil(all, 60_000)
+    })
+
+    test('further work does not flood a server that refuses a second connection', async () => {
+      const { environment, state, use } = setUp({ ...driver, serverLimit: 1, loginMs: () => 4_000 })
+      const first = use()
+      await environment.advance(1_000)
+      const all = Promise.all([first, use()])
+      await environment.runUntil(all, 60_000)
+      assert.ok(state.logins <= 8, `${state.logins} logins`)
     })
 
     test('the spare logins leave the pool as soon as a slow one has succeeded', async () => {
