@@ -97,7 +97,7 @@ if (seeds) atExit(resumeAll)
 if (tierList === 'slow' || !tiers.includes('local')) keepTemporaryFilesInMemory()
 
 process.env.PATH = SEARCH_PATH
-if (tierList === 'extended') process.env.HOLDFAST_TEST_SAMPLE = '1'
+if (tierList === 'offline' || tierList === 'extended') process.env.HOLDFAST_TEST_SAMPLE = '1'
 if (seeds) process.env.HOLDFAST_TEST_STALLS = '1'
 // Tests use short TTLs on a busy machine, and many expect no warnings.
 process.env.HOLDFAST_TTL_WARNINGS = '0'

@@ -22,7 +22,7 @@ export const isSlow = matcher([
   /^unit\/patterns\/latency\./,
   /^local\/cli\/(?:cron-limits|cron-oracle|simulate|torture|usage|watch)\./,
   /^local\/(?:cases\/leak|conformance\/writing-a-store)\./,
-  /^package\/(?:frameworks|install|sqlite-driver)\./,
+  /^package\/(?:frameworks|install|nextjs|sqlite-driver)\./,
   /^matrix\/mysql-table-/,
   /^(?:matrix\/orms|integration\/postgres\/guides)\./,
   /^matrix\/(?:pglite|runtimes\/workers)\./,
@@ -54,10 +54,12 @@ export const isSampled = matcher([
   /^integration\/(?:mysql|postgres)\/every-step\./,
   /^integration\/redis\/plain-key-deploy\./,
   /^integration\/zookeeper\/ensemble\./,
+  /^integration\/torture\/swarm\./,
   /^matrix\/mysql\./,
-  /^package\/(?:bundled-application|nestjs|nextjs|site|tarball)\./,
+  /^package\/(?:bundled-application|nestjs|site|tarball)\./,
   /^simulation\/(?:job-health|mutants)\./,
-  /^system\/platforms\/quick-tests\./,
+  /^system\/(?:dashboard\/browser|platforms\/quick-tests)\./,
+  /^unit\/jobs\/pacing\./,
 ])
 
 /** Long files start first, so that none is left running alone at the end. */

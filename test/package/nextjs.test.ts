@@ -8,7 +8,6 @@ import { freePort } from '../../src/verification/torture/servers/ports.js'
 import { cliFixture } from '../support/cli/fixture.js'
 import { assertSharedAndDrained, unpack } from '../support/frameworks/project.js'
 import { consumerTool, pack, ROOT, run, writeFiles } from '../support/host/packaging.js'
-import { slowTest } from '../support/host/sample.js'
 import { establishedRedis } from '../support/servers/redis.js'
 
 const cli = cliFixture()
@@ -129,12 +128,12 @@ test('in development, edits add no instance and no schedule', async () => {
   assert.doesNotMatch(stderr, /SCHEDULE_DUPLICATE/)
 })
 
-slowTest('the example also works with webpack', async () => {
+test('the example also works with webpack', async () => {
   await build('--webpack')
   await checkReplicas()
 })
 
-slowTest('if a traced build lacks the driver or the heartbeat thread, the advice works', async () => {
+test('if a traced build lacks the driver or the heartbeat thread, the advice works', async () => {
   edit('lib/leases.js', 'registerDrivers({ ioredis })', '')
   edit('lib/leases.js', "import * as ioredis from 'ioredis'", '')
   edit('lib/leases.js', 'LOCK_URL', 'LOCK_URL, { heartbeat: process.env.HEARTBEAT }')

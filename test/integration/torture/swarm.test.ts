@@ -1,13 +1,14 @@
 /** A fixed sample of `npm run soak -- swarm`. These seeds draw unequal workers, long timeouts and no server fault. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { slowTest } from '../../support/host/sample.js'
 import { sample } from '../../support/torture/swarm.js'
 
 for (const [kind, seed] of [
   ['redis', 356],
   ['postgres', 289],
 ] as const) {
-  test(`a drawn round on ${kind} passes`, async (t) => {
+  slowTest(`a drawn round on ${kind} passes`, async (t) => {
     const { verdict, report, history } = await sample(t, kind, seed)
     assert.equal(verdict, 'pass', report)
     assert.ok(history.holds.length > 0, report)

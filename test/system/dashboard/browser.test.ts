@@ -24,6 +24,7 @@ import {
 import { dailyAt, shiftedEnvironment } from '../../support/dashboard/shifted.js'
 import { launchBrowser } from '../../support/host/browser.js'
 import { ROOT } from '../../support/host/packaging.js'
+import { slowTest } from '../../support/host/sample.js'
 import { establishedPostgres } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
 import { until } from '../../support/waiting/until.js'
@@ -226,7 +227,7 @@ const offeredOn = (page) => page.$$eval('td [name=planned-at]', (all) => all.map
 const runIn = (namespace: string, ...args: string[]) => cli.run([...args, '--store', store, '--namespace', namespace])
 const PHONE = { viewport: { width: 360, height: 700 } }
 
-test('each of three failed nights has a Rerun until it has succeeded, and "Run now" displaces none', async (t) => {
+slowTest('each of three failed nights has a Rerun until it has succeeded, and "Run now" displaces none', async (t) => {
   const { nights, options } = await failNights('nights', 3)
   await using app = await connect(store, { ...QUIET, namespace: 'nights' })
   const ran: Date[] = []
@@ -313,7 +314,7 @@ test('four nights whose retries overflow the list are all redone, and the page w
   assert.deepEqual(job.ran, nights.toReversed())
 })
 
-test('each of four missed nights has a Rerun', async (t) => {
+slowTest('each of four missed nights has a Rerun', async (t) => {
   const { nights, options } = await registerBefore('outage', 4)
   const job = await attend(t, 'outage', options)
   const { page } = job

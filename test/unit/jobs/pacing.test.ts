@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { sleep } from '../../../src/index.js'
+import { slowTest } from '../../support/host/sample.js'
 import { createFleet, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 import { gaugesOf } from '../../support/simulation/job-gauge.js'
 
@@ -22,7 +23,7 @@ function answerEvery(fleet, ms: number): Set<string> {
   return written
 }
 
-test('three replicas declare 2,200 jobs on a busy store within 30 s, and get no warning', async (t) => {
+slowTest('three replicas declare 2,200 jobs on a busy store within 30 s, and get no warning', async (t) => {
   const fleet = createFleet('2030-01-01T01:30Z', { roundTripMs: 2 })
   const written = answerEvery(fleet, 1)
   const [from, replicas] = [fleet.now(), [fleet.replica(), fleet.replica(), fleet.replica()]]
@@ -35,7 +36,7 @@ test('three replicas declare 2,200 jobs on a busy store within 30 s, and get no 
   assert.ok(seconds <= 30, `${seconds} s`)
 })
 
-test('with metrics, they still register within 30 s, and the reads do not hold up a due run', async (t) => {
+test('with metrics, 2,200 jobs register within 30 s, and the reads do not hold up a due run', async (t) => {
   const fleet = createFleet('2030-01-01T01:59:30Z', { roundTripMs: 2 })
   const written = answerEvery(fleet, 1)
   const replicas = [fleet.replica(), fleet.replica(), fleet.replica()]
