@@ -4,6 +4,7 @@ import { accessSync, constants as fileModes, readFileSync, statSync } from 'node
 import { constants } from 'node:os'
 import type { Readable } from 'node:stream'
 import { shellWord } from '../../display/shell.js'
+import { nextLoopIteration } from '../../runtime/environment.js'
 import { CliError, EXIT, signalExitCode, usageError } from '../exit.js'
 import type { Cgroup } from './cgroup.js'
 import { COOKIE } from './members.js'
@@ -79,7 +80,9 @@ export function startCommand(
   const started = canSeeProcesses() ? (readProcess(pid)?.started ?? null) : null
   const tree = new ProcessTree({ pid, started, ownGroup, cookie, cgroup: cgroup?.directory ?? null })
   const ended = new Promise<CommandResult>((resolve) => {
-    child.once('exit', (code, signal) => {
+    child.once('exit', async (code, signal) => {
+      // Node.js runs no timer while further children keep exiting, so a scan here would hold up the renewals.
+      if (tree.hasSiblings) await nextLoopIteration()
       tree.commandEnded()
       resolve(
         signal

@@ -66,9 +66,14 @@ export class ProcessTree {
     return () => void ProcessTree.#sharing.delete(this)
   }
 
+  /** Whether this process scans for several commands. */
+  get hasSiblings(): boolean {
+    return ProcessTree.#sharing.size > 1
+  }
+
   /** How much earlier a kill must begin because the other commands of this process may be killed with it. */
   get killLeadMs(): number {
-    return ProcessTree.#sharing.size > 1 ? KILL_LEAD.scans * ProcessTree.#scanMs : 0
+    return this.hasSiblings ? KILL_LEAD.scans * ProcessTree.#scanMs : 0
   }
 
   /** Records the current members, so that they can still be found if they later detach from the command. */
