@@ -152,7 +152,7 @@ export class Checkouts<Reply> {
     // A login that began in the pool's queue would not be recognised, so only the application is waited for there.
     const mayQueue = isFull && expected === 0 && this.#used < Math.min(this.#share, this.#pool.size)
     if (mayQueue && !this.isSilent) return true
-    // Each waiter gets a login at once, unless the latest has ended. The server may be refusing them.
+    // A waiter needs no delay while the latest login is pending. If it has ended, the server may be refusing logins.
     if (hasRoom && !wouldBeSpare && this.#attempts.has(this.#newest as Attempt)) return true
     if (needsLogin && !this.#isLoginDue()) return false
     if (wouldBeSpare && (this.#isCrowding || this.#mayBeBusy)) return mayQueue
