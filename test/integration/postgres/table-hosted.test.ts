@@ -32,7 +32,12 @@ function warningsOf(store: Store): string[] {
 }
 
 async function sharedTables(schema: string) {
-  await acquire(postgresTableStore(owner, { schema }), 'held')
+  const pool = openPool(server)
+  const creator = postgresTableStore(pool, { schema })
+  await acquire(creator, 'held')
+  // A store prunes in the background after its first grant. That must be over before a test locks the tables.
+  await creator.close()
+  await pool.end()
   await server.sql(`grant usage on schema ${schema} to "App user";
     grant all on all tables in schema ${schema} to "App user"`)
   return () => postgresTableStore(app, { schema })
@@ -98,7 +103,10 @@ test('privileges and policies are checked while a migration has locked the table
   const findings = await findingsOf(open())
   assert.match(findings, /row-level security limits this role's access to migrating\.lease_fences, but/)
   assert.match(findings, /need the record table, which this user cannot create/)
-  assert.deepEqual((await owner.query('select from pg_locks where not granted')).rows, [])
+  const waiting = await owner.query(
+    'select query from pg_locks left join pg_stat_activity using (pid) where not granted',
+  )
+  assert.deepEqual(waiting.rows, [])
 })
 
 test('two transactions that start within one tick of the clock are not taken for one', async () => {
