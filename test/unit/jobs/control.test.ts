@@ -510,30 +510,31 @@ for (const [next, outcome] of [
     assert.deepEqual([(await wait(result)).outcome, fleet.warnings], [outcome, ['HOLDFAST_SCHEDULE_RETRY']])
   })
 
-test('on a slow store, the times of a paused job do not keep its trigger from the key', async () => {
-  const roundTripMs = 400
-  const fleet = createFleet('2030-01-01T00:00Z', { roundTripMs })
-  // A contended acquisition takes three round trips on a compare-and-swap store.
-  fleet.intercept = ({ method, name, replica }) =>
-    method === 'acquire' && name === 'job' && replica.sleep(2 * roundTripMs)
-  const alerts = []
-  const options = { cron: '*/2 * * * * *', onAlert: (alert) => void alerts.push(alert) }
-  // A run waits for its history for one call timeout, and its outcome is unknown until the history has it.
-  const settings = { hasSteadyWall: false, ttlMs: 30 * SECOND, callTimeoutMs: 10 * SECOND }
-  for (let n = 0; n < 2; n++) fleet.replica(settings).schedule(options)
-  const { leases } = fleet.replica()
-  await fleet.env.advance(10 * SECOND)
-  await fleet.env.runUntil(leases.pauseJob('job'))
-  const pausedAt = fleet.now()
-  const triggers = 12
-  for (let n = 0; n < triggers; n++) {
-    await fleet.env.advance(5 * SECOND + 100 * n)
-    assert.equal((await fleet.env.runUntil(leases.triggerJob('job', { waitMs: MINUTE }))).outcome, 'succeeded')
-  }
-  const resumedAt = fleet.now()
-  await fleet.env.runUntil(leases.resumeJob('job'))
-  await fleet.env.advance(30 * SECOND)
-  const isInPause = ({ plannedAt }) => +plannedAt > pausedAt && +plannedAt < resumedAt
-  assert.deepEqual([fleet.starts.filter(isInPause).length, alerts.filter(isInPause)], [triggers, []])
-  assert.ok(fleet.starts.at(-1).plannedAt > resumedAt)
-})
+for (const idlePollMs of [undefined, 10 * SECOND])
+  test(`a paused job's trigger runs on a slow store, ${idlePollMs ? 'with' : 'without'} idlePollMs`, async () => {
+    const roundTripMs = 400
+    const fleet = createFleet('2030-01-01T00:00Z', { roundTripMs })
+    // A contended acquisition takes three round trips on a compare-and-swap store.
+    fleet.intercept = ({ method, name, replica }) =>
+      method === 'acquire' && name === 'job' && replica.sleep(2 * roundTripMs)
+    const alerts = []
+    const options = { cron: '*/2 * * * * *', idlePollMs, onAlert: (alert) => void alerts.push(alert) }
+    // A run waits for its history for one call timeout, and its outcome is unknown until the history has it.
+    const settings = { hasSteadyWall: false, ttlMs: 30 * SECOND, callTimeoutMs: 10 * SECOND }
+    for (let n = 0; n < 2; n++) fleet.replica(settings).schedule(options)
+    const { leases } = fleet.replica()
+    await fleet.env.advance(10 * SECOND)
+    await fleet.env.runUntil(leases.pauseJob('job'))
+    const pausedAt = fleet.now()
+    const triggers = 12
+    for (let n = 0; n < triggers; n++) {
+      await fleet.env.advance(5 * SECOND + 100 * n)
+      assert.equal((await fleet.env.runUntil(leases.triggerJob('job', { waitMs: MINUTE }))).outcome, 'succeeded')
+    }
+    const resumedAt = fleet.now()
+    await fleet.env.runUntil(leases.resumeJob('job'))
+    await fleet.env.advance(30 * SECOND)
+    const isInPause = ({ plannedAt }) => +plannedAt > pausedAt && +plannedAt < resumedAt
+    assert.deepEqual([fleet.starts.filter(isInPause).length, alerts.filter(isInPause)], [triggers, []])
+    assert.ok(fleet.starts.at(-1).plannedAt > resumedAt)
+  })
