@@ -46,6 +46,7 @@ const RELEASES = [
   },
   { commit: 'a92f87b650b99d57041e3fab74952efa8369a401', introduced: ['failureGauge'] },
   { commit: 'a15138013edd89493a6b2d493bac307eb8bf1b8b', introduced: ['idleLogout'] },
+  { commit: '21b67020116942df71c3b8b22e4ce45eba1cc047', introduced: ['spareLogins'] },
 ] as const
 
 export type Feature = (typeof RELEASES)[number]['introduced'][number]
