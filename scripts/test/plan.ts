@@ -76,6 +76,7 @@ export const hasDeadlines = matcher([
   /^integration\/torture\/(?:partitions|swarm|swarm-control)\./,
   /^system\/cli\/(?:loss|watchdog|watchdog-faults|watchdog-notices)\./,
   /^matrix\/runtimes\/run\./,
+  /^compat\/lost-logins\./,
 ])
 
 /** No delay can fail these, so they start at once, and run at the lowest priority in the CPU time that is left. */

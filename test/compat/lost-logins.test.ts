@@ -1,0 +1,97 @@
+/** Three situations that worked in 0.9.0 and failed in 0.9.1. Outside CI, 0.9.1 runs too, and must still fail. */
+import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
+import { after, describe, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { promisify } from 'node:util'
+import { Build } from '../../scripts/soak/release-grid/build.js'
+import { PLAIN } from '../../scripts/soak/release-grid/cells.js'
+import { tcpProxy } from '../../src/verification/faults/index.js'
+import { mysqlDatabase, postgresDatabase } from '../support/checks/table-liveness.js'
+import { IS_SAMPLE } from '../support/host/sample.js'
+import { loginGate } from '../support/network/login-gate.js'
+import { mariadbServer } from '../support/servers/mariadb.js'
+import { postgresServer } from '../support/servers/postgres.js'
+import { current, firstReleaseWith } from './versions.js'
+
+const faulty = firstReleaseWith('spareLogins')
+const [earlier, control, fixed] = [firstReleaseWith('idleLogout'), faulty, current].map((each) => new Build(each))
+const [postgres, mariadb] = await Promise.all([postgresServer(), mariadbServer()])
+after(() => Promise.all([earlier, control, fixed, postgres, mariadb].map((each) => each.end())))
+
+const URLS = { pg: postgresDatabase(postgres).url(postgres.port), mysql: mysqlDatabase(mariadb).url(mariadb.port) }
+for (const [store, url] of Object.entries(URLS)) await fixed.play({ ...PLAIN, store, program: 'script' }, url)
+
+const script = (port: number, queries: number) => `
+  import { createLeases } from 'holdfast'
+  import { postgresTableStore } from 'holdfast/postgres'
+  import pg from 'pg'
+  const pool = new pg.Pool(${JSON.stringify({ ...postgres.config, port, connectionTimeoutMillis: 30_000 })})
+  pool.on('connect', async (client) => {
+    for (let i = 0; i < ${queries}; i++) await client.query("SET TIME ZONE 'UTC'")
+  })
+  const leases = createLeases(postgresTableStore(pool), { namespace: '${randomUUID()}', ttlMs: 30_000 })
+  await leases.check()
+  const [result] = await Promise.all([leases.run('a', () => 'ran'), leases.inspect('b'), leases.list()])
+  await leases.close()
+  await pool.end()
+  console.log(result)`
+
+/** Only the first login is fast, so the work ends before the others do. */
+async function runScript(t, version, queries: number, laterLoginMs: number): Promise<string> {
+  const proxy = await tcpProxy({ port: postgres.port, latencyMs: laterLoginMs ? 1 : 60 })
+  t.after(() => proxy.close())
+  const gate = await loginGate(t, proxy.port)
+  let logins = 0
+  gate.admit = () => logins++ > 0 && sleep(laterLoginMs)
+  const args = ['--input-type=module', '-e', script(gate.port, queries)]
+  return (await promisify(execFile)(process.execPath, args, { cwd: version.root, timeout: 60_000 })).stdout
+}
+
+describe("a script exits with 0 although the pool's connect listener is still running", () => {
+  for (const [when, queries, laterLoginMs] of [
+    ['one query on a connection that was not needed', 1, 600],
+    ['three queries on a connection that was not needed', 3, 600],
+    ['30 queries on a connection that was used, at 60 ms', 30, 0],
+  ])
+    test(when, async (t) => {
+      assert.equal(await runScript(t, current, queries, laterLoginMs), 'ran\n')
+      if (!IS_SAMPLE) await assert.rejects(runScript(t, faulty, queries, laterLoginMs), /Connection terminated/)
+    })
+})
+
+describe('after a reset', { concurrency: true }, () => {
+  for (const [store, url] of Object.entries(URLS)) {
+    const play = (cell, ...others) =>
+      Promise.all(
+        [fixed, ...others, ...(IS_SAMPLE ? [] : [control])].map((each) => each.play({ ...PLAIN, store, ...cell }, url)),
+      )
+
+    for (const [when, cell] of Object.entries({
+      'one lookup takes 10 s': { fault: 'lost-lookup' },
+      'one lookup takes 10 s, at 60 ms': { fault: 'lost-lookup', rtt: 60 },
+      'logins are lost for 2 s at a TTL of 5 s': { ttl: 5_000, fault: 'lost-logins', outage: 0.4 },
+    }))
+      test(`${store}: an idle holder keeps its lease if ${when}`, async () => {
+        const [now, before] = await play(cell)
+        assert.deepEqual([now.errors, fixed.uncaught], [{}, []])
+        if (!IS_SAMPLE) assert.equal(before.lost, 1)
+      })
+
+    test(`${store}: if one login is lost and later ones are refused, there are no more than on 0.9.0`, async (t) => {
+      const outcomes = await play({ program: 'locks', fault: 'lost-then-refused', outage: 1 }, earlier)
+      const [now, limit, before] = outcomes.map(({ logins }) => logins)
+      t.diagnostic(`${now} logins, against ${limit} on 0.9.0`)
+      assert.equal(outcomes[0].errors.crashed, undefined)
+      assert.ok(now <= limit, `${now} against ${limit}`)
+      if (!IS_SAMPLE) assert.ok(before > limit, `${before} on 0.9.1`)
+    })
+
+    test(`${store}: a busy holder at 60 ms keeps its lease through a lost login and 2 s of refusals`, async () => {
+      const cell = { ...PLAIN, store, rtt: 60, program: 'locks', fault: 'lost-then-refused', outage: 0.2 }
+      const { lost, crashed, closeFailed, errors } = await fixed.play(cell, url)
+      assert.deepEqual([lost, crashed, closeFailed], [0, 0, 0], JSON.stringify(errors))
+    })
+  }
+})
