@@ -1,9 +1,9 @@
-/** Three situations that worked in 0.9.0 and failed in 0.9.1. Outside CI, 0.9.1 runs too, and must still fail. */
+/** Logins that are lost, refused or not needed, which 0.9.1 mishandled. Outside CI, it runs too, and must still fail. */
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
+import { once } from 'node:events'
 import { after, describe, test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { Build } from '../../scripts/soak/release-grid/build.js'
 import { PLAIN } from '../../scripts/soak/release-grid/cells.js'
@@ -23,41 +23,58 @@ after(() => Promise.all([earlier, control, fixed, postgres, mariadb].map((each) 
 const URLS = { pg: postgresDatabase(postgres).url(postgres.port), mysql: mysqlDatabase(mariadb).url(mariadb.port) }
 for (const [store, url] of Object.entries(URLS)) await fixed.play({ ...PLAIN, store, program: 'script' }, url)
 
-const script = (port: number, queries: number) => `
+const CALLS = "await Promise.all([leases.run('a', () => 'ran'), leases.inspect('b'), leases.list()])"
+/** The release finds the pool full, so the store opens its extra connection. */
+const FULL_POOL = `
+  const lease = await leases.acquire('a')
+  const clients = await Promise.all(Array.from({ length: 10 }, () => pool.connect()))
+  await Promise.all(clients.map((each) => each.prepared))
+  const free = () => clients.splice(0).forEach((each) => each.release())`
+const EXTRA_USED = `${FULL_POOL}; await lease.release(); free()`
+const EXTRA_UNUSED = `${FULL_POOL}; pool.on('connect', free); await lease.release()`
+
+const script = (port: number, queries: number, work: string) => `
   import { createLeases } from 'holdfast'
   import { postgresTableStore } from 'holdfast/postgres'
   import pg from 'pg'
   const pool = new pg.Pool(${JSON.stringify({ ...postgres.config, port, connectionTimeoutMillis: 30_000 })})
-  pool.on('connect', async (client) => {
+  const prepare = async (client) => {
     for (let i = 0; i < ${queries}; i++) await client.query("SET TIME ZONE 'UTC'")
-  })
+  }
+  pool.on('connect', (client) => { client.prepared = prepare(client) })
   const leases = createLeases(postgresTableStore(pool), { namespace: '${randomUUID()}', ttlMs: 30_000 })
   await leases.check()
-  const [result] = await Promise.all([leases.run('a', () => 'ran'), leases.inspect('b'), leases.list()])
+  ${work}
   await leases.close()
+  console.log('ending')
   await pool.end()
-  console.log(result)`
+  // Stands for the rest of the shutdown.
+  setTimeout(console.log, 500, 'ended')`
 
-/** Only the first login is fast, so the work ends before the others do. */
-async function runScript(t, version, queries: number, laterLoginMs: number): Promise<string> {
-  const proxy = await tcpProxy({ port: postgres.port, latencyMs: laterLoginMs ? 1 : 60 })
+async function runScript(t, version, { queries, work = CALLS, delaysLogins = false }): Promise<string> {
+  const proxy = await tcpProxy({ port: postgres.port, latencyMs: delaysLogins ? 1 : 60 })
   t.after(() => proxy.close())
   const gate = await loginGate(t, proxy.port)
+  const args = ['--input-type=module', '-e', script(gate.port, queries, work)]
+  const running = promisify(execFile)(process.execPath, args, { cwd: version.root, timeout: 60_000 })
+  const ending = once(running.child.stdout, 'data')
   let logins = 0
-  gate.admit = () => logins++ > 0 && sleep(laterLoginMs)
-  const args = ['--input-type=module', '-e', script(gate.port, queries)]
-  return (await promisify(execFile)(process.execPath, args, { cwd: version.root, timeout: 60_000 })).stdout
+  // All the work then runs on the first connection, and the others are ready only when the pool is ending.
+  if (delaysLogins) gate.admit = () => logins++ > 0 && ending
+  return (await running).stdout
 }
 
 describe("a script exits with 0 although the pool's connect listener is still running", () => {
-  for (const [when, queries, laterLoginMs] of [
-    ['one query on a connection that was not needed', 1, 600],
-    ['three queries on a connection that was not needed', 3, 600],
-    ['30 queries on a connection that was used, at 60 ms', 30, 0],
-  ])
+  for (const [when, settings] of Object.entries({
+    'one query on a connection that was not needed': { queries: 1, delaysLogins: true },
+    'three queries on a connection that was not needed': { queries: 3, delaysLogins: true },
+    '30 queries on a connection that was used': { queries: 30 },
+    'six queries on the extra connection': { queries: 6, work: EXTRA_USED },
+    'six queries on an extra connection that was not needed': { queries: 6, work: EXTRA_UNUSED },
+  }))
     test(when, async (t) => {
-      assert.equal(await runScript(t, current, queries, laterLoginMs), 'ran\n')
-      if (!IS_SAMPLE) await assert.rejects(runScript(t, faulty, queries, laterLoginMs), /Connection terminated/)
+      assert.equal(await runScript(t, current, settings), 'ending\nended\n')
+      if (!IS_SAMPLE) await assert.rejects(runScript(t, faulty, settings), /Connection terminated/)
     })
 })
 

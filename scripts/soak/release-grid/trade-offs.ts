@@ -23,8 +23,9 @@ const TRADE_OFFS: readonly TradeOff[] = [
   {
     against: [V0_9_0],
     figure: 'exitMs',
-    covers: ({ fault }) => fault === 'slow-logins',
-    reason: 'Work takes the first connection that is ready, so a slow login can still be pending at the shutdown.',
+    covers: ({ fault }) => ['slow-logins', 'lost-logins'].includes(fault),
+    reason:
+      'Work takes the first connection that is ready, so a slow or lost login can still be pending at the shutdown.',
   },
   {
     against: [V0_9_0, V0_9_1],
@@ -38,6 +39,12 @@ const TRADE_OFFS: readonly TradeOff[] = [
     covers: ({ ttl, rtt }) => ttl < 10_000 && rtt >= 60,
     reason:
       'To spare a busy server, a second login waits for two call timeouts. A distant one then ends too late for a short TTL.',
+  },
+  {
+    against: [V0_9_0],
+    figure: 'failed',
+    covers: ({ fault }) => fault === 'slow-lookups',
+    reason: "Only a renewal repeats a slow lookup, because further lookups would delay the application's own.",
   },
 ]
 

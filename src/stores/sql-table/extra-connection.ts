@@ -3,6 +3,7 @@ import type { ClaimRef, HeldRef } from '../../store.js'
 import { resultWithin } from '../../util/within.js'
 import { type ConnectionPool, type ExtraPool, onReturn, type PooledConnection } from './client.js'
 import { claimId } from './dialect.js'
+import { afterHooks } from './hooks.js'
 import { OPEN_TIMEOUT_MS, type Opening, openExtra } from './open-extra.js'
 import type { PoolHealth } from './pool-health.js'
 
@@ -151,8 +152,10 @@ export class ExtraConnection<Reply> {
     )
     const opened = await this.#opening.result
     this.#opening = undefined
-    this.#pool = opened?.pool
-    return opened?.connection
+    if (!opened) return undefined
+    const { pool, connection } = opened
+    this.#pool = connection.isBusy?.() ? { ...pool, end: () => afterHooks(this.#clock, connection, pool.end) } : pool
+    return connection
   }
 
   async #checkOutTested(pool: ExtraPool<Reply>): Promise<PooledConnection<Reply> | undefined> {

@@ -1,6 +1,7 @@
 import type { Clock, Timer } from '../../runtime/environment.js'
 import { resultWithin } from '../../util/within.js'
 import type { ExtraPool, PooledConnection } from './client.js'
+import { afterHooks } from './hooks.js'
 
 export const OPEN_TIMEOUT_MS = 10_000
 const MAX_PENDING = 3
@@ -48,7 +49,7 @@ export function openExtra<Reply>(clock: Clock, patienceMs: number, source: Extra
       const connection = await source.checkOut(pool)
       if (connection && pending.delete(pool)) resolve({ pool, connection })
       else {
-        connection?.discard()
+        if (connection) afterHooks(clock, connection, () => connection.discard())
         drop(pool)
         if (pending.size > 0) return
       }
