@@ -10,7 +10,9 @@ import {
   type SqlGuardOptions,
   unknownOutcomeError,
   watchErrors,
+  withCauses,
 } from './pooled.js'
+import { extractRows } from './results.js'
 
 // https://dev.mysql.com/doc/mysql-errors/8.0/en/server-error-reference.html
 const ER_NO_SUCH_TABLE = 1146
@@ -19,6 +21,8 @@ const ER_LOCK_DEADLOCK = 1213
 const ER_SP_DOES_NOT_EXIST = 1305
 /** A shutdown, a failure during the commit, and a killed statement or connection. The commit may have succeeded. */
 const UNCONFIRMED = [1053, 1180, 1317, 1927]
+/** The refusals of a server with `read_only`, of a read-only transaction, and of InnoDB in read-only mode. */
+const READ_ONLY: readonly unknown[] = [1290, 1792, 1836]
 
 /** Query options that override the pool's result format. */
 interface MysqlQuery {
@@ -92,6 +96,7 @@ const configureSession = (idleSeconds: number) =>
   `SESSION wait_timeout = ${idleSeconds}, SESSION autocommit = 0`
 /** Restores the session settings before the connection returns to the pool. */
 const RESTORE_SESSION = 'SET SESSION wait_timeout = @holdfast_wait, SESSION autocommit = @holdfast_autocommit'
+const ROW_IF_READ_ONLY = "SELECT 1 FROM DUAL WHERE CONCAT(@@global.read_only) NOT IN ('0', 'OFF')"
 
 function createSession<Connection extends MysqlConnection>(
   connection: Connection,
@@ -124,13 +129,18 @@ function createSession<Connection extends MysqlConnection>(
         throw isRejection(cause) ? cause : unknownOutcomeError(cause)
       })
     },
-    async end(isBroken) {
+    async isReadOnly(error, hasWorkStarted) {
+      if (withCauses(error).some((each) => READ_ONLY.includes(errnoOf(each)))) return true
+      if (!hasWorkStarted || isRejection(error)) return false
+      return extractRows(await connection.query(toQuery(ROW_IF_READ_ONLY))).length > 0
+    },
+    async end(mustDiscard) {
       const restore = () =>
         connection.query(toQuery(RESTORE_SESSION)).then(
           () => true,
           () => false,
         )
-      const isReusable = !isBroken && (await restore())
+      const isReusable = !mustDiscard && (await restore())
       unwatch()
       if (isReusable) void connection.release()
       else connection.destroy()

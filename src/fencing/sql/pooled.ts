@@ -57,8 +57,13 @@ export interface GuardSession<Client> {
   begin(): Promise<void>
   /** Commits. Throws if the transaction that `begin` started has already ended. */
   commit(): Promise<void>
-  /** Returns the connection to the pool, or destroys it if it is broken. */
-  end(isBroken: boolean): Promise<void> | void
+  /**
+   * Tells after a failed write whether the connection is read-only. It may then stay so, or lead to a former primary.
+   * If the work has started, it may have replaced the driver's error with its own.
+   */
+  isReadOnly(error: unknown, hasWorkStarted: boolean): Promise<boolean> | boolean
+  /** Returns the connection to the pool, or destroys it. */
+  end(mustDiscard: boolean): Promise<void> | void
 }
 
 type Listener = (error: Error) => void
@@ -107,6 +112,10 @@ function wrapDriverError(message: string, cause: unknown): Error {
   return Object.assign(new Error(message, { cause }), Object.fromEntries(fields))
 }
 
+/** Lists an error and its causes. The depth is limited in case of a cycle. */
+export const withCauses = (error: unknown, depth = 8): unknown[] =>
+  error && depth > 0 ? [error, ...withCauses((error as Error).cause, depth - 1)] : []
+
 /** Creates the error for a commit that the server has neither confirmed nor rejected. */
 export function unknownOutcomeError(cause: unknown): Error {
   const message =
@@ -119,7 +128,7 @@ export function unknownOutcomeError(cause: unknown): Error {
 export const connectionLostError = (cause: unknown): Error =>
   wrapDriverError(
     'connection lost during the write, so nothing was written: ' +
-      `${errorMessage(cause)} (the server closes a connection that is idle for idleMs)`,
+      `${errorMessage(cause)} (a failover can cause this, and so can a transaction that is idle for idleMs)`,
     cause,
   )
 
@@ -166,6 +175,17 @@ function watchOf({ dialect, pool, classifyError }: PoolAdapter<unknown>, tableNa
 
 const ATTEMPTS = 5
 const ROLLBACK = { sql: 'ROLLBACK', params: [] }
+
+/** Ends a failed write, and resolves with whether its connection can be used again. Never rejects. */
+async function rollBack(session: GuardSession<unknown>, error: unknown, hasWorkStarted: boolean): Promise<boolean> {
+  // This comes first, because outside the transaction a proxy could send the question to a replica.
+  const ask = async () => session.isReadOnly(error, hasWorkStarted)
+  const isReadOnly = await ask().catch(() => false)
+  return session.run(ROLLBACK).then(
+    () => !isReadOnly,
+    () => false,
+  )
+}
 
 export function pooledGuard<Client>(
   adapter: PoolAdapter<Client>,
@@ -224,24 +244,23 @@ export function pooledGuard<Client>(
           'use the client passed to the outer write',
       )
     const session = await adapter.connect()
-    let isBroken = false
+    let isReusable = true
+    let hasWorkStarted = false
     let remaining: Promise<void> | undefined
     try {
       await begin(session, presented)
+      hasWorkStarted = true
       const working = enclosingWrites.run([...outer, { pool, resourceId }], async () => work(session.client))
       const result = await Promise.race([working, session.broken.catch(throwConnectionLost)])
       await session.commit()
       remaining = adapter.afterCommit?.(session, tableName)
       return result
     } catch (error) {
-      isBroken = await session.run(ROLLBACK).then(
-        () => false,
-        () => true,
-      )
+      isReusable = await rollBack(session, error, hasWorkStarted)
       throw error
     } finally {
       if (remaining) await within(systemEnvironment().clock, AFTER_COMMIT_WAIT_MS, endAfter(remaining, session))
-      else await session.end(isBroken)
+      else await session.end(!isReusable)
     }
   }
 

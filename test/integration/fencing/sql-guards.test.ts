@@ -19,7 +19,7 @@ after(() => Promise.all([postgres.end(), mysql.end()]))
 async function pausedWrite(guard: SqlGuard<unknown>): Promise<{ ended: Promise<void> }> {
   const begun = deferred()
   const write = guard.write(lease(5n), () => new Promise(() => begun.resolve()))
-  const ended = assert.rejects(write, /connection lost during the write.*idleMs/)
+  const ended = assert.rejects(write, /connection lost during the write.*failover.*idleMs/)
   await Promise.race([begun.promise, ended])
   return { ended }
 }
