@@ -9,6 +9,8 @@ export interface Facts extends DurabilityFacts {
   readonly pid: number
   readonly version: string
   readonly standby: boolean
+  /** The session's setup overrides this setting, so the facts must be read first. */
+  readonly isReadOnlyByDefault: boolean
   readonly database: number
   readonly system: string
   /** `null` on a standby, or if the WAL functions are unavailable. */
@@ -46,6 +48,7 @@ const resetTimeOf = (view: string): string => `(select floor(extract(epoch from 
 const factsSql = (timeline: string, statsReset: string, replayed: string): string => `json_build_object(
   'pid', pg_backend_pid(), 'version', current_setting('server_version'),
   'named', current_setting('application_name') <> '', 'standby', pg_is_in_recovery(),
+  'isReadOnlyByDefault', current_setting('default_transaction_read_only') = 'on',
   'database', (select oid::bigint from pg_database where datname = current_database()),
   'system', (select system_identifier::text from pg_control_system()),
   'timeline', ${timeline}, 'statsResetMs', ${statsReset}, 'replayedMs', ${replayed},

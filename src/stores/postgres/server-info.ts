@@ -26,6 +26,11 @@ export interface PostgresServerInfo extends ServerInfo {
 
 export const SERVER_TIME: Statement = { text: 'select floor(extract(epoch from clock_timestamp()) * 1000)' }
 
+const READ_ONLY_DEFAULT =
+  'the database is read-only by default (default_transaction_read_only), but still grants session locks. ' +
+  'If it has been replaced, as in a blue/green upgrade, a key can have two holders. ' +
+  'In that case, restart this process with the address of the new database'
+
 /**
  * Reads the server's identity and checks its configuration.
  * @throws StoreUnsafeError if the server is not PostgreSQL 14 or later.
@@ -49,6 +54,8 @@ export async function inspectServer(
     warnings.push({ code: 'HOLDFAST_UNSUPPORTED_SERVER', message: `${location}: ${CANNOT_AWAIT_STANDBY}` })
   if (endpoint.pid === undefined && !settings.pooler)
     warnings.push({ code: 'HOLDFAST_POOLER_UNCHECKED', message: `${location}: ${describeUnchecked()}` })
+  if (facts.isReadOnlyByDefault && !refusal)
+    warnings.push({ code: 'HOLDFAST_READ_ONLY_DEFAULT', message: `${location}: ${READ_ONLY_DEFAULT}` })
   return {
     pid: facts.pid,
     id: `postgres ${facts.system}, database ${facts.database}`,
