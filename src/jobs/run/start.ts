@@ -52,7 +52,7 @@ export interface RunPlan extends RunDetails {
 const MAY_HAVE_USED_SLOT = Symbol.for('holdfast.mayHaveUsedSlot')
 
 /** Returns whether the call that failed with this error may have used up its slot without running the work. */
-export const mayHaveUsedSlot = (error: Error): boolean => MAY_HAVE_USED_SLOT in Object(error)
+export const mayHaveUsedSlot = (error: unknown): boolean => MAY_HAVE_USED_SLOT in Object(error)
 
 /** Steps 2 to 5. Does not release the lease. */
 export async function startRun<Skip extends string | null>(
