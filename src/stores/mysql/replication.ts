@@ -85,3 +85,8 @@ export function failoverFindings(facts: Facts, locks: 'session' | 'table', locat
     `${cause}. If a replica is promoted, ${UNBOUNDED_OVERLAP}; ${remedies.join(', and ')}`,
   )
 }
+
+/** A promoted server that has kept its replication settings looks like a replica that is only stopped. */
+export const REPLICA_ADVICE =
+  'connect to the primary. If this server was promoted, and the former primary accepts no writes, ' +
+  'run RESET REPLICA ALL on this server (RESET SLAVE ALL on older versions)'

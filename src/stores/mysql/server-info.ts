@@ -25,6 +25,7 @@ import {
   failoverFindings,
   hasWaitingCommits,
   isSemiSynchronous,
+  REPLICA_ADVICE,
   REPLICATION_STATUS,
   REPLICATION_VARIABLES,
 } from './replication.js'
@@ -216,6 +217,6 @@ function checkSafety(
       `is read-only (${readOnlyTransactions}), so fencing tokens cannot be written. If it is a replica, ` +
         `connect to the primary. Otherwise ask an administrator to run: SET GLOBAL ${readOnlyTransactions} = 0;`,
     )
-  if (replica) return refuse('is a replica (SHOW REPLICA STATUS) and has separate locks; connect to the primary')
+  if (replica) return refuse(`is a replica (SHOW REPLICA STATUS) and has separate locks; ${REPLICA_ADVICE}`)
   return null
 }

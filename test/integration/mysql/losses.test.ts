@@ -132,7 +132,7 @@ describe('unsafe or unreachable servers', () => {
   test('a replica is refused', async (t) => {
     await fixture.server.sql("CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = 1, MASTER_USER = 'nobody'")
     t.after(() => fixture.server.sql('RESET SLAVE ALL'))
-    await refused(connect, /is a replica.*connect to the primary/)
+    await refused(connect, /is a replica.*connect to the primary.*promoted.*accepts no writes.*RESET REPLICA ALL/)
   })
 
   // These servers are simulated by changing one variable in the real server's response.

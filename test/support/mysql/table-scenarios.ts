@@ -333,9 +333,12 @@ export function serverTests(fixture: TableFixture): void {
       'SET GLOBAL read_only = 0',
       `CHANGE ${source} TO ${prefix}_HOST = '127.0.0.1', ${prefix}_PORT = ${server.port}`,
     )
-    await assert.rejects(attempt(fixture.pool({ user: 'root' })), unsafe(/is a replica/))
+    const advice = /is a replica.*connect to the primary.*promoted.*accepts no writes.*RESET REPLICA ALL/
+    await assert.rejects(attempt(fixture.pool({ user: 'root' })), unsafe(advice))
     const { findings } = await mysqlTableStore(fixture.pool()).probe(call)
     assert.ok(findings.some(({ message }) => message.includes('writable replica')))
+    await server.sql('RESET REPLICA ALL')
+    await hold(mysqlTableStore(fixture.pool({ user: 'root' })), claimOf('promoted by hand', 'a'))
   })
 
   test('a user who cannot create tables gets the statements; other engines are refused', async () => {

@@ -7,7 +7,13 @@ import { markWrongServer, type TableServer } from '../../sql-table/dialect.js'
 import { type Classification, classify, distributedProduct, isOn, perconaWarning, VARIABLES } from '../classify.js'
 import { ERRNO, serverErrno } from '../errors.js'
 import { incarnationOf } from '../incarnation.js'
-import { failoverFindings, isSemiSynchronous, REPLICATION_STATUS, REPLICATION_VARIABLES } from '../replication.js'
+import {
+  failoverFindings,
+  isSemiSynchronous,
+  REPLICA_ADVICE,
+  REPLICATION_STATUS,
+  REPLICATION_VARIABLES,
+} from '../replication.js'
 import { idOf } from '../server-info.js'
 import type { TableReply } from './client.js'
 import type { DatabaseBinding } from './database.js'
@@ -138,6 +144,6 @@ function checkTopology(server: Classification, isReplica: boolean): string | nul
   const readOnly = server.readOnly ?? server.readOnlyTransactions
   if (readOnly) return `is read-only (${readOnly}) and may be a replica; connect to the primary`
   if (isReplica)
-    return 'is a replica (SHOW REPLICA STATUS), so its primary could grant the same keys; connect to the primary'
+    return `is a replica (SHOW REPLICA STATUS), so its primary could grant the same keys; ${REPLICA_ADVICE}`
   return null
 }
