@@ -241,7 +241,7 @@ describe('rejects invalid URLs with exit code 64 and hides the password', () => 
     ['sqlite:/a%zz', /two hex digits/],
     ['sqlite:/a%00b', /NUL/],
     ['redis://', /missing host/],
-    ['redis://h1,h2', /only one host/],
+    ['redis://h1,h2', /only one host.*redis\+sentinel:.*redis\+cluster:.*independent servers.*quorum.*array/],
     ['redis://:secret@h/x', /database number/],
     ['redis://:secret@h:0', /port must be between/],
     ['redis://:secret@h:99999', /port must be between/],
