@@ -1,6 +1,7 @@
 /** The sentences and the table that the terminal summary and the HTML report share. */
 
 import { formatDuration } from '../../util/format-duration.js'
+import type { CheckName } from '../../verification/torture/history.js'
 import type { Summary } from '../../verification/torture/result.js'
 import { table } from '../output/layout.js'
 import { printable } from '../output/output.js'
@@ -91,13 +92,23 @@ function featureNotes({ partitions, replication, schedule, readWrite, thread }: 
   ].filter((note) => note !== undefined)
 }
 
+const WAIVABLE_CHECKS: Partial<Record<CheckName, string>> = {
+  exclusion: 'one holder per key',
+  fences: 'increasing fencing tokens',
+  once: 'one run per slot',
+}
+
+function describeWaiver({ fault, waives }: Summary['faults'][number]): string {
+  const checks = waives.map((name) => WAIVABLE_CHECKS[name] ?? name).join(', ')
+  return `Checks waived for ${fault}, which is outside the store's assumptions: ${checks}.`
+}
+
 export function notes(summary: Summary): string[] {
   const { faults, skipped, unplannedFailovers } = summary
-  const waived = faults.flatMap(({ fault, waives }) => (waives.length > 0 ? `${fault} (${waives.join(', ')})` : []))
   const skippedFor = (reason: string) => Object.entries(skipped).flatMap(([name, why]) => (why === reason ? name : []))
   return [
     ...featureNotes(summary),
-    ...(waived.length > 0 ? [`Outside the store's assumptions, so counted separately: ${waived.join(', ')}.`] : []),
+    ...faults.filter(({ waives }) => waives.length > 0).map(describeWaiver),
     ...(unplannedFailovers > 0 ? [`The servers also did ${plural(unplannedFailovers, 'unplanned failover')}.`] : []),
     ...[...new Set(Object.values(skipped))].map((reason) => `Skipped ${skippedFor(reason).join(', ')}: ${reason}.`),
   ]

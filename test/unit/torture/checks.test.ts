@@ -126,6 +126,23 @@ test('the headline of a pass counts the waived anomalies', () => {
     assert.match(text, /PASS.* no violation in 1 fault, and 1 anomaly outside/)
 })
 
+test('a clean run says in words which checks it waived', () => {
+  const history = new History()
+  for (const [fault, checks] of [
+    ['failover', ['exclusion', 'once']],
+    ['clock-step', ['exclusion']],
+  ]) {
+    history.cycles.push({ fault, hold: hold(1n, 0, 9), worker: 0, from: 1, healedAt: 9 })
+    history.waivers.push({ fault, checks, from: 1, until: 9 })
+  }
+  const run = { store: 's', label: null, version: null, seed: 1, ttlMs: 1, latencyMs: null, command: '', skipped: {} }
+  const summary = { ...run, ...judge(history) }
+  for (const text of [formatSummary(summary), renderReport(summary, history)]) {
+    assert.match(text, /Checks waived for failover, .*: one holder per key, one run per slot\./)
+    assert.match(text, /Checks waived for clock-step, .*: one holder per key\./)
+  }
+})
+
 test('a short run lists the faults that it did not reach', () => {
   const history = new History()
   history.plannedFaults = ['partition', 'delay', 'restart']
