@@ -1,4 +1,4 @@
-/** The times of a schedule that failed or were missed, and have not succeeded since. */
+/** The times of a schedule that failed or were missed, and have not been rerun successfully. */
 import type { RunSummary } from '../jobs/archive/status.js'
 import { rerunObstacle } from '../jobs/control/rerun.js'
 import { gapsOf, isSurelyMissed, spansOf } from '../jobs/history/gaps.js'
@@ -114,9 +114,11 @@ function countEarlierMisses(job: JobStatus, entry: JobRun): number {
 function countListed(job: JobStatus): string | undefined {
   const listed = listedTimes(job)
   const count = job.runs.reduce((sum, run) => sum + countEarlierMisses(job, run), listed.length)
-  if (count > 1) return `${count} planned times failed or were missed, and have not succeeded since`
+  if (count > 1) return `${count} planned times failed or were missed, and have not been rerun successfully`
   const isExplained = isInTrouble(job) && listed[0]?.run === lastEnded(job)
-  return count === 1 && !isExplained ? '1 planned time failed or was missed, and has not succeeded since' : undefined
+  return count === 1 && !isExplained
+    ? '1 planned time failed or was missed, and has not been rerun successfully'
+    : undefined
 }
 
 /** Returns whether newer entries may have pushed a time that still needs a rerun out of the job's last ten runs. */

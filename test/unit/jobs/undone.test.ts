@@ -142,7 +142,7 @@ test('each missed time is offered until it has succeeded, in any order', async (
     [0, [2]],
   ]) {
     assert.deepEqual([await it.press(index), await it.press(index), await it.offered()], [undefined, 'succeeded', left])
-    assert.match(countUndone(await it.job()), new RegExp(`^${left.length} planned`))
+    assert.match(countUndone(await it.job()), new RegExp(`^${left.length} planned.* not been rerun successfully$`))
   }
   assert.deepEqual([await it.press(1.5), await it.press(-1)], ['unlisted', 'unlisted'])
   assert.deepEqual([await it.pressAll(), describeUndone(await it.job())], [[2], undefined])
