@@ -86,7 +86,12 @@ export const zookeeperAdapter: StoreAdapter<ZookeeperDescription> = {
   mistakes: [[/^zk:/i, 'for ZooKeeper write zookeeper://']],
   restartGrace: false,
   longestSessionMs: 40_000,
-  maxTtl: { example: '30s', caveat: "a key stays locked for that long if its holder's host fails" },
+  maxTtl: {
+    example: '30s',
+    caveat:
+      "use one and a half times the TTL, which the servers' maxSessionTimeout must allow; " +
+      "a key stays locked for that long if its holder's host fails",
+  },
   format: formatZookeeperUrl,
   describe,
   async open(description) {

@@ -8,7 +8,7 @@
 import type { Store, StoreTraits } from '../store.js'
 import { forAudience, optionMs, optionName } from '../util/message-style.js'
 import { STORES_WITH } from '../util/stores-with.js'
-import { describeLimitSetting } from './ttl-rule.js'
+import { describeLimitSetting, limitForTtl, MAX_CONFIGURABLE_MS } from './ttl-rule.js'
 
 export interface RequestedTtl {
   readonly ttlMs: number
@@ -21,9 +21,6 @@ export interface SplitTtl {
   /** The rest of a long TTL, which the store receives as additional lock delay. */
   readonly extraTtlMs: number
 }
-
-/** No store option raises the limit above this. */
-export const MAX_CONFIGURABLE_MS = 86_400_000
 
 /** Returns the longest TTL of a lease with a heartbeat. */
 export const longestTtlMs = (traits: StoreTraits): number => traits.longTtlMaxMs ?? traits.ttlMaxMs
@@ -48,7 +45,7 @@ export function checkTtl({ ttlMs, lockDelayMs }: RequestedTtl, store: Store, hea
   if (ttlMs >= traits.ttlMinMs && (heartbeat ? fitsWithHeartbeat : totalMs <= traits.ttlMaxMs)) return
   const isTooLong = totalMs > traits.ttlMaxMs
   const maxMs = heartbeat && (!isTooLong || totalMs > longestTtlMs(traits)) ? longestTtlMs(traits) : traits.ttlMaxMs
-  const setting = totalMs <= MAX_CONFIGURABLE_MS && describeLimitSetting(store, totalMs)
+  const setting = totalMs <= MAX_CONFIGURABLE_MS && describeLimitSetting(store, limitForTtl(store, totalMs))
   const raise = setting ? `. To raise the limit, set ${setting}` : ''
   const expire = heartbeat
     ? ''

@@ -1,15 +1,17 @@
 import { PAUSE_RESOLUTION_MS } from '../runtime/pause-log.js'
 import type { Store, StoreTraits } from '../store.js'
 import { forAudience, formatMs, optionMs, optionName } from '../util/message-style.js'
-import { MAX_CONFIGURABLE_MS } from './long-ttl.js'
 import type { ResolvedAcquireOptions } from './options.js'
 import {
   describeRaisingLimit,
   LATENCY_FACTOR,
+  limitForTtl,
+  MAX_CONFIGURABLE_MS,
   type Measurements,
   MIN_P99_SAMPLES,
   preferredTtl,
   slackMs,
+  ttlForLimit,
 } from './ttl-rule.js'
 
 /** A window lasts for both this many renewals and this many TTLs, so that a healthy past cannot hide a change. */
@@ -116,13 +118,18 @@ export class TtlMonitor implements LeaseMonitor {
   }
 
   #advise(measured: Measurements, options: MonitoredOptions): string {
-    const { traits } = this.#store
-    const ttlMs = preferredTtl(measured, options, traits.ttlMaxMs - options.lockDelayMs)
+    const { traits, ttlAdvice } = this.#store
+    const ttlMs = preferredTtl(measured, options, ttlForLimit(this.#store, traits.ttlMaxMs) - options.lockDelayMs)
     const totalMs = ttlMs + options.lockDelayMs
     const advice = `set ${optionName('ttlMs')} to ${optionMs(ttlMs)}.`
-    if (totalMs <= traits.ttlMaxMs) return advice
+    const limitMs = limitForTtl(this.#store, totalMs)
+    if (Math.max(totalMs, limitMs) <= traits.ttlMaxMs) {
+      if (!ttlAdvice?.limit?.isSessionTimeout) return advice
+      // The server may have lowered the timeout that the store requested.
+      return `${advice} That needs a session timeout of at least ${formatMs(limitMs)}; ${ttlAdvice.limit.caveat}.`
+    }
     if (totalMs > MAX_CONFIGURABLE_MS) return 'use another store: this one supports no TTL that is long enough.'
-    return `${advice} ${describeRaisingLimit(this.#store, totalMs)}`
+    return `${advice} ${describeRaisingLimit(this.#store, limitMs)}`
   }
 }
 

@@ -7,6 +7,14 @@ import { deadlineOf, renewalDelayMs, type Validity } from './deadline.js'
 export const LATENCY_FACTOR = 10
 export const MIN_P99_SAMPLES = 100
 
+/** No store option raises the limit above this. */
+export const MAX_CONFIGURABLE_MS = 86_400_000
+
+/** A store can rely on a session for only about two thirds of its timeout. */
+const TTLS_PER_SESSION = 1.5
+
+type AdvisedStore = Pick<Store, 'ttlAdvice'>
+
 export interface Measurements {
   readonly p99Ms: number
   readonly pauseMs: number
@@ -31,8 +39,18 @@ export function preferredTtl(measured: Measurements, validity: Validity, limitMs
   return minimumTtl(measured, validity) <= limitMs ? Math.min(preferredMs, limitMs) : preferredMs
 }
 
+export const hasSessionTimeout = ({ ttlAdvice }: AdvisedStore): boolean => ttlAdvice?.limit?.isSessionTimeout === true
+
+/** Returns the limit that a store should have for a TTL. */
+export const limitForTtl = (store: AdvisedStore, ttlMs: number): number =>
+  hasSessionTimeout(store) ? Math.min(ceilToSecond(ttlMs * TTLS_PER_SESSION), MAX_CONFIGURABLE_MS) : ttlMs
+
+/** Returns the longest TTL to advise under a store's limit. */
+export const ttlForLimit = (store: AdvisedStore, limitMs: number): number =>
+  hasSessionTimeout(store) ? Math.floor(Math.floor(limitMs / 1_000) / TTLS_PER_SESSION) * 1_000 : limitMs
+
 /** Completes "set ...", with the setting that raises a store's limit. Returns `null` if the store names none. */
-export function describeLimitSetting({ ttlAdvice }: Pick<Store, 'ttlAdvice'>, limitMs: number): string | null {
+export function describeLimitSetting({ ttlAdvice }: AdvisedStore, limitMs: number): string | null {
   if (!ttlAdvice?.limit) return null
   const { option, caveat } = ttlAdvice.limit
   const cli = `max-ttl=${optionMs(limitMs)} in the store URL`
@@ -40,7 +58,7 @@ export function describeLimitSetting({ ttlAdvice }: Pick<Store, 'ttlAdvice'>, li
 }
 
 /** Explains how to raise a store's limit. A TTL above it is refused, or survives no longer pause. */
-export function describeRaisingLimit(store: Pick<Store, 'ttlAdvice'>, limitMs: number): string {
+export function describeRaisingLimit(store: AdvisedStore, limitMs: number): string {
   const setting = describeLimitSetting(store, limitMs)
   return setting ? `Also set ${setting}.` : `That needs a store that accepts a TTL of ${optionMs(limitMs)}.`
 }

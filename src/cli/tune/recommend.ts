@@ -1,9 +1,22 @@
 import { DEFAULTS } from '../../core/options.js'
-import { ceilToSecond, type Measurements, minimumTtl, preferredTtl, slackMs, ttlForPause } from '../../core/ttl-rule.js'
+import {
+  ceilToSecond,
+  hasSessionTimeout,
+  limitForTtl,
+  type Measurements,
+  minimumTtl,
+  preferredTtl,
+  slackMs,
+  ttlForLimit,
+  ttlForPause,
+} from '../../core/ttl-rule.js'
 import type { Store, StoreTraits } from '../../store.js'
 
 /** TTLs are rounded up to whole seconds. */
 export const SHORTEST_TTL_MS = 1_000
+
+/** A caller that has waited for its key may be granted only this fraction of a session timeout at first. */
+const SHORTEST_GRANT = 1 / 2
 
 export interface TunedStore extends Pick<Store, 'ttlAdvice'> {
   readonly traits: Pick<StoreTraits, 'expiry' | 'ttlMaxMs'>
@@ -31,8 +44,9 @@ export function recommend(
 ): Recommendation {
   const { ttlMaxMs } = store.traits
   const minimumTtlMs = minimumTtl(measured, DEFAULTS)
-  const neededMs = preferredTtl(measured, DEFAULTS, ttlMaxMs)
-  let ttlMs = Math.max(neededMs, Math.min(DEFAULTS.ttlMs, ttlMaxMs))
+  const longestMs = ttlForLimit(store, ttlMaxMs)
+  const neededMs = preferredTtl(measured, DEFAULTS, longestMs)
+  let ttlMs = Math.max(neededMs, Math.min(DEFAULTS.ttlMs, longestMs))
   let limitedBy: Recommendation['limitedBy'] = ttlMs === DEFAULTS.ttlMs ? 'default' : 'store'
   const measuredLimit = () => {
     if (ttlMs === SHORTEST_TTL_MS) return 'rounding'
@@ -40,24 +54,34 @@ export function recommend(
   }
   if (ttlMs === neededMs) limitedBy = measuredLimit()
 
-  const reachableMs = Math.max(targetMs, failoverMs(minimumTtlMs, store))
-  while (failoverMs(ttlMs, store) > reachableMs) {
+  const isReachable = failoverMs(minimumTtlMs, store) <= targetMs
+  const reachableMs = isReachable ? targetMs : failoverMs(limitForTtl(store, minimumTtlMs), store)
+  while (ttlMs > minimumTtlMs && failoverMs(limitForTtl(store, ttlMs), store) > reachableMs) {
     ttlMs = ceilToSecond(ttlMs) - 1_000
-    limitedBy = reachableMs > targetMs && ttlMs === minimumTtlMs ? measuredLimit() : 'failover'
+    limitedBy = !isReachable && ttlMs === minimumTtlMs ? measuredLimit() : 'failover'
   }
 
-  const isSessionTimeout = store.ttlAdvice?.limit?.isSessionTimeout === true
-  const changesLimit = ttlMs > ttlMaxMs || (isSessionTimeout && failoverMs(ttlMaxMs, store) > reachableMs)
+  const isSessionTimeout = hasSessionTimeout(store)
+  const limitMs = isSessionTimeout ? chooseSessionTimeout(ttlMs, store, reachableMs) : Math.max(ttlMs, ttlMaxMs)
+  const grantedMs = isSessionTimeout ? Math.min(ttlMs, limitMs * SHORTEST_GRANT) : ttlMs
   const renewEveryMs = DEFAULTS.renewEveryMs(ttlMs)
   return {
     ttlMs,
     renewEveryMs,
     limitedBy,
     minimumTtlMs,
-    toleratedPauseMs: Math.floor(slackMs(ttlMs, renewEveryMs, DEFAULTS) - measured.p99Ms),
-    failoverMs: failoverMs(isSessionTimeout && !changesLimit ? ttlMaxMs : ttlMs, store),
-    maxTtlMs: changesLimit ? ttlMs : null,
+    toleratedPauseMs: Math.floor(slackMs(grantedMs, renewEveryMs, DEFAULTS) - measured.p99Ms),
+    failoverMs: failoverMs(isSessionTimeout ? limitMs : ttlMs, store),
+    maxTtlMs: limitMs === ttlMaxMs ? null : limitMs,
   }
+}
+
+/** Keeps the current timeout if it suits. A failover target can shorten the timeout, but never below the TTL. */
+function chooseSessionTimeout(ttlMs: number, store: TunedStore, targetMs: number): number {
+  const { ttlMaxMs } = store.traits
+  let timeoutMs = limitForTtl(store, ttlMs)
+  while (timeoutMs > ttlMs && failoverMs(timeoutMs, store) > targetMs) timeoutMs -= 1_000
+  return ttlMaxMs >= timeoutMs && failoverMs(ttlMaxMs, store) <= targetMs ? ttlMaxMs : timeoutMs
 }
 
 /** These are the bounds under "When the next holder starts" in `docs/concepts/guarantees.md`. */

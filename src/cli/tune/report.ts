@@ -3,7 +3,9 @@ import { DEFAULTS } from '../../core/options.js'
 import {
   ceilToSecond,
   describeRaisingLimit,
+  hasSessionTimeout,
   LATENCY_FACTOR,
+  limitForTtl,
   MIN_P99_SAMPLES,
   ttlForPause,
 } from '../../core/ttl-rule.js'
@@ -52,7 +54,7 @@ export function createReport(location: string, measurement: Measurement, targetM
   const failover = targetMs === undefined ? null : { targetMs, met: recommended.failoverMs <= targetMs }
   const results = { store: location, durationMs, heartbeat, pauses, commandFailure, recommended, failover }
   const warnings = [...measurementWarnings(heartbeat, measurement), ...settingWarnings(results, store)]
-  return { ...results, reasons: [...listReasons(results)], warnings }
+  return { ...results, reasons: [...listReasons(results, store)], warnings }
 }
 
 const LIMITS: Record<Recommendation['limitedBy'], string> = {
@@ -66,7 +68,7 @@ const LIMITS: Record<Recommendation['limitedBy'], string> = {
   rounding: 'TTLs are rounded up to whole seconds, so tune recommends none below 1s.',
 }
 
-function* listReasons({ heartbeat, pauses, commandFailure, recommended, failover }: Results) {
+function* listReasons({ heartbeat, pauses, commandFailure, recommended, failover }: Results, store: TunedStore) {
   const { ttlMs, failoverMs, limitedBy } = recommended
   yield `Heartbeats need a TTL of at least ${formatDuration(LATENCY_FACTOR * heartbeat.p99Ms)}, ten times their ` +
     `${heartbeat.enoughSamples ? 'p99' : 'highest'} latency.`
@@ -76,6 +78,8 @@ function* listReasons({ heartbeat, pauses, commandFailure, recommended, failover
   }
   yield describePauses(pauses)
   yield LIMITS[limitedBy]
+  if (hasSessionTimeout(store))
+    yield 'The tolerated pause is for the worst case, in which a lease is granted for only half of the session timeout.'
   if (failover?.met === false && failoverMs > ttlMs)
     yield `This store frees a key up to ${exact(failoverMs - ttlMs)} after its TTL.`
 }
@@ -103,12 +107,19 @@ function* measurementWarnings({ samples, enoughSamples, failures }: Heartbeat, m
 
 function* settingWarnings({ recommended, failover }: Results, store: TunedStore) {
   const { ttlMaxMs } = store.traits
-  const { maxTtlMs, failoverMs } = recommended
+  const { ttlMs, maxTtlMs, failoverMs } = recommended
   if (failover?.met === false)
     yield `--failover ${exact(failover.targetMs)} cannot be met: the shortest recommended one is ${exact(failoverMs)}.`
+  const neededMs = limitForTtl(store, ttlMs)
+  if ((maxTtlMs ?? ttlMaxMs) < neededMs)
+    yield `--failover leaves no room for the session timeout of ${exact(neededMs)} that this TTL needs, ` +
+      'so a shorter pause can lose the lease. If you can, allow a longer failover.'
   if (maxTtlMs === null) return
+  const problem = hasSessionTimeout(store)
+    ? `The session timeout of ${exact(ttlMaxMs)} is too short for this TTL.`
+    : `The TTL exceeds the store's limit of ${exact(ttlMaxMs)}.`
   yield maxTtlMs > ttlMaxMs
-    ? `The TTL exceeds the store's limit of ${exact(ttlMaxMs)}. ${describeRaisingLimit(store, maxTtlMs)}`
+    ? `${problem} ${describeRaisingLimit(store, maxTtlMs)}`
     : `The session timeout determines the failover. Also set max-ttl=${exact(maxTtlMs)} in the store URL.`
 }
 

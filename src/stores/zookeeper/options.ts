@@ -137,7 +137,7 @@ export const zookeeperTraits: StoreTraits = traitsOf(RULES.sessionTimeoutMs.defa
 export const TTL_ADVICE: TtlAdvice = {
   limit: {
     option: 'sessionTimeoutMs',
-    caveat: "the servers' maxSessionTimeout must allow that",
+    caveat: "if the servers' maxSessionTimeout (40 s by default) is lower, raise that first",
     isSessionTimeout: true,
   },
   // Sessions last at least two ticks, of 2 s by default, and expire up to one tick late.

@@ -42,7 +42,10 @@ import { Tree } from './tree.js'
 import type { QueueEntry } from './wait-queue.js'
 import { WaitQueue } from './wait-queue.js'
 
-/** If less than the TTL and less than this fraction of the session timeout is guaranteed, confirm before granting. */
+/**
+ * If less than the TTL and less than this fraction of the session timeout is guaranteed, confirm before granting.
+ * The tolerated pause of `holdfast tune` assumes this fraction.
+ */
 const MIN_GRANT_FRACTION = 1 / 2
 /** The client switches servers if a request takes longer than the TTL divided by this number. */
 const REQUESTS_PER_TTL = 4

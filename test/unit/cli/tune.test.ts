@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { recommend } from '../../../src/cli/tune/recommend.js'
 import { summarize } from '../../../src/cli/tune/renewals.js'
+import { createReport, formatReport } from '../../../src/cli/tune/report.js'
 import { etcdStore } from '../../../src/stores/etcd.js'
 import { observedStore } from '../../../src/stores/observed.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
@@ -29,8 +30,12 @@ for (const [store, p99Ms, pauseMs, targetMs, expected] of [
   [LIMITED, 2, 0, undefined, [4_000, 'store', 4_000, null]],
   [POSTGRES, 1, 0, 10_000, [8_000, 'failover', 10_000, null]],
   [ZOOKEEPER, 1, 0, undefined, [10_000, 'default', 17_000, null]],
-  [ZOOKEEPER, 1, 0, 8_000, [6_000, 'failover', 8_000, 6_000]],
-  [ZOOKEEPER, 1, 8_000, undefined, [25_000, 'pause', 27_000, 25_000]],
+  [ZOOKEEPER, 1, 0, 8_000, [4_000, 'failover', 8_000, 6_000]],
+  [ZOOKEEPER, 1, 4_000, undefined, [13_000, 'pause', 22_000, 20_000]],
+  [ZOOKEEPER, 1, 4_000, 17_000, [13_000, 'pause', 17_000, null]],
+  [ZOOKEEPER, 1, 4_000, 15_000, [13_000, 'pause', 15_000, 13_000]],
+  [ZOOKEEPER, 1, 4_000, 14_000, [13_000, 'pause', 22_000, 20_000]],
+  [ZOOKEEPER, 1, 8_000, undefined, [25_000, 'pause', 40_000, 38_000]],
   [etcd(), 1, 0, 20, [2_000, 'failover', 3_000, null]],
   [WRAPPED, 1, 0, undefined, [10_000, 'default', 11_000, null]],
   [QUORUM, 1, 0, undefined, [10_000, 'default', 11_000, null]],
@@ -40,6 +45,16 @@ for (const [store, p99Ms, pauseMs, targetMs, expected] of [
     assert.deepEqual([ttlMs, limitedBy, failoverMs, maxTtlMs], expected)
   })
 }
+
+test('on ZooKeeper, the tolerated pause is that of the shortest grant in the advised session', () => {
+  const print = (targetMs?: number) => {
+    const pauses = { processes: 1, eventLoopMs: 7_000, gcMs: 0, unfinished: false }
+    const renewals = { latencies: Array(100).fill(1), failures: 0 }
+    return formatReport(createReport('zk', { store: ZOOKEEPER, durationMs: 1, renewals, pauses }, targetMs))
+  }
+  assert.match(print(), /TTL +22s.*tolerated pause +10s.*up to 35s.*to 33000; .*maxSessionTimeout/s)
+  assert.match(print(24_000), /TTL +22s.*tolerated pause +7\.2s.*no room for the session timeout of 33s/s)
+})
 
 test('an outlier is the p99 until there are 100 samples, and is always in the histogram', () => {
   const withOutlier = (count: number) => summarize({ latencies: [4, ...Array(count - 1).fill(2)], failures: 0 })

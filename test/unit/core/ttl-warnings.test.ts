@@ -3,6 +3,7 @@ import { beforeEach, test } from 'node:test'
 import { createLeases, type LeaseLostError, type LeasesOptions, type StoreTraits } from '../../../src/index.js'
 import { PAUSE_RESOLUTION_MS, PauseLog } from '../../../src/runtime/pause-log.js'
 import { memoryServer, memoryStore } from '../../../src/stores/memory.js'
+import { TTL_ADVICE } from '../../../src/stores/zookeeper/options.js'
 import { faultyStore } from '../../../src/verification/faults/index.js'
 import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
@@ -112,6 +113,22 @@ test("a pause before the release warns, and the advice covers the store's limit 
     block(8_000)
     assert.equal(await env.runUntil(lease.release()), 'released')
     assert.ok(warnings.join().includes(`set ttlMs to 25000. ${expected}`), warnings.join())
+  }
+})
+
+test('the advised session timeout is one and a half TTLs, and the servers must allow it', async () => {
+  for (const [ttlMaxMs, expected] of [
+    [15_000, /set ttlMs to 25000\. Also set the store's sessionTimeoutMs to 38000; .*maxSessionTimeout/],
+    [30_000, /set ttlMs to 25000\. Also set the store's sessionTimeoutMs to 38000; .*maxSessionTimeout/],
+    [60_000, /set ttlMs to 25000\. That needs a session timeout of at least 38000 ms; .*maxSessionTimeout/],
+  ] as const) {
+    const { env, store, leases, lease, block, warnings } = await holder({}, { ttlMaxMs })
+    Object.assign(store, { ttlAdvice: TTL_ADVICE })
+    block(8_000)
+    await env.runUntil(lease.release())
+    assert.match(warnings.join(), expected)
+    await assert.rejects(leases.acquire('k', { ttlMs: 70_000 }), /sessionTimeoutMs to 105000; /)
+    await assert.rejects(leases.acquire('k', { ttlMs: 80_000_000 }), /sessionTimeoutMs to 86400000; /)
   }
 })
 
