@@ -99,6 +99,12 @@ export class CheckContext {
     return this.before(this.#validUntil.get(key) ?? Number.POSITIVE_INFINITY, assertions)
   }
 
+  /** Runs assertions that hold until the first of these leases ends. */
+  whileAllValid<T>(holds: readonly Hold[], assertions: () => Promise<T>): Promise<T> {
+    const ends = holds.map(({ key }) => this.#validUntil.get(key) ?? Number.POSITIVE_INFINITY)
+    return this.before(Math.min(...ends), assertions)
+  }
+
   /** Runs assertions that hold until the key may be free, allowing for the lock delay, minimum hold and `keepMs`. */
   whileTaken(key: Key, assertions: () => Promise<void>): Promise<void> {
     return this.before(this.#takenUntil.get(key) ?? Number.POSITIVE_INFINITY, assertions)

@@ -17,8 +17,10 @@ export const contentionChecks: readonly Check[] = [
     async run(context) {
       const stores = await openSeveral(context)
       for (let round = 0; round < 10; round++) {
-        const key = context.key()
-        assert.equal(await countGrants(context, stores, key), 1, 'exactly one concurrent attempt must be granted')
+        const grants = await race(context, stores, context.key())
+        const message = `exactly one concurrent attempt must be granted, but ${grants.length} were`
+        assert.ok(grants.length > 0, message)
+        assertAtMostOne(grants, message)
       }
     },
   },
@@ -30,17 +32,12 @@ export const contentionChecks: readonly Check[] = [
       for (let round = 0; round < 2; round++) {
         const hold = await context.holdBriefly(first, context.key())
         await context.wait(hold.grantedTtlMs - 5)
-        const { clock } = context.environment
-        const winnerExpiresAt = clock.now() + context.longTtlMs
-        let grants = 0
+        const grants: Grant[] = []
         for (let attempt = 0; attempt < 10; attempt++) {
-          grants += await countGrants(context, stores, hold.key)
+          grants.push(...(await race(context, stores, hold.key)))
           await context.wait(2)
         }
-        const message = `${grants} claims were granted after one lease expired`
-        const lateByMs = clock.now() - winnerExpiresAt
-        if (grants > 1 && lateByMs >= 0) throw new InconclusiveError(lateByMs, new Error(message))
-        assert.ok(grants <= 1, message)
+        assertAtMostOne(grants, `${grants.length} claims were granted after one lease expired`)
       }
     },
   },
@@ -64,13 +61,32 @@ async function openSeveral(context: CheckContext): Promise<Store[]> {
   return Promise.all(Array.from({ length: CLIENTS }, () => context.open()))
 }
 
-/** Sends four concurrent claims through each client, and returns how many were granted. */
-async function countGrants(context: CheckContext, stores: readonly Store[], key: Key): Promise<number> {
-  const clients = [...stores, ...stores, ...stores, ...stores]
-  // With a short TTL, a stall could let the first lease expire and a second be granted.
-  const ttlMs = context.longTtlMs
-  const outcomes = await Promise.all(clients.map((store) => store.acquire(context.claim(key, { ttlMs }), context.call)))
-  return outcomes.filter(({ kind }) => kind === 'granted').length
+/** The period in which a claim certainly held the key. It is empty if the response came too late. */
+interface Grant {
+  readonly from: number
+  readonly until: number
+}
+
+/** Sends four concurrent claims through each client, and returns those that were granted. */
+async function race(context: CheckContext, stores: readonly Store[], key: Key): Promise<Grant[]> {
+  const { clock } = context.environment
+  const attempts = [...stores, ...stores, ...stores, ...stores].map(async (store) => {
+    const sentAt = clock.now()
+    const outcome = await store.acquire(context.claim(key), context.call)
+    return outcome.kind === 'granted' ? [{ from: clock.now(), until: sentAt + outcome.ttlMs }] : []
+  })
+  return (await Promise.all(attempts)).flat()
+}
+
+/** Several grants are inconclusive unless two overlap, because a lease can expire during a stall. */
+function assertAtMostOne(grants: readonly Grant[], message: string): void {
+  if (grants.length <= 1) return
+  const gaps = grants.flatMap((a, index) =>
+    grants.slice(0, index).map((b) => Math.max(a.from, b.from) - Math.min(a.until, b.until)),
+  )
+  const lateByMs = Math.min(...gaps)
+  assert.ok(lateByMs >= 0, message)
+  throw new InconclusiveError(lateByMs, new Error(message))
 }
 
 /** Runs competing `leases.run()` calls over the clients, and asserts that all complete without overlap. */

@@ -18,14 +18,14 @@ export const isolationChecks: readonly Check[] = [
       const store = await context.open()
       const { namespace } = context.key()
       const names = NAMES.map((name) => ({ namespace, name }))
-      const validUntil = context.environment.clock.now() + context.longTtlMs
+      const startedAt = context.environment.clock.now()
       const holds = []
       for (const key of [...names, ...namespaces(namespace)]) holds.push(await grant(context, store, key))
       const [first, ...rest] = holds as [Hold, ...Hold[]]
       await context.release(store, first)
       for (const hold of rest) {
         const message = `${JSON.stringify(hold.key)} was lost when another key was released`
-        await context.before(validUntil, async () =>
+        await context.before(startedAt + hold.grantedTtlMs, async () =>
           assert.equal((await context.renew(store, hold)).kind, 'renewed', message),
         )
       }
@@ -42,7 +42,7 @@ export const isolationChecks: readonly Check[] = [
       const [first, second, ...rest] = holds as [Hold, Hold, ...Hold[]]
       await context.release(store, first)
       await context.wait(second.grantedTtlMs / 2)
-      for (const hold of rest) assert.equal((await context.renew(store, hold)).kind, 'renewed')
+      for (const hold of rest) await context.assertRenewed(store, hold)
       await context.wait(second.grantedTtlMs / 2 + context.slackMs)
       for (const hold of rest) await context.assertTaken(hold.key, 'after other leases of its client ended')
     },

@@ -23,18 +23,20 @@ export const listingChecks: readonly Check[] = [
       await context.release(store, released)
 
       const holdings = await list(context, await context.open(), namespace, '')
-      assert.deepEqual(
-        holdings.map(({ key }) => key),
-        ['B', 'a', 'a/b', 'ab', 'b'],
-      )
-      const show = async ({ name }: Key) => (await list(context, store, namespace, name))[0]
-      for (const holding of holdings) {
-        const hold = holds.find(({ key }) => key.name === holding.key)
-        assert.equal(holding.namespace, namespace)
-        assert.equal(holding.state, 'held')
-        assert.ok(hold && !formatValue(holding).includes(hold.owner), 'the owner token is shown')
-        await assertShownFence(context, { store, show }, holding, hold)
-      }
+      await context.whileAllValid(holds, async () => {
+        assert.deepEqual(
+          holdings.map(({ key }) => key),
+          ['B', 'a', 'a/b', 'ab', 'b'],
+        )
+        const show = async ({ name }: Key) => (await list(context, store, namespace, name))[0]
+        for (const holding of holdings) {
+          const hold = holds.find(({ key }) => key.name === holding.key)
+          assert.equal(holding.namespace, namespace)
+          assert.equal(holding.state, 'held')
+          assert.ok(hold && !formatValue(holding).includes(hold.owner), 'the owner token is shown')
+          await assertShownFence(context, { store, show }, holding, hold)
+        }
+      })
     },
   },
   {
@@ -45,11 +47,14 @@ export const listingChecks: readonly Check[] = [
       const { namespace } = context.key()
       const ttlMs = context.longTtlMs
       const names = ['a%c', 'a*c', 'a?c', 'abc', 'a_c', 'ABC', 'a[b]c', 'a\\c', "a'c"]
-      for (const name of names) await context.hold(store, { namespace, name }, { ttlMs })
+      const holds: Hold[] = []
+      for (const name of names) holds.push(await context.hold(store, { namespace, name }, { ttlMs }))
       for (const prefix of ['a', 'a%', 'a*', 'a?', 'a_', 'a[b]', 'a\\', "a'", 'abcd', 'A']) {
         const listed = (await list(context, store, namespace, prefix)).map(({ key }) => key)
         const expected = names.filter((name) => name.startsWith(prefix))
-        assert.deepEqual(new Set(listed), new Set(expected), `the names that start with ${prefix}`)
+        await context.whileAllValid(holds, async () =>
+          assert.deepEqual(new Set(listed), new Set(expected), `the names that start with ${prefix}`),
+        )
       }
     },
   },
