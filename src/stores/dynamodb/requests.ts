@@ -60,6 +60,7 @@ export class Requests {
     /** The copies of the request that are in flight, oldest first. */
     const copies = new Set<AbortController>()
     let sentCopies = 0
+    let hasReconnected = false
     let limitMs = STALL_MS
     let sentAt = this.#clock.now()
     let responses = this.#responses
@@ -106,7 +107,8 @@ export class Requests {
       const onError = async (error: SdkError) => {
         if (!copies.delete(copy)) return
         // A server closes a burst's idle connections together, and the SDK's retry quota covers only some of them.
-        if (sentCopies === 1 && isConnectionClosed(error)) {
+        if (!hasReconnected && isConnectionClosed(error)) {
+          hasReconnected = true
           closeIdleConnections(this.#client.config)
           return sendCopy()
         }

@@ -364,6 +364,36 @@ test('a burst succeeds if the server closes its idle connections just as they ar
   }
 })
 
+test('a request is repeated once after a closed connection, even if a stall has already copied it', async (t) => {
+  for (const closesAll of [false, true]) {
+    const sockets = []
+    const relay = createTcpServer((socket) => {
+      sockets.push(socket.on('error', () => {}))
+      if (sockets.length <= 2) return
+      if (closesAll) return void socket.destroy()
+      const upstream = createConnection(server.port, '127.0.0.1').on('error', () => {})
+      socket.pipe(upstream).pipe(socket)
+    })
+    await once(relay.listen(0, '127.0.0.1'), 'listening')
+    // The SDK also makes only one attempt when a burst has used up its retry quota.
+    const client = new DynamoDBClient({ endpoint: server.endpoint(relay.address().port), maxAttempts: 1 })
+    t.after(() => {
+      client.destroy()
+      relay.close()
+      for (const socket of sockets) socket.destroy()
+    })
+    const environment = virtualEnvironment(1)
+    const inspected = dynamodbStore(client, { table: server.table, environment }).inspect(KEY, call)
+    await until('the request is sent', async () => sockets.length === 1)
+    await environment.advance(1_100)
+    await until('its copy is sent', async () => sockets.length === 2)
+    sockets[0].destroy()
+    if (closesAll) await assert.rejects(inspected, /socket hang up|ECONNRESET|EPIPE/)
+    else assert.equal(await inspected, null)
+    assert.equal(sockets.length, 3)
+  }
+})
+
 test('a slow request is not repeated while others are answered', async (t) => {
   const client = new DynamoDBClient({ endpoint: server.endpoint() })
   t.after(() => client.destroy())
