@@ -11,6 +11,8 @@ import { type Stall, stall } from './stalls.js'
 const TIMEOUT_MS = 900_000
 /** At the lowest priority, a file may get hardly any CPU time until the others have ended. */
 const LOW_PRIORITY_TIMEOUT_MS = 4 * TIMEOUT_MS
+/** A failed test often skips its cleanup, which can keep the process running. */
+const AFTER_FAILURE_MS = 120_000
 
 export interface FileResult {
   passed: number
@@ -30,6 +32,8 @@ export interface RunOptions {
   readonly name?: string | undefined
   readonly isLowPriority?: boolean
   readonly stalls?: Iterator<Stall> | undefined
+  /** After a failure, the file is ended if it reports no result for this long. */
+  readonly afterFailureMs?: number
 }
 
 let reportedCpuMs = 0
@@ -58,7 +62,7 @@ const patternsOf = (name: string): RegExp[] =>
 
 /** Runs one test file in a child process with `node:test`. */
 export async function runFile(file: string, options: RunOptions = {}): Promise<FileResult> {
-  const { isLowPriority, stalls } = options
+  const { isLowPriority, stalls, afterFailureMs = isLowPriority ? TIMEOUT_MS : AFTER_FAILURE_MS } = options
   const startedAt = performance.now()
   const result: FileResult = { passed: 0, durationMs: 0, cpuMs: 0, failures: [], skipped: [], log: [], stalls: [] }
   const failedParents: string[] = []
@@ -81,7 +85,16 @@ export async function runFile(file: string, options: RunOptions = {}): Promise<F
   let output = ''
   const selection = options.name === undefined ? {} : { testNamePatterns: patternsOf(options.name) }
   const timeout = isLowPriority ? LOW_PRIORITY_TIMEOUT_MS : TIMEOUT_MS
-  for await (const { type, data } of run({ files: [resolve(file)], timeout, ...selection })) {
+  const controller = new AbortController()
+  const endFile = () =>
+    controller.abort(new Error(`ended, because no test finished for ${afterFailureMs} ms after a failure`))
+  let silence: NodeJS.Timeout | undefined
+  for await (const { type, data } of run({
+    files: [resolve(file)],
+    timeout,
+    signal: controller.signal,
+    ...selection,
+  })) {
     if (type === 'test:stdout' || type === 'test:stderr') output += data.message
     // An error that occurs after its test has ended is reported only as a diagnostic, which names no file.
     if (type === 'test:diagnostic' && (data.file !== undefined || data.message.startsWith('Error: '))) {
@@ -96,12 +109,15 @@ export async function runFile(file: string, options: RunOptions = {}): Promise<F
     if (type === 'test:pass' && options.name !== undefined && isLeftOut) continue
     const name = [...path.slice(0, data.nesting), data.name].join(' > ')
     result.log.push(`${String(Math.round(details.duration_ms)).padStart(6)} ms  ${name}`)
+    silence?.refresh()
     if (type === 'test:fail') {
+      silence ??= setTimeout(endFile, afterFailureMs)
       const list = details.error.failureType === 'subtestsFailed' ? failedParents : result.failures
       list.push(`FAIL ${file}: ${name}\n${describeFailure(details.error)}`)
     } else if (skip) result.skipped.push(`skipped: ${name} (${skip})`)
     else if (details.type !== 'suite') result.passed++
   }
+  clearTimeout(silence)
   unsubscribe('child_process', onChild)
   // A subtest that `t.test()` creates is reached only through its parent.
   if (result.passed + result.failures.length + result.skipped.length === 0 && options.name?.includes(' > '))

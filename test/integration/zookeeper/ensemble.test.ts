@@ -109,7 +109,7 @@ test('a member that lags catches up before it answers', async (t) => {
   await Promise.all(reads.map(async ([name, read], i) => assert.ok(await read(readers[i]), `${name} is out of date`)))
 })
 
-test('a holder connected only to a partitioned member loses the lease before the key is freed', async () => {
+test('a holder connected only to a partitioned member loses the lease before the key is freed', async (t) => {
   const timeout = { sessionTimeoutMs: 4_000 }
   const cutOff = createLeases(
     zookeeperStore({ ...storeOptions, ...timeout, servers: `${proxied.address}/some/where` }),
@@ -122,19 +122,31 @@ test('a holder connected only to a partitioned member loses the lease before the
     createLeases(zookeeperStore({ ...storeOptions, sessionTimeoutMs: 15_000 }), { ttlMs: 15_000 }),
   )
   const admin = await rawClient(direct, auth)
+  t.after(() => Promise.allSettled([admin, cutOff, ...others].map((each) => each.close())))
   const key = { namespace: 'default', name: 'cut off' }
   const lease = await cutOff.acquire(key.name)
   const kept = await Promise.all(others.map((leases, number) => leases.acquire(`kept ${number}`)))
   const parentPath = keyPath('/some/where/holdfast', key)
   const path = `${parentPath}/${(await admin.children(parentPath))[0]}`
-  const stopped = new Promise<number>((resolve) =>
-    lease.signal.addEventListener('abort', () => resolve(performance.now())),
-  )
-  const freed = new Promise<number>((resolve, reject) => {
-    admin.client.watch(getData(path, true), 'data', path, () => resolve(performance.now())).catch(reject)
+  let [stoppedAt, freedAt] = [0, 0]
+  lease.signal.throwIfAborted()
+  lease.signal.addEventListener('abort', () => {
+    stoppedAt = performance.now()
   })
-  for (const link of ensemble.links) link.hole()
-  const [stoppedAt, freedAt] = await Promise.all([stopped, freed])
+  await admin.client.watch(getData(path, true), 'data', path, () => {
+    freedAt = performance.now()
+  })
+  const broken = [...ensemble.links]
+  const heal = () => {
+    for (const link of broken.splice(0)) {
+      link.heal()
+      // Connections that lost data stay half-open, and ZooKeeper never times out those used for elections.
+      link.cut()
+    }
+  }
+  t.after(heal)
+  for (const link of broken) link.hole()
+  await until('the lease is lost and the key is freed', async () => stoppedAt > 0 && freedAt > 0, 60_000)
   assert.ok(stoppedAt < freedAt, `the lease stayed valid for ${stoppedAt - freedAt} ms after the key was freed`)
   // Clients configured with all members fail over and keep their leases.
   await until('their leases are renewed', () => Promise.all(kept.map((each) => each.renew())).then(() => true))
@@ -142,13 +154,8 @@ test('a holder connected only to a partitioned member loses the lease before the
     kept.map(({ signal }) => signal.reason?.message),
     kept.map(() => undefined),
   )
-  for (const link of ensemble.links) {
-    link.heal()
-    // Connections that lost data stay half-open, and ZooKeeper never times out those used for elections.
-    link.cut()
-  }
+  heal()
   await Promise.all(kept.map((each) => each.release()))
-  await Promise.all([admin.close(), ...[cutOff, ...others].map((leases) => leases.close().catch(() => {}))])
   // The member calls itself a follower until it notices the partition, but a new session needs the leader.
   await until('the member rejoins', () => opensSession(proxied), 60_000)
 })

@@ -9,14 +9,15 @@ import type { FileResult } from '../../../scripts/test/run-file.js'
 import { drawStalls, type Stall } from '../../../scripts/test/stalls.js'
 
 /** Uses another process, because `node:test` refuses to run files from within a test. */
-async function runSource(t: TestContext, source: string, stalls: Stall[] = []): Promise<FileResult> {
+async function runSource(t: TestContext, source: string, stalls: Stall[] = [], options = {}): Promise<FileResult> {
   const directory = realpathSync(mkdtempSync(join(tmpdir(), 'holdfast-runner-')))
   t.after(() => rmSync(directory, { recursive: true }))
   writeFileSync(join(directory, 'a.mjs'), `import { describe, test } from 'node:test'\n${source}`)
   writeFileSync(
     join(directory, 'run.mjs'),
     `import { runFile } from ${JSON.stringify(import.meta.resolve('../../../scripts/test/run-file.js'))}
-    console.log(JSON.stringify(await runFile('a.mjs', { stalls: ${JSON.stringify(stalls)}.values() })))`,
+    console.log(JSON.stringify(await runFile('a.mjs', { ...${JSON.stringify(options)},
+      stalls: ${JSON.stringify(stalls)}.values() })))`,
   )
   const env = { ...process.env, NODE_TEST_CONTEXT: undefined }
   return JSON.parse((await promisify(execFile)(process.execPath, ['run.mjs'], { cwd: directory, env })).stdout)
@@ -43,6 +44,17 @@ test('a file that fails after its last test has ended shows the error', async (t
   )
   assert.deepEqual([passed, failures.length], [1, 1])
   assert.match(failures[0], /exited with 1.*"leaves a call running".*Error: too late/s)
+})
+
+test('a file that keeps running after a failure is ended', async (t) => {
+  const source = `test('is slow', () => new Promise((resolve) => setTimeout(resolve, 300)))
+    test('skips its cleanup', () => {
+      setTimeout(() => {}, 30_000)
+      throw new Error('broken')
+    })`
+  const { passed, failures } = await runSource(t, source, [], { afterFailureMs: 100 })
+  assert.equal(passed, 1)
+  assert.match(failures.join(), /skips its cleanup.*broken.*no test finished for 100 ms/s)
 })
 
 test('a stall freezes the process, which then continues', { skip: process.platform === 'win32' }, async (t) => {

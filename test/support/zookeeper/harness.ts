@@ -32,8 +32,13 @@ export function zookeeperHarness(
       // Connect first, so that the dropped reply belongs to the request and not the handshake.
       const call = { signal: new AbortController().signal }
       const claim = plainClaim('warm', { key: { namespace: 'warm', name: `${proxy.port}` } })
-      await store.acquire(claim, call)
-      await store.release(claim, call)
+      try {
+        await store.acquire(claim, call)
+        await store.release(claim, call)
+      } catch (error) {
+        await Promise.allSettled([store.close(), proxy.close()])
+        throw error
+      }
       const close = store.close.bind(store)
       return {
         store: Object.assign(store, { close: () => close().then(() => proxy.close()) }),

@@ -1,6 +1,6 @@
 /** Kills an ensemble's leader and restarts its members while leases are held and contended. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { createLeases } from '../../../src/index.js'
+import { createLeases, type Leases } from '../../../src/index.js'
 import { getData } from '../../../src/stores/zookeeper/client/messages.js'
 import { keyPath } from '../../../src/stores/zookeeper/keys.js'
 import { type ZookeeperOptions, zookeeperStore } from '../../../src/stores/zookeeper.js'
@@ -25,7 +25,20 @@ export async function outage(
   count: number,
   restarts = ensemble.members.length,
 ): Promise<Outage> {
-  const open = () => createLeases(zookeeperStore({ ...options, sessionTimeoutMs: 20_000 }), { ttlMs: 20_000 })
+  const opened: Leases[] = []
+  let isOver = false
+  // After a failure, the contenders would otherwise keep the process running.
+  await using _cleanup = {
+    async [Symbol.asyncDispose]() {
+      isOver = true
+      await Promise.allSettled(opened.map((each) => each.close()))
+    },
+  }
+  const open = () => {
+    const client = createLeases(zookeeperStore({ ...options, sessionTimeoutMs: 20_000 }), { ttlMs: 20_000 })
+    opened.push(client)
+    return client
+  }
   const clients = Array.from({ length: count }, open)
   const root = `${options.servers.replace(/^[^/]*/, '')}/holdfast`
   const ownersOf = async () => {
@@ -45,7 +58,7 @@ export async function outage(
 
   const contenders = [open(), open()]
   const fences: bigint[] = []
-  let [overlaps, holders, isOver] = [0, 0, false]
+  let [overlaps, holders] = [0, 0]
   const contend = contenders.map(async (each) => {
     while (!isOver) {
       // An acquire fails immediately if no server is reachable.
