@@ -137,7 +137,8 @@ export function parseRedisUrl(url: string, tls: boolean): RedisDescription {
     throw invalidUrl(
       url,
       `only one host is allowed; for several, use ${schemeOf('redis-sentinel', tls)}://h1,h2/master ` +
-        `or ${schemeOf('redis-cluster', tls)}://h1,h2. Three or more independent servers can form a quorum (Redlock): ` +
+        `or ${schemeOf('redis-cluster', tls)}://h1,h2. ` +
+        'Three or more independent servers can form a quorum (Redlock): ' +
         forAudience({ library: 'pass an array with one URL for each', cli: 'repeat --store with one URL for each' }),
     )
   if (/^\d{0,6}$/.test(parts.path)) return describe('redis', url, parts, tls, parts.path)
