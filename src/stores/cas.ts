@@ -50,7 +50,10 @@ const MAX_MARGIN_MS = 3_600_000
  *   name: 'map',
  *   location: 'this process',
  *   clockResolutionMs: 1,
- *   read: async (key) => ({ nowMs: Date.now(), entry: entries.get(keyHash(key)) }),
+ *   read: async (key) => ({
+ *     nowMs: Date.now(),
+ *     entry: entries.get(keyHash(key)),
+ *   }),
  *   async write(key, version, { id, value }) {
  *     if (entries.get(keyHash(key))?.version !== version) return false
  *     entries.set(keyHash(key), { version: id, value })

@@ -35,7 +35,8 @@ export { type EtcdOptions, etcdTraits } from './etcd/options.js'
  * import { createLeases } from 'holdfast'
  * import { etcdStore } from 'holdfast/etcd'
  *
- * const leases = createLeases(etcdStore({ endpoints: ['http://localhost:2379'] }), { ttlMs: 10_000 })
+ * const store = etcdStore({ endpoints: ['http://localhost:2379'] })
+ * const leases = createLeases(store, { ttlMs: 10_000 })
  * await leases.run('report', async (lease) => console.log(lease.fence))
  * await leases.close()
  * ```

@@ -74,7 +74,8 @@ export type { QuorumOptions } from './quorum/options.js'
  * import { Redis } from 'ioredis'
  *
  * const urls = ['redis://redis-1', 'redis://redis-2', 'redis://redis-3']
- * const leases = createLeases(quorumStore(urls.map((url) => redisStore(new Redis(url)))))
+ * const members = urls.map((url) => redisStore(new Redis(url)))
+ * const leases = createLeases(quorumStore(members))
  * await leases.run('report', (lease) => console.log(lease.fence))
  * ```
  */

@@ -29,7 +29,8 @@ export { type ZookeeperOptions, zookeeperTraits } from './zookeeper/options.js'
  * import { createLeases } from 'holdfast'
  * import { zookeeperStore } from 'holdfast/zookeeper'
  *
- * const leases = createLeases(zookeeperStore({ servers: 'zk1,zk2,zk3/myapp' }), { ttlMs: 10_000 })
+ * const store = zookeeperStore({ servers: 'zk1,zk2,zk3/myapp' })
+ * const leases = createLeases(store, { ttlMs: 10_000 })
  * await leases.run('report', async (lease) => console.log(lease.fence))
  * await leases.close()
  * ```

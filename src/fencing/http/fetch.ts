@@ -15,7 +15,10 @@ import { fencingToken, HEADER, readFencingToken } from './header.js'
  * import { fencedFetch } from 'holdfast/fencing'
  *
  * declare const lease: Lease
- * await fencedFetch(lease)('https://example.com/report', { method: 'PUT', body: 'done' })
+ * await fencedFetch(lease)('https://example.com/report', {
+ *   method: 'PUT',
+ *   body: 'done',
+ * })
  * ```
  */
 export function fencedFetch(lease: Fenced, fetch: typeof globalThis.fetch = globalThis.fetch): typeof globalThis.fetch {

@@ -84,7 +84,9 @@ interface ErrorResponse {
  * import Database from 'better-sqlite3'
  * import { httpGuard, sqliteGuard } from 'holdfast/fencing'
  *
- * const guard = httpGuard(sqliteGuard(new Database('fences.db')), { key: 'billing' })
+ * const guard = httpGuard(sqliteGuard(new Database('fences.db')), {
+ *   key: 'billing',
+ * })
  * createServer(async (request, response) => {
  *   if (await guard.node(request, response)) response.end('done')
  * }).listen(8080)

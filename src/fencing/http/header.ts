@@ -23,7 +23,8 @@ const HEADER_PATTERN = new RegExp(
  * ```ts
  * import { fencingToken } from 'holdfast/fencing'
  *
- * fencingToken({ key: 'nightly report', fence: 34n, scope: 'eu' }) // '34; key=nightly%20report; scope=eu'
+ * fencingToken({ key: 'nightly report', fence: 34n, scope: 'eu' })
+ * // '34; key=nightly%20report; scope=eu'
  * ```
  */
 export function fencingToken(lease: Fenced): string {

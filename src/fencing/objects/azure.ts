@@ -24,9 +24,14 @@ export interface AzureContainerLike {
  * legal hold fails the call immediately.
  * @example
  * ```ts
- * import { type AzureContainerLike, azureObjects, objectGuard } from 'holdfast/fencing'
+ * import {
+ *   type AzureContainerLike,
+ *   azureObjects,
+ *   objectGuard,
+ * } from 'holdfast/fencing'
  *
- * declare const container: AzureContainerLike // blobServiceClient.getContainerClient('reports')
+ * // blobServiceClient.getContainerClient('reports')
+ * declare const container: AzureContainerLike
  * await objectGuard(azureObjects(container), 'report').read()
  * ```
  */

@@ -28,7 +28,10 @@ export interface S3Like {
  * import { S3 } from '@aws-sdk/client-s3'
  * import { objectGuard, s3Objects } from 'holdfast/fencing'
  *
- * await objectGuard(s3Objects(new S3({ region: 'eu-central-1' }), 'my-bucket'), 'report').read()
+ * await objectGuard(
+ *   s3Objects(new S3({ region: 'eu-central-1' }), 'my-bucket'),
+ *   'report',
+ * ).read()
  * ```
  */
 export function s3Objects(client: S3Like, bucket: string): Objects {

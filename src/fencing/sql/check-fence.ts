@@ -59,7 +59,10 @@ export interface CheckFenceOptions extends GuardOptions {
  *
  * declare const lease: Lease
  * declare const client: Client // after BEGIN
- * await checkFence(lease, { dialect: 'postgres', run: ({ sql, params }) => client.query(sql, params) })
+ * await checkFence(lease, {
+ *   dialect: 'postgres',
+ *   run: ({ sql, params }) => client.query(sql, params),
+ * })
  * ```
  */
 export async function checkFence(lease: Fenced, options: AllowUndefined<CheckFenceOptions>): Promise<void> {

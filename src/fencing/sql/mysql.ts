@@ -72,8 +72,11 @@ export interface MysqlGuardOptions extends SqlGuardOptions {
  *
  * declare const lease: Lease
  * const guard = mysqlGuard(createPool('mysql://app@localhost/app'))
- * await guard.advance(lease) // Before the first read, so that no former holder can write after it.
- * await guard.write(lease, (connection) => connection.query('UPDATE invoices SET total = 5'))
+ * // Before the first read, so that no former holder can write after it.
+ * await guard.advance(lease)
+ * await guard.write(lease, (connection) =>
+ *   connection.query('UPDATE invoices SET total = 5'),
+ * )
  * ```
  */
 export function mysqlGuard<Connection extends MysqlConnection>(

@@ -69,8 +69,13 @@ export interface RowGuard {
  *
  * declare const lease: Lease
  * const pool = new pg.Pool()
- * const guard = rowGuard({ dialect: 'postgres', table: 'jobs', run: ({ sql, params }) => pool.query(sql, params) })
- * await guard.advance(lease, { id: 7 }) // Before the first read, so that no former holder can write after it.
+ * const guard = rowGuard({
+ *   dialect: 'postgres',
+ *   table: 'jobs',
+ *   run: ({ sql, params }) => pool.query(sql, params),
+ * })
+ * // Before the first read, so that no former holder can write after it.
+ * await guard.advance(lease, { id: 7 })
  * await guard.update(lease, { id: 7 }, { state: 'done' })
  * ```
  */

@@ -69,7 +69,10 @@ const ADVICE = new Map([
  * import { DistributedCron } from 'holdfast/nestjs'
  *
  * export class Invoices {
- *   @DistributedCron('30 2 * * *', { name: 'invoices', timeZone: 'Europe/Berlin' })
+ *   @DistributedCron('30 2 * * *', {
+ *     name: 'invoices',
+ *     timeZone: 'Europe/Berlin',
+ *   })
  *   async send() {}
  * }
  * ```

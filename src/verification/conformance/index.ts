@@ -70,7 +70,12 @@ export interface Registered {
  * import { conformance } from 'holdfast/conformance'
  * import { sqliteStore } from 'holdfast/sqlite'
  *
- * await conformance({ name: 'sqlite', test, wait, open: async () => sqliteStore({ path: 'test.db' }) })
+ * await conformance({
+ *   name: 'sqlite',
+ *   test,
+ *   wait,
+ *   open: async () => sqliteStore({ path: 'test.db' }),
+ * })
  * ```
  */
 export async function conformance(harness: Harness): Promise<Registered> {

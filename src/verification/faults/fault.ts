@@ -30,7 +30,8 @@ export const hang: Fault = { kind: 'hang' }
  * ```ts
  * import { delayRequest, type FaultPlan, pass } from 'holdfast/faults'
  *
- * const plan: FaultPlan = (operation) => (operation === 'renew' ? delayRequest(500) : pass)
+ * const plan: FaultPlan = (operation) =>
+ *   operation === 'renew' ? delayRequest(500) : pass
  * ```
  */
 export const delayRequest = (ms: number): Fault => ({ kind: 'delay-request', ms })
@@ -40,7 +41,8 @@ export const delayRequest = (ms: number): Fault => ({ kind: 'delay-request', ms 
  * ```ts
  * import { delayReply, type FaultPlan, pass } from 'holdfast/faults'
  *
- * const plan: FaultPlan = (operation) => (operation === 'acquire' ? delayReply(500) : pass)
+ * const plan: FaultPlan = (operation) =>
+ *   operation === 'acquire' ? delayReply(500) : pass
  * ```
  */
 export const delayReply = (ms: number): Fault => ({ kind: 'delay-reply', ms })
@@ -50,7 +52,8 @@ export const delayReply = (ms: number): Fault => ({ kind: 'delay-reply', ms })
  * ```ts
  * import { duplicate, type FaultPlan, pass } from 'holdfast/faults'
  *
- * const plan: FaultPlan = (operation) => (operation === 'release' ? duplicate(100) : pass)
+ * const plan: FaultPlan = (operation) =>
+ *   operation === 'release' ? duplicate(100) : pass
  * ```
  */
 export const duplicate = (ms: number): Fault => ({ kind: 'duplicate', ms })
@@ -63,7 +66,8 @@ export const refuse: Fault = { kind: 'fail', effect: 'none', executed: false }
  * ```ts
  * import { breakOff, type FaultPlan, pass } from 'holdfast/faults'
  *
- * const plan: FaultPlan = (operation, nth) => (operation === 'acquire' && nth === 1 ? breakOff(true) : pass)
+ * const plan: FaultPlan = (operation, nth) =>
+ *   operation === 'acquire' && nth === 1 ? breakOff(true) : pass
  * ```
  */
 export const breakOff = (executed: boolean): Fault => ({ kind: 'fail', effect: 'unknown', executed })

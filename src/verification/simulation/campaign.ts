@@ -45,7 +45,11 @@ export const NOTHING: Tally = {
  * ```ts
  * import { campaign } from 'holdfast/simulation'
  *
- * const { leases, failures } = await campaign({ members: 3, memory: 'lost' }, 1, 100)
+ * const { leases, failures } = await campaign(
+ *   { members: 3, memory: 'lost' },
+ *   1,
+ *   100,
+ * )
  * console.log(leases, failures)
  * ```
  */
@@ -72,7 +76,9 @@ export function campaign(
  * import { campaign, sum } from 'holdfast/simulation'
  *
  * const setting = { members: 3, memory: 'lost' } as const
- * console.log(sum(await campaign(setting, 1, 10), await campaign(setting, 11, 10)))
+ * console.log(
+ *   sum(await campaign(setting, 1, 10), await campaign(setting, 11, 10)),
+ * )
  * ```
  */
 export function sum(a: Tally, b: Tally): Tally {
@@ -96,7 +102,9 @@ const EXPECTED: readonly CheckName[] = ['exclusion']
  * ```ts
  * import { play, scheduleOf, unexpected } from 'holdfast/simulation'
  *
- * const outcome = await play(scheduleOf(7, { members: 3, memory: 'lost', breaks: 'failover' }))
+ * const outcome = await play(
+ *   scheduleOf(7, { members: 3, memory: 'lost', breaks: 'failover' }),
+ * )
  * console.log(unexpected(outcome)) // []
  * ```
  */

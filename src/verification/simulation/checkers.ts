@@ -31,7 +31,8 @@ export interface Violation {
  * ```ts
  * import { check, play, scheduleOf } from 'holdfast/simulation'
  *
- * console.log(check(await play(scheduleOf(7, { members: 3, memory: 'kept' })))) // []
+ * console.log(check(await play(scheduleOf(7, { members: 3, memory: 'kept' }))))
+ * // []
  * ```
  */
 export function check(outcome: Outcome): Violation[] {

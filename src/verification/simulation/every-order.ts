@@ -49,7 +49,13 @@ export interface Explored {
  * ```ts
  * import { everyOrder } from 'holdfast/simulation'
  *
- * const { violation } = await everyOrder({ processes: 2, members: 3, rounds: 1, depth: 4, mishaps: 0 })
+ * const { violation } = await everyOrder({
+ *   processes: 2,
+ *   members: 3,
+ *   rounds: 1,
+ *   depth: 4,
+ *   mishaps: 0,
+ * })
  * console.log(violation) // null
  * ```
  */

@@ -66,11 +66,23 @@ export class Link {
  * reply.
  * @example
  * ```ts
- * import { connect, Link, SimulatedServer, virtualEnvironment } from 'holdfast/simulation'
+ * import {
+ *   connect,
+ *   Link,
+ *   SimulatedServer,
+ *   virtualEnvironment,
+ * } from 'holdfast/simulation'
  *
  * const client = virtualEnvironment(1)
- * const server = new SimulatedServer('db', client.machine('db'), { memory: 'kept', silenceMs: 0 })
- * const store = connect(server, client, new Link(client.random, { delayMs: [1, 5], loss: 0.01, duplicates: 0 }))
+ * const server = new SimulatedServer('db', client.machine('db'), {
+ *   memory: 'kept',
+ *   silenceMs: 0,
+ * })
+ * const store = connect(
+ *   server,
+ *   client,
+ *   new Link(client.random, { delayMs: [1, 5], loss: 0.01, duplicates: 0 }),
+ * )
  * console.log(store.name)
  * ```
  */

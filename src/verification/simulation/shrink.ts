@@ -11,7 +11,11 @@ import { play } from './world.js'
  * ```ts
  * import { scheduleOf, shrink } from 'holdfast/simulation'
  *
- * const schedule = scheduleOf(18, { members: 3, memory: 'lost', breaks: 'failover' })
+ * const schedule = scheduleOf(18, {
+ *   members: 3,
+ *   memory: 'lost',
+ *   breaks: 'failover',
+ * })
  * console.log((await shrink(schedule, 'exclusion')).incidents)
  * ```
  */

@@ -44,7 +44,10 @@ export interface Outcome {
  * ```ts
  * import { play, scheduleOf } from 'holdfast/simulation'
  *
- * const { history } = await play(scheduleOf(7, { members: 3, memory: 'lost' }), true)
+ * const { history } = await play(
+ *   scheduleOf(7, { members: 3, memory: 'lost' }),
+ *   true,
+ * )
  * for (const { at, who, what } of history.moments) console.log(at, who, what)
  * ```
  */

@@ -102,8 +102,13 @@ type CreateClient = (options: any) => any
  * import { redisSentinel, redisStore } from 'holdfast/redis'
  * import { createClient } from 'redis'
  *
- * const sentinelRootNodes = ['s1', 's2', 's3'].map((host) => ({ host, port: 26379 }))
- * const store = redisStore(redisSentinel(createClient, { name: 'mymaster', sentinelRootNodes }))
+ * const sentinelRootNodes = ['s1', 's2', 's3'].map((host) => ({
+ *   host,
+ *   port: 26379,
+ * }))
+ * const store = redisStore(
+ *   redisSentinel(createClient, { name: 'mymaster', sentinelRootNodes }),
+ * )
  * ```
  */
 export function redisSentinel(
