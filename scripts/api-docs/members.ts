@@ -1,11 +1,13 @@
 /** Takes the members out of a formatted declaration, so that each can have a heading. */
 import ts from 'typescript-5'
 import { proseOf } from './comments.js'
+import { examplesOf } from './examples.js'
 
 export interface Signature {
   readonly code: string
   /** The doc comment, as Markdown. */
   readonly text: string
+  readonly examples: readonly string[]
 }
 
 export interface Parts {
@@ -37,7 +39,11 @@ const commentOf = (member: Member): string => member.getFullText().slice(0, memb
 
 function signatureOf(member: Member): Signature {
   const { character } = member.getSourceFile().getLineAndCharacterOfPosition(member.getStart())
-  return { code: member.getText().replaceAll(`\n${' '.repeat(character)}`, '\n'), text: proseOf(commentOf(member)) }
+  return {
+    code: member.getText().replaceAll(`\n${' '.repeat(character)}`, '\n'),
+    text: proseOf(commentOf(member)),
+    examples: examplesOf(commentOf(member)),
+  }
 }
 
 /**

@@ -60,10 +60,11 @@ export function apiPages(root: string): Map<string, string> {
     const heading = [member, `${member}()`].find((each) => members.has(each))
     return [heading ? linkToMember(home.name, heading, home.link.split('#')[0]) : `[\`${member}\`](${home.link})`]
   }
-  const render = ({ name, summary, code, mentions, inherited, isExported }: Section): string[] => {
+  const render = ({ name, summary, examples, code, mentions, inherited, isExported }: Section): string[] => {
     const links = new Map([...mentions].map(([word, symbol]) => [word, linkTo(homes.get(symbol))]))
     const text = isExported ? summary : `Not exported. ${summary}`.trim()
-    return printSection(name, text, formatted.get(code) as string, links, [...inherited].flatMap(linkToInherited))
+    const inheritedLinks = [...inherited].flatMap(linkToInherited)
+    return printSection(name, text, formatted.get(code) as string, links, inheritedLinks, examples)
   }
   const page = (title: string, parts: string[]): string =>
     `${[NOTICE, `# ${title}`, ...parts].filter(Boolean).join('\n\n')}\n`

@@ -1,5 +1,6 @@
 /** Prints the Markdown of one declaration and its members. */
 import { wrapComments } from './comments.js'
+import { printExamples } from './examples.js'
 import { type Signature, splitMembers } from './members.js'
 
 /** A declaration with at least this many members begins with links to them. */
@@ -36,6 +37,7 @@ export function printSection(
   code: string,
   links: ReadonlyMap<string, string>,
   inheritedLinks: readonly string[] = [],
+  examples: readonly string[] = [],
 ): string[] {
   const uses = (part: string): string => {
     const words = new Set(part.replace(/\/\*\*[\s\S]*?\*\//g, '').match(/[\w$]+/g))
@@ -51,10 +53,12 @@ export function printSection(
     uses(head),
     members.size >= MANY_MEMBERS ? `Members: ${index.join(', ')}.` : '',
     inheritedLinks.length > 0 ? `Inherited members: ${inheritedLinks.join(', ')}.` : '',
+    ...printExamples(examples),
     ...[...members].flatMap(([member, signatures]) => [
       `### ${headingOf(name, member)}`,
       ...printSignatures(signatures),
       uses(signatures.map((signature) => signature.code).join('\n')),
+      ...printExamples(signatures.flatMap((signature) => signature.examples)),
     ]),
   ]
 }

@@ -116,3 +116,26 @@ test('a type links the members that it inherits, but not those that it omits or 
     '[`ttlMs`](p.md#ttlms-a)',
   ])
 })
+
+test('an example follows all overloads, appears once, and declares `leases` after its imports', () => {
+  const example = ['```ts', 'import {', '  a,', "} from 'a'", '', 'await leases', '  .run<void>(a)', '```']
+  const comment = ['/**', 'Runs it.', '@example', ...example].join('\n * ')
+  const code = `interface A {\n${comment}\n */\nrun(): void\n${comment}\n */\nrun(a: 1): void\n}`
+  assert.deepEqual(printSection('A', '', code, new Map()).filter(Boolean).slice(3), [
+    '```ts\nrun(): void\nrun(a: 1): void\n```',
+    'Runs it.',
+    `Example:
+
+\`\`\`ts
+import type { Leases } from 'holdfast'
+import {
+  a,
+} from 'a'
+
+declare const leases: Leases // from connect()
+
+await leases
+  .run<void>(a)
+\`\`\``,
+  ])
+})
