@@ -94,7 +94,7 @@ export function collectFiles(root) {
     return files.get(pageOf(path))
   }
   const manual = filesBelow(root, 'docs').filter((path) => path.endsWith('.md'))
-  for (const path of ['README.md', 'CHANGELOG.md', 'examples', ...manual]) addPage(path)
+  for (const path of ['README.md', 'CHANGELOG.md', 'examples/README.md', ...manual]) addPage(path)
 
   const deadLinks = []
   // The loop also visits the pages that it adds.

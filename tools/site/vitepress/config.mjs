@@ -37,7 +37,7 @@ export default {
   themeConfig: {
     nav: [
       { text: 'Manual', link: '/docs/README.md', activeMatch: '^/docs/' },
-      { text: 'Examples', link: '/examples.md', activeMatch: '^/examples' },
+      { text: 'Examples', link: '/examples/README.md', activeMatch: '^/examples' },
       { text: `Changelog (${site.version})`, link: '/CHANGELOG.md' },
     ],
     sidebar: site.sidebar,
