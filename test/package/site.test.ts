@@ -145,6 +145,13 @@ describe('the site', { skip: IS_SAMPLE && 'the slow tier builds the whole site' 
     }
   })
 
+  test('hides no part of an example on a phone', async (t) => {
+    const { page } = await open(t, 'docs/api/fencing.html', { viewport: { width: 375, height: 700 } })
+    const hidden = await page.$$eval('html, pre', (all) => all.map((each) => each.scrollWidth - each.clientWidth))
+    assert.ok(hidden.length > 20)
+    assert.equal(Math.max(...hidden), 0)
+  })
+
   test('shows braces as text', async (t) => {
     const { page } = await open(t, 'docs/guides/locks.html')
     assert.equal(await page.locator('.vp-doc p').last().textContent(), BRACES.replaceAll('`', ''))
