@@ -33,7 +33,10 @@ function describeCommit(): string {
   return git('status', '--porcelain') ? `${commit}-dirty` : commit
 }
 
-/** The file is written when the process exits, so that it also covers a run that throws. */
+/**
+ * Records what `run` prints with `console.log()`, so print progress with `console.error()`. The file is written when
+ * the process exits, so that it also covers a run that throws.
+ */
 export async function recordResult(command: string, run: () => Promise<void>): Promise<void> {
   const facts = {
     Version: describeVersion(),

@@ -11,7 +11,7 @@ export async function run([count = '10000', first = '1']: readonly string[]): Pr
     const [violation] = [...(await checkJob(seed, tally)), ...(await checkOnce(seed, tally))]
     if (violation) console.log(violation)
     if (violation) failed++
-    if (seed % 250 === 0) console.log(`up to seed ${seed}`)
+    if (seed % 250 === 0) console.error(`up to seed ${seed}`)
   }
   console.log(JSON.stringify({ histories: Number(count), failed, ...tally }))
   if (failed > 0) throw new Error(`${failed} histories broke a rule`)

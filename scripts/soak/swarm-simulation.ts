@@ -36,7 +36,7 @@ export async function run(args: readonly string[]): Promise<void> {
     }
     for (const [section, counts] of Object.entries(report.coverage))
       for (const [name, times] of Object.entries(counts)) count(coverage, section, name, times)
-    if (done > 0 && done % (20 * BATCH) === 0) console.log(`${done} seeds, ${failures} failed`)
+    if (done > 0 && done % (20 * BATCH) === 0) console.error(`${done} seeds, ${failures} failed`)
   }
   for (const [section, counts] of Object.entries(coverage).sort(byName)) {
     const entries = Object.entries(counts).sort(byName)

@@ -47,7 +47,7 @@ export async function run(args: readonly string[]): Promise<void> {
   const [startedAt, durationMs] = [now(), 60_000 * wholeNumber('minutes', values.minutes)]
   keepTemporaryFilesInMemory()
 
-  const log = (text: string) => console.log(`[${((now() - startedAt) / 60_000).toFixed(1)} min] ${text}`)
+  const showProgress = (text: string) => console.error(`[${((now() - startedAt) / 60_000).toFixed(1)} min] ${text}`)
   const coverage = new Coverage()
   let servers: Deployment | undefined
   async function endServers(): Promise<void> {
@@ -55,7 +55,7 @@ export async function run(args: readonly string[]): Promise<void> {
     servers = undefined
   }
   let notRun = 0
-  log(`seed ${seed}`)
+  console.log(`seed ${seed}`)
   for (let round = only ?? 0; round === only || (only === undefined && now() < startedAt + durationMs); round++) {
     const site = drawSite(seed, round, kinds)
     const command = shellLine([
@@ -67,14 +67,16 @@ export async function run(args: readonly string[]): Promise<void> {
         servers ??= await launchDeployment(site.kind, site.maxTtlMs, undefined, site.replication)
         const plan = await drawPlan(seed, round, site, servers)
         const outcome = await runRound(plan, servers, library)
-        log(describeRound(plan, outcome, command))
+        // The result file describes only the rounds that did not pass. Its totals cover the others.
+        const print = outcome.verdict === 'pass' ? showProgress : console.log
+        print(describeRound(plan, outcome, command))
         if (outcome.history.incomplete) await endServers()
         return { plan, ...outcome }
       }, plays)
       coverage.add(plan, outcome)
     } catch (error) {
       notRun++
-      log(`round ${round}, ${site.kind}: could not run: ${errorMessage(error)}\n  repeat: ${command}`)
+      console.log(`round ${round}, ${site.kind}: could not run: ${errorMessage(error)}\n  repeat: ${command}`)
       await endServers()
     }
     if ((round + 1) % ROUNDS_PER_SITE === 0) await endServers()

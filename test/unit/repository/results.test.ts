@@ -23,6 +23,19 @@ test("the manual's tables are those of the published results", () => {
   assert.deepEqual(new Set(published.map(({ name }) => name)), new Set([...filled, ...pages.flatMap(linkedResults)]))
 })
 
+test('no published result has progress lines', () => {
+  const progress = /^(?:up to seed \d|\[[\d.]+ min\]|\d+ seeds, \d+ failed$|.*: (?:round|trial) \d+ of \d+$)/m
+  assert.deepEqual(
+    published.filter(({ text }) => progress.test(text)).map(({ name }) => name),
+    [],
+  )
+})
+
+test('a soak leaves its progress out of its result', () => {
+  const soak = JSON.stringify(new URL('../../../scripts/soak/job-health.js', import.meta.url))
+  assert.match(record(`await (await import(${soak})).run(['1', '250'])`), /Exit code: 0\n\n\{"histories":1,.*\n$/)
+})
+
 function record(body: string): string {
   const command = `bench example-${process.pid}`
   const module = JSON.stringify(new URL('../../../scripts/results/record.js', import.meta.url))
