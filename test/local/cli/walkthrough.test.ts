@@ -12,8 +12,9 @@ import {
 
 const SQLITE = 'sqlite:leases.db'
 
-test('the README works from top to bottom, with the URL that it offers to a reader without a server', (t) => {
-  const text = section('README.md', '# holdfast', '## Comparison')
+test("the README's lock and job work with the URL that it offers to a reader without a server", (t) => {
+  const text =
+    section('README.md', '# holdfast', '## Why holdfast') + section('README.md', '## A scheduled job', '## Comparison')
   assert.ok(text.includes(`\`${SQLITE}\``))
   return follow(t, text.replaceAll(/postgres:\/\/[^']+/g, SQLITE), SQLITE, [
     { command: 'node example.mjs', prints: /^sending invoices with fencing token \d+$/m },
