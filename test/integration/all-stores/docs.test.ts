@@ -18,7 +18,7 @@
  * A program that listens for SIGTERM runs beside an HTTP server.
  *
  * An `@example` has no marks. Each is type-checked, and may use `leases` without declaring it. It is also run if it
- * does that or names one of the test servers, unless it opens a port.
+ * does that or names one of the test servers, unless it opens a port. Its copy in docs/api must type-check as printed.
  */
 import assert from 'node:assert/strict'
 import { spawn, spawnSync } from 'node:child_process'
@@ -37,6 +37,7 @@ import { tmpdir } from 'node:os'
 import { delimiter, dirname, join, relative } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
+import { takesLeases } from '../../../scripts/api-docs/examples.js'
 import { Leases } from '../../../src/index.js'
 import { consumerTool, run, writeFiles } from '../../support/host/packaging.js'
 import { IS_SAMPLE } from '../../support/host/sample.js'
@@ -115,6 +116,8 @@ const postgres = await establishedPostgres()
 /** Test servers that replace the default addresses in the examples. */
 const SERVERS = [
   ['localhost:6379', await establishedRedis()],
+  ['localhost:6380', await establishedRedis()],
+  ['localhost:6381', await establishedRedis()],
   ['localhost:5432', postgres],
   ['localhost:2379', await etcdCluster()],
   ['localhost:3306', await establishedMariadb()],
@@ -255,7 +258,7 @@ function compile(programs: readonly CodeBlock[]): { outputOf(block: CodeBlock): 
 /** A sample runs only the README, the pages directly in docs/, and the guides. It still type-checks every page. */
 const isInSample = ({ page }: CodeBlock) => !/^docs\/(?!guides)\w+\//.test(page)
 const isRun = (block: CodeBlock) => !block.marks.has('not run') && (!IS_SAMPLE || isInSample(block))
-/** The blocks in docs/api are declarations, which come from the compiler. */
+/** The blocks in docs/api are declarations, which come from the compiler, and copies of each `@example`. */
 const isProgram = (block: CodeBlock) =>
   ['ts', 'js'].includes(block.language) && !block.page.startsWith('docs/api/') && !block.marks.has('not checked')
 
@@ -283,7 +286,8 @@ describe('every block of code in the documentation', () => {
 
   test('that starts a schedule must be seen to run its job', () => {
     // The times in a crontab file cannot be replaced here. `test/local/cli/cron-file.test.ts` runs such files.
-    const schedules = blocks.filter((block) => /\bschedule\(leases,|^holdfast cron (?!--file)/m.test(block.code))
+    const originals = [...blocks.filter(({ page }) => !page.startsWith('docs/api/')), ...examples]
+    const schedules = originals.filter((block) => /\bschedule\(leases,|^holdfast cron (?!--file)/m.test(block.code))
     const unobserved = schedules
       .filter((block) => block.page !== TESTING_GUIDE) // Its tests run below, and assert what the job did.
       .filter((block) => !block.marks.has('stays up') || block.marks.has('not run'))
@@ -325,14 +329,13 @@ describe('every block of code in the documentation', () => {
   })
 })
 
-const takesLeases = ({ code }: CodeBlock) =>
-  /(?<![\w':])leases(?:\.\w|[,)])/.test(code) && !/\b(?:const|using) (?:{ )?leases\b/.test(code)
 const namesServer = ({ code }: CodeBlock) => /localhost:(?:5432|6379)/.test(code)
 function withMarks(block: CodeBlock): CodeBlock {
   const marks = new Map<string, string>()
-  if (takesLeases(block)) marks.set('setup', handlesShutdown(block) ? 'connected, staying up' : 'connected')
+  if (takesLeases(block.code)) marks.set('setup', handlesShutdown(block) ? 'connected, staying up' : 'connected')
   if (handlesShutdown(block)) marks.set('stays up', '.')
-  if (!(takesLeases(block) || namesServer(block)) || block.code.includes('.listen(')) marks.set('not run', 'types only')
+  if (!(takesLeases(block.code) || namesServer(block)) || block.code.includes('.listen('))
+    marks.set('not run', 'types only')
   return { ...block, code: withTestServers(block.code), marks }
 }
 /** The `@example` blocks in the source. */
@@ -415,6 +418,38 @@ describe('the @example blocks in the source', () => {
     test(`${block.page}:${block.line} runs`, async () => {
       assert.equal(await problemRunning(block, process.execPath, [compiled.outputOf(block)]), null)
     })
+})
+
+describe('the examples in docs/api', () => {
+  const printed = blocks.filter(
+    ({ page, line }) => page.startsWith('docs/api/') && pages.get(page)?.split('\n')[line - 3] === 'Example:',
+  )
+
+  test('include every @example in the source', () => {
+    const isPrinted = ({ code }: CodeBlock) =>
+      printed.some((block) => code.split('\n\n').every((paragraph) => block.code.includes(paragraph)))
+    assert.deepEqual(
+      examples.filter((block) => !isPrinted(block)).map(({ page, line }) => `${page}:${line}`),
+      [],
+    )
+  })
+
+  test('type-check as printed', () => {
+    assert.ok(printed.length > 30 && printed.every(({ marks }) => marks.size === 0))
+    assert.deepEqual(compile(printed).errors, [])
+  })
+})
+
+test("each URL in the README's list of stores grants a lease", async () => {
+  const stores = [...withTestServers(pages.get('README.md') ?? '').matchAll(/^- \[.*\): `(.+)`$/gm)]
+  assert.equal(stores.length, 6)
+  const program = `import { connect } from 'holdfast/connect'
+    for (const url of [${stores.map(([, url]) => url)}]) {
+      const leases = await connect(url)
+      await leases.run('stores', () => {})
+      await leases.close()
+    }`
+  await run(process.execPath, ['--input-type=module', '-e', program], directory)
 })
 
 /** Finds relative links to missing files or headings. */
