@@ -235,3 +235,20 @@ describe('handing the key to a waiter in this process', () => {
     assert.deepEqual(attempts, [])
   })
 })
+
+describe('a release that finds no lease around its deadline', () => {
+  for (const [name, isRetry, deadline, response, expected] of [
+    ['a retry that is answered at the deadline is presumed', true, 1100, ABSENT, PRESUMED_RELEASED],
+    ['a late retry that finds the lease is confirmed', true, 1100, RELEASED, RELEASED],
+    ['I13: a retry that is answered before the deadline shows a loss', true, 1101, ABSENT, ABSENT],
+    ['I13: a first call shows a loss, however late its response is read', false, 1050, ABSENT, ABSENT],
+  ])
+    test(name, async () => {
+      const { release, releases, results, advanceTo } = submit()
+      release.validity = { deadline }
+      if (isRetry) await releases[0].fail(REFUSED)
+      await advanceTo(1100)
+      await releases.at(-1).reply(response)
+      assert.deepEqual(results, [expected])
+    })
+})
