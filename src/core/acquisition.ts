@@ -26,7 +26,7 @@ import { Attempt, type AttemptListener, type AttemptResult, type Failure, type G
 import { emit, isObserved } from './events.js'
 import type { LocalKey, LocalWaiter, Successor } from './local-key.js'
 import type { AcquireRequest, ResolvedAcquireOptions } from './options.js'
-import { attemptLimitMs, isRetryable, requestTimeoutMs } from './patience.js'
+import { attemptLimitMs, isRetryable, reliesOnCheck, repeatsAfterSwitchover, requestTimeoutMs } from './patience.js'
 import type { Registry } from './registry.js'
 import { RetryScheduler } from './retry-scheduler.js'
 import type { WaitTrace } from './tracing.js'
@@ -171,6 +171,10 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     this.#following = { position: this.localKey.follow(this), limit }
   }
 
+  onFatalError(error: unknown): void {
+    if (!reliesOnCheck(this, error)) this.fail({ kind: 'unavailable', error })
+  }
+
   #failUnsent(isResponding: boolean): void {
     this.#refuse({ isBusy: false, toError: () => unsentError(this, isResponding) })
   }
@@ -265,6 +269,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     // If a grant expired while one of the store's servers was waking up, even a call that does not wait asks again.
     const isExpiredGrant = result.kind === 'response' && verdict.kind === 'unavailable'
     if (isExpiredGrant && this.now() < this.registry.dispatcher.shardsWakeBy) return this.#startAttempt()
+    if (repeatsAfterSwitchover(this, result)) return this.#startAttempt()
     this.#retryOrFail(verdict)
   }
 
@@ -287,7 +292,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     this.localKey.onFailure(failure)
     this.#warnings.onAttemptFailed(failure)
     if (failure.kind === 'unavailable' && !isRetryable(this, failure.error)) {
-      this.localKey.failQueued(failure)
+      this.localKey.failQueued(failure.error)
       return this.fail(failure)
     }
     // An uncertain refusal may be due to a rival that also gives up. Without a retry, nobody would get the key.

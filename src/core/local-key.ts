@@ -6,6 +6,8 @@ export interface LocalWaiter {
   onAdmitted(): void
   /** Ends the wait. */
   fail(failure: Failure): void
+  /** Called while the waiter is queued, if an error has ended another call's wait early. */
+  onFatalError(error: unknown): void
 }
 
 /** A waiter that the store has refused, and that can take over the key when this instance releases it. */
@@ -94,9 +96,9 @@ export class LocalKey {
     while (this.#followers?.size) this.#followers.shift()?.fail(failure)
   }
 
-  /** Ends every queued wait with a failure that each waiter would otherwise have to discover in turn. */
-  failQueued(failure: Failure): void {
-    for (const waiter of this.#queue?.toArray() ?? []) waiter.fail(failure)
+  /** Tells every queued waiter of an error that each would otherwise have to discover in turn. */
+  failQueued(error: unknown): void {
+    for (const waiter of this.#queue?.toArray() ?? []) waiter.onFatalError(error)
   }
 
   #admit(): void {

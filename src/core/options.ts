@@ -286,6 +286,8 @@ export interface AcquireRequest {
   readonly readAhead?: readonly string[] | undefined
   /** Returns the async context of the caller that would receive a grant now, if that can change during the wait. */
   readonly contextOf?: () => AsyncResource
+  /** Returns whether the caller's own wait is finite, if it differs from `waitMs`. */
+  readonly hasTimeLimit?: () => boolean
   /** Called whenever the store reports a holder and the wait goes on. */
   readonly onHeld?: () => void
   /** Called whenever the wait goes on because a holder, or a waiter of this instance, is ahead. */

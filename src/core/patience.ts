@@ -6,7 +6,9 @@
  */
 import { StoreUnsafeError } from '../errors.js'
 import { isPermanent } from '../util/permanent-error.js'
+import { hadStaleConnection } from '../util/stale-connection.js'
 import type { AcquisitionView } from './acquisition-view.js'
+import type { AttemptResult } from './attempt.js'
 import { DEFAULTS } from './options.js'
 import { CallTimeoutError } from './store-errors.js'
 
@@ -30,10 +32,27 @@ export function attemptLimitMs(call: AcquisitionView, sentAt: number): number {
   return Math.max(call.endsAt - sentAt, needsRetry ? callTimeoutMs : 0) + callTimeoutMs
 }
 
+/**
+ * Decides whether the wait goes on because `check()` has found the store usable, so that the error may pass. That does
+ * not extend to an unlimited wait, which would hang at startup where a program expects an error.
+ */
+export const reliesOnCheck = ({ registry, request }: AcquisitionView, error: unknown): boolean =>
+  registry.storePassedCheck && !isPermanent(error) && (request.hasTimeLimit?.() ?? Number.isFinite(request.waitMs))
+
+/**
+ * Decides whether a call with no time left asks once more, because an idle connection has outlasted a switchover. If
+ * the first attempt may have been granted, a second could find that very lease and report the key as busy.
+ */
+export function repeatsAfterSwitchover(call: AcquisitionView, result: AttemptResult): boolean {
+  if (!('error' in result) || result.needsRelease || !hadStaleConnection(result.error)) return false
+  return call.attempts === 1 && call.now() >= call.endsAt && isRetryable(call, result.error)
+}
+
 /** Decides whether the wait goes on after an error. */
 export function isRetryable(call: AcquisitionView, error: unknown): boolean {
   const { registry, options, store } = call
   if (isPermanent(error)) return false
+  if (reliesOnCheck(call, error)) return true
   if (error instanceof StoreUnsafeError) return registry.storeHasResponded
   if (registry.storeHasResponded || registry.storeWasReached || options.waitForStore) return true
   // The store's address is probably wrong, so the wait fails early. Only timeouts are tolerated for a while, because a

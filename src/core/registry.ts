@@ -41,6 +41,8 @@ export class Registry<L> {
   storeHasResponded = false
   /** Whether `inspect()` has succeeded. That proves the address, but not that the store is safe. */
   storeWasReached = false
+  /** Whether `check()` has succeeded. If so, waiters with a time limit keep retrying during an outage. */
+  storePassedCheck = false
   lastGrantAt = Number.NEGATIVE_INFINITY
   readonly remoteHeartbeat: RemoteHeartbeat | undefined
   readonly ttlMonitor: LeaseMonitor

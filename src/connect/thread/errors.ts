@@ -2,6 +2,7 @@
 import { LeaseError, StoreError, StoreUnsafeError } from '../../errors.js'
 import { isPermanent, markPermanent } from '../../util/permanent-error.js'
 import { type ShortForm, shortFormOf, withShortForm } from '../../util/short-form.js'
+import { hadStaleConnection, markStaleConnection } from '../../util/stale-connection.js'
 
 /** Subclasses come first. An error of any other class arrives as its nearest base class. */
 const CLASSES = [StoreError, StoreUnsafeError, LeaseError, AggregateError, TypeError, RangeError, Error]
@@ -16,6 +17,7 @@ export interface EncodedError {
   /** `name`, `code`, `effect` and every other property that is not an object. */
   readonly fields: object
   readonly isPermanent: boolean
+  readonly hadStaleConnection: boolean
   readonly shortForm: ShortForm | undefined
   readonly cause: EncodedError | undefined
   readonly errors: readonly EncodedError[] | undefined
@@ -33,6 +35,7 @@ export function encodeError(thrown: unknown, depth = MAX_DEPTH): EncodedError {
     stack,
     fields: Object.fromEntries(fields),
     isPermanent: isPermanent(error),
+    hadStaleConnection: hadStaleConnection(error),
     shortForm: shortFormOf(error),
     cause: depth > 0 && cause !== undefined ? encodeError(cause, depth - 1) : undefined,
     errors: Array.isArray(errors)
@@ -50,5 +53,6 @@ export function decodeError(encoded: EncodedError): Error {
   )
   Object.assign(error, fields, { stack }, errors && { errors: errors.map(decodeError) })
   withShortForm(error, shortForm)
+  if (encoded.hadStaleConnection) markStaleConnection(error)
   return isPermanent ? markPermanent(error) : error
 }

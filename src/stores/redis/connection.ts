@@ -5,6 +5,7 @@ import type { CallOptions } from '../../store.js'
 import { shareWhilePending } from '../../util/async.js'
 import { NEVER_CANCELLED } from '../../util/cancellation.js'
 import { LinkedList, ListNode } from '../../util/linked-list.js'
+import { markStaleConnection } from '../../util/stale-connection.js'
 import { resultWithin } from '../../util/within.js'
 import { Responsiveness } from '../shared/responsiveness.js'
 import type { Announcement, DriverConnection, OpeningConnection, RedisClient, ReplyHandler } from './drivers/driver.js'
@@ -258,6 +259,13 @@ export class Connection {
     return this.#staleError('reconnecting to check the server configuration again')
   }
 
+  /** If the error shows that the server has become a replica, retires the connection and notes that on the error. */
+  retireIfDemoted(error: StoreError): void {
+    if (!isDemoted(error)) return
+    this.retire()
+    markStaleConnection(error)
+  }
+
   /** Closes the connection after detecting that it now leads to a different server process. */
   endAfterRestart(cause?: unknown): StaleConnectionError {
     const error = this.#staleError(
@@ -344,11 +352,10 @@ export class Connection {
 
   onError(command: PendingCommand, error: unknown): void {
     if (!this.#settle(command)) return
-    if (this.#server && isDemoted(error)) this.retire()
     // This connection has already authenticated, so NOAUTH means that a proxy reconnected it.
-    command.handler.onError(
-      this.#server && isLoggedOut(error) ? this.endAfterRestart(error) : toStoreError(error, this),
-    )
+    const failure = this.#server && isLoggedOut(error) ? this.endAfterRestart(error) : toStoreError(error, this)
+    if (this.#server) this.retireIfDemoted(failure)
+    command.handler.onError(failure)
   }
 
   /** Removes a pending command. Returns `false` if it was already settled. */

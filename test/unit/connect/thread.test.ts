@@ -8,6 +8,7 @@ import { dispatcherFor } from '../../../src/core/dispatcher.js'
 import { StoreError, StoreUnsafeError } from '../../../src/index.js'
 import { sleep } from '../../../src/runtime/environment.js'
 import { isPermanent, markPermanent } from '../../../src/util/permanent-error.js'
+import { hadStaleConnection, markStaleConnection } from '../../../src/util/stale-connection.js'
 import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { fixture, settling } from '../../support/core/fixture.js'
@@ -54,6 +55,8 @@ test('an error keeps its class, effect, causes and permanence', () => {
     ['StoreError', 'failed', sent.stack, 'released', 'ECONNREFUSED', 'ERR_LEASE_UNSAFE'],
   )
   assert.equal(isPermanent(error.cause), false)
+  assert.equal(hadStaleConnection(error), false)
+  assert.ok(hadStaleConnection(decodeError(structuredClone(encodeError(markStaleConnection(sent))))))
 })
 
 test('a release follows the renewal in flight, unless it is cancelled first', async () => {
