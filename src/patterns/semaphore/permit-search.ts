@@ -221,6 +221,7 @@ export class PermitSearch {
         signal: undefined,
         untraced: true,
         contextOf,
+        hasTimeLimit: () => Number.isFinite(waitMs) || Number.isFinite(this.#waiters.first?.request.waitMs),
         onHeld: this.#endFailures,
       }
       acquisition = this.#host.start(permitKey(this.#permits.key, index), request, sender.keepAlive, onResult)
