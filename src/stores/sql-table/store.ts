@@ -189,7 +189,7 @@ export class TableStore implements Store {
         }
         if (this.#checks.needsGrace(server)) await this.#assertNotRestarted(claim, call)
         this.#poller.onGrant(claim)
-        this.#connections.expectsRelease = true
+        this.#connections.onGrant()
         this.#connections.heldKeys?.onGrant(claim)
         this.#prune(this.#pruner, (sql, limit) => sql.prune(limit))
         return { ...result, ttlMs: claim.ttlMs }
