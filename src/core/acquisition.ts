@@ -89,6 +89,8 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
   #successorPosition: ListNode<Successor> | undefined
   /** `LocalKey.missedHandovers` when the latest attempt was sent. */
   #missedHandovers = 0
+  /** The refusal by a former primary. It is reported if the repeat fails too, whose error may have another code. */
+  #staleRefusal: Failure | undefined
   #retries: RetryScheduler | undefined
   #warningsIfAny: AcquisitionWarnings | undefined
 
@@ -269,8 +271,11 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     // If a grant expired while one of the store's servers was waking up, even a call that does not wait asks again.
     const isExpiredGrant = result.kind === 'response' && verdict.kind === 'unavailable'
     if (isExpiredGrant && this.now() < this.registry.dispatcher.shardsWakeBy) return this.#startAttempt()
-    if (repeatsAfterSwitchover(this, result)) return this.#startAttempt()
-    this.#retryOrFail(verdict)
+    if (repeatsAfterSwitchover(this, result)) {
+      this.#staleRefusal = verdict
+      return this.#startAttempt()
+    }
+    this.#retryOrFail(verdict.kind === 'unavailable' ? (this.#staleRefusal ?? verdict) : verdict)
   }
 
   // 4. Pausing
