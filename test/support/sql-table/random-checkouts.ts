@@ -1,6 +1,6 @@
 /** Drives `Checkouts` through a seeded list of events in virtual time, on a pool that the application also uses. */
-import { Checkouts } from '../../../src/stores/sql-table/checkouts.js'
-import { ConnectionLimit } from '../../../src/stores/sql-table/connection-limit.js'
+import { Checkouts } from '../../../src/stores/sql-table/pool/checkouts.js'
+import { ConnectionLimit } from '../../../src/stores/sql-table/pool/connection-limit.js'
 import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { modelPool } from './model-pool.js'
 

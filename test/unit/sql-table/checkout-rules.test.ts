@@ -1,7 +1,7 @@
 /** The special cases of `Checkouts`, one by one. Logins are lost unless a test says otherwise. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { Checkouts, isLoginTimeout } from '../../../src/stores/sql-table/checkouts.js'
+import { Checkouts, isLoginTimeout } from '../../../src/stores/sql-table/pool/checkouts.js'
 import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { modelPool } from '../../support/sql-table/model-pool.js'
 

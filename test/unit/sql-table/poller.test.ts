@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { sleep } from '../../../src/index.js'
-import { Poller } from '../../../src/stores/sql-table/poller.js'
+import { Poller } from '../../../src/stores/sql-table/waiting/poller.js'
 import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 for (const closes of [false, true])

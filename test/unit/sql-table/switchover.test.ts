@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { StoreUnsafeError } from '../../../src/errors.js'
-import { Connections } from '../../../src/stores/sql-table/connections.js'
 import { markWrongServer } from '../../../src/stores/sql-table/dialect.js'
+import { Connections } from '../../../src/stores/sql-table/pool/connections.js'
 import { hadStaleConnection } from '../../../src/util/stale-connection.js'
 import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 

@@ -1,7 +1,7 @@
 /** PostgreSQL and MySQL, with session locks or tables. A replica is started for each fault that needs one. */
 import { join } from 'node:path'
 import type { Key } from '../../../store.js'
-import { VALID_MS as SERVER_CHECK_VALID_MS } from '../../../stores/sql-table/server-checks.js'
+import { VALID_MS as SERVER_CHECK_VALID_MS } from '../../../stores/sql-table/requests/server-checks.js'
 import type { CheckName } from '../history.js'
 import { faketimeClock, type SteppedClock } from '../servers/clock.js'
 import { findMysql, MysqlServer } from '../servers/mysql.js'

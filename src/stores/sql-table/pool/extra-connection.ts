@@ -1,10 +1,10 @@
-import type { Clock, Timer } from '../../runtime/environment.js'
-import type { ClaimRef, HeldRef } from '../../store.js'
-import { resultWithin } from '../../util/within.js'
-import { type ConnectionPool, type ExtraPool, onReturn, type PooledConnection } from './client.js'
-import { claimId } from './dialect.js'
+import type { Clock, Timer } from '../../../runtime/environment.js'
+import type { ClaimRef, HeldRef } from '../../../store.js'
+import { resultWithin } from '../../../util/within.js'
+import { type ConnectionPool, type ExtraPool, onReturn, type PooledConnection } from '../client.js'
+import { claimId } from '../dialect.js'
 import { afterHooks } from './hooks.js'
-import { OPEN_TIMEOUT_MS, type Opening, openExtra } from './open-extra.js'
+import { OPEN_TIMEOUT_MS, type Opening, openExtra } from './open-extra-connection.js'
 import type { PoolHealth } from './pool-health.js'
 
 /** How long work waits for one source of connections before it considers the other. */

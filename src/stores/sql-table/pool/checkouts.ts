@@ -1,12 +1,12 @@
 /** Borrows a pool's connections while some logins may never be answered. Tested in `test/unit/sql-table`. */
 
-import type { Clock, Timer } from '../../runtime/environment.js'
-import { formatMs } from '../../util/message-style.js'
-import { silenceError } from '../../util/timeout-error.js'
-import { resultWithin } from '../../util/within.js'
-import { type ConnectionPool, onReturn, type PooledConnection } from './client.js'
+import type { Clock, Timer } from '../../../runtime/environment.js'
+import { formatMs } from '../../../util/message-style.js'
+import { silenceError } from '../../../util/timeout-error.js'
+import { resultWithin } from '../../../util/within.js'
+import { type ConnectionPool, onReturn, type PooledConnection } from '../client.js'
+import type { Login } from '../login.js'
 import { afterHooks, HOOKS_MS } from './hooks.js'
-import type { Login } from './login.js'
 
 const TICK_MS = 125
 /** When a login is late. It must also have lasted some ticks, so that a pause of this process does not count. */

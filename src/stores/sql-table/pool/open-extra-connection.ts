@@ -1,6 +1,6 @@
-import type { Clock, Timer } from '../../runtime/environment.js'
-import { resultWithin } from '../../util/within.js'
-import type { ExtraPool, PooledConnection } from './client.js'
+import type { Clock, Timer } from '../../../runtime/environment.js'
+import { resultWithin } from '../../../util/within.js'
+import type { ExtraPool, PooledConnection } from '../client.js'
 import { afterHooks } from './hooks.js'
 
 export const OPEN_TIMEOUT_MS = 10_000

@@ -1,7 +1,7 @@
-import { closedError } from '../shared/outcomes.js'
-import type { Submission } from './batcher.js'
-import type { Connections } from './connections.js'
-import type { TableClaim } from './dialect.js'
+import { closedError } from '../../shared/outcomes.js'
+import type { TableClaim } from '../dialect.js'
+import type { Submission } from '../pool/batcher.js'
+import type { Connections } from '../pool/connections.js'
 
 /**
  * Runs the long work for which a dialect has postponed grants, such as MySQL's scan after a promotion. Each step

@@ -1,10 +1,10 @@
-import type { Environment, Timer } from '../../runtime/environment.js'
-import type { Claim, Holding, Key, Watch } from '../../store.js'
-import { resultWithin } from '../../util/within.js'
-import { keyId } from '../shared/key-id.js'
-import type { Connections } from './connections.js'
-import { MAX_BATCH, reservationKey } from './dialect.js'
-import { NextTurn, type PolledKey } from './next-turn.js'
+import type { Environment, Timer } from '../../../runtime/environment.js'
+import type { Claim, Holding, Key, Watch } from '../../../store.js'
+import { resultWithin } from '../../../util/within.js'
+import { keyId } from '../../shared/key-id.js'
+import { MAX_BATCH, reservationKey } from '../dialect.js'
+import type { Connections } from '../pool/connections.js'
+import { NextTurn, type PolledKey } from './key-reservation.js'
 import type { Turns } from './turns.js'
 
 const INTERVAL_MS = { min: 20, max: 250, perKey: 0.2, afterError: 1_000 }

@@ -1,12 +1,9 @@
-import { StoreError } from '../../errors.js'
-import type { Cancellation, Claim, ClaimRef } from '../../store.js'
-import { deferred } from '../../util/async.js'
-import { cancelledError } from '../../util/cancellation.js'
-import { resultWithin } from '../../util/within.js'
-import { keyId } from '../shared/key-id.js'
-import { PoolBatcher, type Submission, type Submit, twoQueues } from './batcher.js'
-import { isLoginTimeout } from './checkouts.js'
-import type { Connections } from './connections.js'
+import { StoreError } from '../../../errors.js'
+import type { Cancellation, Claim, ClaimRef } from '../../../store.js'
+import { deferred } from '../../../util/async.js'
+import { cancelledError } from '../../../util/cancellation.js'
+import { resultWithin } from '../../../util/within.js'
+import { keyId } from '../../shared/key-id.js'
 import {
   claimId,
   type KeepRequest,
@@ -14,10 +11,13 @@ import {
   type TableBackend,
   type TableClaim,
   type TableGrant,
-} from './dialect.js'
+} from '../dialect.js'
+import { PoolBatcher, type Submission, type Submit, twoQueues } from '../pool/batcher.js'
+import { isLoginTimeout } from '../pool/checkouts.js'
+import type { Connections } from '../pool/connections.js'
 import { HandoverWrites, type Predecessor } from './handover-writes.js'
 import { PossibleLeases } from './possible-leases.js'
-import { Preparation } from './preparation.js'
+import { Preparation } from './postponed-grants.js'
 import type { RowLocks } from './row-locks.js'
 
 /** How long a release waits for an acquire statement that it has overtaken. */

@@ -1,11 +1,11 @@
-import { StoreError } from '../../errors.js'
-import { sleep } from '../../runtime/environment.js'
-import type { Key } from '../../store.js'
-import type { Warn } from '../../util/warnings.js'
-import { keyId } from '../shared/key-id.js'
-import { PoolBatcher, type Submission } from './batcher.js'
-import { type Connections, DEFAULT_TIMEOUT_MS } from './connections.js'
-import { type LocatedLock, MAX_BATCH, type TableBackend } from './dialect.js'
+import { StoreError } from '../../../errors.js'
+import { sleep } from '../../../runtime/environment.js'
+import type { Key } from '../../../store.js'
+import type { Warn } from '../../../util/warnings.js'
+import { keyId } from '../../shared/key-id.js'
+import { type LocatedLock, MAX_BATCH, type TableBackend } from '../dialect.js'
+import { PoolBatcher, type Submission } from '../pool/batcher.js'
+import { type Connections, DEFAULT_TIMEOUT_MS } from '../pool/connections.js'
 
 /** A request gives up after this share of its timeout, so that the caller receives the reason. */
 const TIMEOUT_SHARE = 0.5

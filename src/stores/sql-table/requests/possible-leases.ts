@@ -1,7 +1,7 @@
-import type { Clock } from '../../runtime/environment.js'
-import type { ClaimRef } from '../../store.js'
-import { BoundedMap } from '../../util/bounded-map.js'
-import { claimId } from './dialect.js'
+import type { Clock } from '../../../runtime/environment.js'
+import type { ClaimRef } from '../../../store.js'
+import { BoundedMap } from '../../../util/bounded-map.js'
+import { claimId } from '../dialect.js'
 
 const MIN_SWEEP_SIZE = 256
 const MAX_SIZE = 100_000

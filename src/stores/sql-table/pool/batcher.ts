@@ -1,5 +1,5 @@
+import type { TableDialect } from '../dialect.js'
 import type { Connections } from './connections.js'
-import type { TableDialect } from './dialect.js'
 
 /** How often a growing queue is cleared of the requests that are no longer wanted. */
 const SWEEP_MS = 1_000

@@ -1,8 +1,8 @@
-import { StoreError } from '../../errors.js'
-import type { Clock } from '../../runtime/environment.js'
-import type { Key } from '../../store.js'
-import { formatMs } from '../../util/message-style.js'
-import { markWrongServer, type TableBackend, type TableDialect } from './dialect.js'
+import { StoreError } from '../../../errors.js'
+import type { Clock } from '../../../runtime/environment.js'
+import type { Key } from '../../../store.js'
+import { formatMs } from '../../../util/message-style.js'
+import { markWrongServer, type TableBackend, type TableDialect } from '../dialect.js'
 
 /** The least time between two test commits, and between two reconnections. */
 const GAP_MS = 1_000

@@ -1,11 +1,11 @@
-import type { Timer } from '../../runtime/environment.js'
-import type { HeldRef, RenewOutcome } from '../../store.js'
-import { formatMs } from '../../util/message-style.js'
-import type { Warn } from '../../util/warnings.js'
-import { keyId } from '../shared/key-id.js'
-import { PoolBatcher, type Submission } from './batcher.js'
-import type { Connections } from './connections.js'
-import { MAX_BATCH, type TableBackend } from './dialect.js'
+import type { Timer } from '../../../runtime/environment.js'
+import type { HeldRef, RenewOutcome } from '../../../store.js'
+import { formatMs } from '../../../util/message-style.js'
+import type { Warn } from '../../../util/warnings.js'
+import { keyId } from '../../shared/key-id.js'
+import { MAX_BATCH, type TableBackend } from '../dialect.js'
+import { PoolBatcher, type Submission } from '../pool/batcher.js'
+import type { Connections } from '../pool/connections.js'
 
 const GAP_MS = 5
 /** The wait is timed in steps, so that a pause of this process counts as one step and is not blamed on the pool. */

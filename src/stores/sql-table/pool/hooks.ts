@@ -1,7 +1,7 @@
 /** A pool lends a new connection without waiting for the queries that its `connect` listeners have begun. */
 
-import type { Clock } from '../../runtime/environment.js'
-import type { PooledConnection } from './client.js'
+import type { Clock } from '../../../runtime/environment.js'
+import type { PooledConnection } from '../client.js'
 
 /** How long the store waits for the application's hooks and listeners to finish with a new connection. */
 export const HOOKS_MS = 5_000

@@ -1,9 +1,9 @@
-import { StoreError } from '../../errors.js'
-import type { HeldRef, LossReason, ReadRecordOutcome, WriteRecordOutcome } from '../../store.js'
-import { keyId } from '../shared/key-id.js'
-import { MAX_RECORD_BATCH, type RecordWrite } from '../shared/record-table.js'
-import { PoolBatcher } from './batcher.js'
-import type { Connections } from './connections.js'
+import { StoreError } from '../../../errors.js'
+import type { HeldRef, LossReason, ReadRecordOutcome, WriteRecordOutcome } from '../../../store.js'
+import { keyId } from '../../shared/key-id.js'
+import { MAX_RECORD_BATCH, type RecordWrite } from '../../shared/record-table.js'
+import { PoolBatcher } from '../pool/batcher.js'
+import type { Connections } from '../pool/connections.js'
 
 const BY_KEY = { maxSize: MAX_RECORD_BATCH, isForHolder: true, idOf: ({ key }: HeldRef) => keyId(key) }
 

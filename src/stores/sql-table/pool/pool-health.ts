@@ -1,9 +1,9 @@
-import type { Clock } from '../../runtime/environment.js'
-import { resultWithin } from '../../util/within.js'
-import { IDLE_MS } from '../shared/responsiveness.js'
+import type { Clock } from '../../../runtime/environment.js'
+import { resultWithin } from '../../../util/within.js'
+import { IDLE_MS } from '../../shared/responsiveness.js'
+import type { ConnectionPool, PooledConnection } from '../client.js'
+import type { Login } from '../login.js'
 import { Checkouts } from './checkouts.js'
-import type { ConnectionPool, PooledConnection } from './client.js'
-import type { Login } from './login.js'
 
 const PING = { minMs: 400, inLatencies: 4 }
 /**

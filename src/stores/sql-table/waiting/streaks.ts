@@ -1,5 +1,5 @@
-import type { Clock } from '../../runtime/environment.js'
-import { BoundedMap } from '../../util/bounded-map.js'
+import type { Clock } from '../../../runtime/environment.js'
+import { BoundedMap } from '../../../util/bounded-map.js'
 import { pollInterval } from './poller.js'
 
 /** A pause must outlast the poll interval of other processes, and the attempt that follows their poll. */

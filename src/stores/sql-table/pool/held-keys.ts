@@ -1,7 +1,7 @@
-import type { Clock } from '../../runtime/environment.js'
-import type { ClaimRef, Key } from '../../store.js'
-import { BoundedMap } from '../../util/bounded-map.js'
-import { hashedKey, MAX_PREFIX_BYTES } from '../../util/derived-keys.js'
+import type { Clock } from '../../../runtime/environment.js'
+import type { ClaimRef, Key } from '../../../store.js'
+import { BoundedMap } from '../../../util/bounded-map.js'
+import { hashedKey, MAX_PREFIX_BYTES } from '../../../util/derived-keys.js'
 import {
   ALERTS_SUFFIX,
   ARCHIVE_SUFFIX,
@@ -9,8 +9,8 @@ import {
   endingIn,
   HISTORY_SUFFIX,
   INBOX_KEY,
-} from '../../util/reserved-names.js'
-import { keyId } from '../shared/key-id.js'
+} from '../../../util/reserved-names.js'
+import { keyId } from '../../shared/key-id.js'
 
 /** The records that a running job writes, each under a lease of its own. */
 const WRITTEN_RECORD = endingIn(HISTORY_SUFFIX, ARCHIVE_SUFFIX, ALERTS_SUFFIX)

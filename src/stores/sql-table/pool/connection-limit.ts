@@ -1,6 +1,6 @@
 /** Limits how many of a pool's connections a store uses at once. */
 
-import type { ConnectionPool } from './client.js'
+import type { ConnectionPool } from '../client.js'
 
 /** The store takes half of a shared pool, within these bounds. */
 const SHARE = { min: 4, max: 8 }

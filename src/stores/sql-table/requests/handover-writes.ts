@@ -1,8 +1,8 @@
-import { StoreError } from '../../errors.js'
-import type { ClaimRef } from '../../store.js'
-import type { Submission } from './batcher.js'
-import type { Connections } from './connections.js'
-import type { TableBackend, TableClaim, TableGrant } from './dialect.js'
+import { StoreError } from '../../../errors.js'
+import type { ClaimRef } from '../../../store.js'
+import type { TableBackend, TableClaim, TableGrant } from '../dialect.js'
+import type { Submission } from '../pool/batcher.js'
+import type { Connections } from '../pool/connections.js'
 
 /** Each takes a connection for one key. Further keys are better served by batches of releases and of grants. */
 const MAX_IN_FLIGHT = 2

@@ -1,5 +1,5 @@
-import type { Clock } from '../../runtime/environment.js'
-import type { Holding, Key } from '../../store.js'
+import type { Clock } from '../../../runtime/environment.js'
+import type { Holding, Key } from '../../../store.js'
 import type { Turns } from './turns.js'
 
 /** A waiter that has been passed over reserves the next turn once it has waited this long. */

@@ -1,10 +1,10 @@
-import type { Environment } from '../../runtime/environment.js'
-import type { Claim, Holding, Key } from '../../store.js'
-import { finishWithin } from '../../util/within.js'
-import { keyId } from '../shared/key-id.js'
-import { PoolBatcher } from './batcher.js'
-import type { Connections } from './connections.js'
-import { MAX_BATCH, type Reservation, type TableClaim } from './dialect.js'
+import type { Environment } from '../../../runtime/environment.js'
+import type { Claim, Holding, Key } from '../../../store.js'
+import { finishWithin } from '../../../util/within.js'
+import { keyId } from '../../shared/key-id.js'
+import { MAX_BATCH, type Reservation, type TableClaim } from '../dialect.js'
+import { PoolBatcher } from '../pool/batcher.js'
+import type { Connections } from '../pool/connections.js'
 
 /** A reservation must outlast a poll and its own refresh. A dead waiter's delays the others for this long. */
 const LIFETIME = { minMs: 2_000, inLatencies: 12 }
