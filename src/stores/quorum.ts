@@ -74,9 +74,12 @@ export type { QuorumOptions } from './quorum/options.js'
  * import { Redis } from 'ioredis'
  *
  * const urls = ['redis://redis-1', 'redis://redis-2', 'redis://redis-3']
- * const members = urls.map((url) => redisStore(new Redis(url)))
+ * const clients = urls.map((url) => new Redis(url))
+ * const members = clients.map((client) => redisStore(client))
  * const leases = createLeases(quorumStore(members))
  * await leases.run('report', (lease) => console.log(lease.fence))
+ * await leases.close()
+ * await Promise.all(clients.map((client) => client.quit()))
  * ```
  */
 export function quorumStore(members: readonly Store[], options: AllowUndefined<QuorumOptions> = {}): Store {

@@ -69,6 +69,7 @@ export interface RowGuard {
  *
  * declare const lease: Lease
  * const pool = new pg.Pool()
+ * // The table needs the column lock_version BIGINT NOT NULL DEFAULT 0.
  * const guard = rowGuard({
  *   dialect: 'postgres',
  *   table: 'jobs',

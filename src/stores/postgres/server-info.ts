@@ -29,7 +29,7 @@ export const SERVER_TIME: Statement = { text: 'select floor(extract(epoch from c
 const READ_ONLY_DEFAULT =
   'the database is read-only by default (default_transaction_read_only), but still grants session locks. ' +
   'If it has been replaced, as in a blue/green upgrade, a key can have two holders. ' +
-  'In that case, restart this process with the address of the new database'
+  'In that case, stop every process that uses this database, and only then start them with the new address'
 
 /**
  * Reads the server's identity and checks its configuration.
