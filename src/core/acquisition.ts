@@ -173,8 +173,8 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     this.#following = { position: this.localKey.follow(this), limit }
   }
 
-  onFatalError(error: unknown): void {
-    if (!reliesOnCheck(this, error)) this.fail({ kind: 'unavailable', error })
+  onFatalError(failure: Extract<Failure, { kind: 'unavailable' }>): void {
+    if (!reliesOnCheck(this, failure.error)) this.fail(failure)
   }
 
   #failUnsent(isResponding: boolean): void {
@@ -297,7 +297,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     this.localKey.onFailure(failure)
     this.#warnings.onAttemptFailed(failure)
     if (failure.kind === 'unavailable' && !isRetryable(this, failure.error)) {
-      this.localKey.failQueued(failure.error)
+      this.localKey.failQueued(failure)
       return this.fail(failure)
     }
     // An uncertain refusal may be due to a rival that also gives up. Without a retry, nobody would get the key.

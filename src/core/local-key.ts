@@ -7,7 +7,7 @@ export interface LocalWaiter {
   /** Ends the wait. */
   fail(failure: Failure): void
   /** Called while the waiter is queued, if an error has ended another call's wait early. */
-  onFatalError(error: unknown): void
+  onFatalError(failure: Extract<Failure, { kind: 'unavailable' }>): void
 }
 
 /** A waiter that the store has refused, and that can take over the key when this instance releases it. */
@@ -97,8 +97,8 @@ export class LocalKey {
   }
 
   /** Tells every queued waiter of an error that each would otherwise have to discover in turn. */
-  failQueued(error: unknown): void {
-    for (const waiter of this.#queue?.toArray() ?? []) waiter.onFatalError(error)
+  failQueued(failure: Extract<Failure, { kind: 'unavailable' }>): void {
+    for (const waiter of this.#queue?.toArray() ?? []) waiter.onFatalError(failure)
   }
 
   #admit(): void {
