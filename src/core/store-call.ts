@@ -6,6 +6,7 @@ import { CallContext } from '../util/cancellation.js'
 import { isDamagedRecord } from '../util/damaged-record.js'
 import type { Dispatcher, StoreRequest } from './dispatcher.js'
 import { unavailableError } from './messages.js'
+import { effectOf } from './store-errors.js'
 import { slowStartAdvice } from './wake-up.js'
 
 const RETRY_DELAY_MS = 50
@@ -18,6 +19,8 @@ export interface StoreCall<T> {
   readonly retries?: number
   /** Returns `false` once a retry would be of no use. */
   readonly mayRetry?: () => boolean
+  /** Called after each request, unless it failed without any effect. */
+  readonly onPossibleEffect?: (() => void) | undefined
   readonly send: (call: CallContext) => Promise<T>
 }
 
@@ -28,8 +31,11 @@ export interface StoreCall<T> {
 export async function callStore<T>(dispatcher: Dispatcher, call: StoreCall<T>): Promise<T> {
   for (let retries = call.retries ?? 0; ; retries--) {
     try {
-      return await callOnce(dispatcher, call)
+      const response = await callOnce(dispatcher, call)
+      call.onPossibleEffect?.()
+      return response
     } catch (error) {
+      if (effectOf(error) !== 'none') call.onPossibleEffect?.()
       if (error instanceof StoreUnsafeError) throw error
       if (isDamagedRecord(error)) {
         const { message } = unavailableError(dispatcher.store, call.action, error)

@@ -54,6 +54,9 @@ const MAY_HAVE_USED_SLOT = Symbol.for('holdfast.mayHaveUsedSlot')
 /** Returns whether the call that failed with this error may have used up its slot without running the work. */
 export const mayHaveUsedSlot = (error: unknown): boolean => MAY_HAVE_USED_SLOT in Object(error)
 
+/** Like {@link mayHaveUsedSlot}, but `false` if the store clearly refused every write of the slot. */
+export const isSlotInDoubt = (error: unknown): boolean => Object(error)[MAY_HAVE_USED_SLOT] === true
+
 /** Steps 2 to 5. Does not release the lease. */
 export async function startRun<Skip extends string | null>(
   jobs: SharedJobs,
@@ -83,12 +86,16 @@ export async function startRun<Skip extends string | null>(
   const precedesEntry = plan.describe && !usesSlotOnSuccess && !countsAttempt
   slots.add(slot, wallMs, plan.retainMs, precedesEntry ? fence : undefined)
   plan.onSlotAdded?.()
-  const writeSlot = () => send(() => writeSlots(lease, slots))
+  let mayBeWritten = false
+  const onPossibleEffect = () => {
+    mayBeWritten = true
+  }
+  const writeSlot = () => send(() => writeSlots(lease, slots, undefined, onPossibleEffect))
   try {
     recorder.prepare()
     if (!usesSlotOnSuccess) await writeSlot()
   } catch (error) {
-    Reflect.defineProperty(Object(error), MAY_HAVE_USED_SLOT, { value: true })
+    Reflect.defineProperty(Object(error), MAY_HAVE_USED_SLOT, { value: mayBeWritten, configurable: true })
     recorder.cancel(error)
     throw error
   }
@@ -110,8 +117,12 @@ export async function startRun<Skip extends string | null>(
   return runningSlot(lease, recorder, writeSlot, plan)
 }
 
-const writeSlots = (lease: ActiveLease, slots: SlotRecord, retries?: number): Promise<void> =>
-  lease.writeRecord({ value: slots.encode(), retainMs: slots.retainMs }, retries)
+const writeSlots = (
+  lease: ActiveLease,
+  slots: SlotRecord,
+  retries?: number,
+  onPossibleEffect?: () => void,
+): Promise<void> => lease.writeRecord({ value: slots.encode(), retainMs: slots.retainMs }, retries, onPossibleEffect)
 
 /** Giving up after a lost reply would use up the slot or the attempt. */
 async function repeat(jobs: SharedJobs, lease: ActiveLease, write: () => Promise<void>): Promise<void> {

@@ -50,3 +50,19 @@ test('a write that is confirmed when it is repeated gives no warning', async () 
   await fleet.env.advance(MINUTE)
   assert.deepEqual([fleet.warnings, await fleet.outcomes()], [[], ['succeeded']])
 })
+
+for (const [lostReplies, expected] of [
+  [0, ['keeps trying']],
+  [1, ['keeps trying', 'may be used up']],
+])
+  test(`if the store refuses the writes of three jobs after ${lostReplies} lost replies, the log says: ${expected}`, async () => {
+    const fleet = createFleet(START)
+    let writes = 0
+    const refuse = () => Promise.reject(new StoreError('permission denied', 'none'))
+    fleet.intercept = (call) => writesSlot(call) && (writes++ < lostReplies ? 'lose-reply' : refuse())
+    const { schedule } = fleet.replica()
+    for (const key of ['a', 'b', 'c']) schedule(HOURLY, undefined, key)
+    await fleet.env.advance(2 * MINUTE)
+    const phrases = retryWarnings(fleet).map((message) => /keeps trying|may be used up/.exec(message)?.[0])
+    assert.deepEqual(phrases.sort(), expected)
+  })
