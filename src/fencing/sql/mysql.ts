@@ -99,7 +99,7 @@ const configureSession = (idleSeconds: number) =>
   `SESSION wait_timeout = ${idleSeconds}, SESSION autocommit = 0`
 /** Restores the session settings before the connection returns to the pool. */
 const RESTORE_SESSION = 'SET SESSION wait_timeout = @holdfast_wait, SESSION autocommit = @holdfast_autocommit'
-const ROW_IF_READ_ONLY = "SELECT 1 FROM DUAL WHERE CONCAT(@@global.read_only) NOT IN ('0', 'OFF')"
+const ROW_IF_READ_ONLY = "SELECT 1 AS readonly FROM DUAL WHERE CONCAT(@@global.read_only) NOT IN ('0', 'OFF')"
 
 function createSession<Connection extends MysqlConnection>(
   connection: Connection,
@@ -135,7 +135,7 @@ function createSession<Connection extends MysqlConnection>(
     async isReadOnly(error, hasWorkStarted) {
       if (withCauses(error).some((each) => READ_ONLY.includes(errnoOf(each)))) return true
       if (!hasWorkStarted || isRejection(error)) return false
-      return extractRows(await connection.query(toQuery(ROW_IF_READ_ONLY))).length > 0
+      return extractRows(await connection.query(toQuery(ROW_IF_READ_ONLY))).some((row) => 'readonly' in row)
     },
     async end(mustDiscard) {
       const restore = () =>

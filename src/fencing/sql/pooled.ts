@@ -180,9 +180,10 @@ const ROLLBACK = { sql: 'ROLLBACK', params: [] }
 async function rollBack(session: GuardSession<unknown>, error: unknown, hasWorkStarted: boolean): Promise<boolean> {
   // This comes first, because outside the transaction a proxy could send the question to a replica.
   const ask = async () => session.isReadOnly(error, hasWorkStarted)
-  const isReadOnly = await ask().catch(() => false)
+  const isReadOnly = ask().catch(() => false)
+  // The rollback does not wait for the answer, or work that is still running could send a statement in between.
   return session.run(ROLLBACK).then(
-    () => !isReadOnly,
+    async () => !(await isReadOnly),
     () => false,
   )
 }

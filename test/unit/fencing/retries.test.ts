@@ -1,7 +1,7 @@
 /** Conflicts and service errors in the guards, with in-memory clients. Pauses are recorded, not waited for. */
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, mock, test } from 'node:test'
-import { objectGuard } from '../../../src/fencing/index.js'
+import { mysqlGuard, objectGuard } from '../../../src/fencing/index.js'
 import { pooledGuard } from '../../../src/fencing/sql/pooled.js'
 import { StaleFenceError, systemEnvironment } from '../../../src/index.js'
 import { ADAPTERS, Bucket, type Hook, s3Error, serviceError } from '../../support/fencing/buckets.js'
@@ -139,4 +139,15 @@ test('an SQL guard backs off between deadlocks, and gives up after five', async 
   )
   await assert.rejects(guard.advance(lease(1n)), /deadlock/)
   assert.deepEqual([begin.mock.callCount(), pauses.length], [5, 3])
+})
+
+test("an imitation of a MySQL pool gets its connection back after failed work, and the work's error is kept", async () => {
+  const reply = async () => [[{ fence: '1', scope: null }]]
+  const connection = { query: reply, execute: reply, release: mock.fn(), on() {}, off() {} }
+  const guard = mysqlGuard({ getConnection: async () => connection })
+  await assert.rejects(
+    guard.write(lease(1n), () => Promise.reject(new Error('mine'))),
+    /mine/,
+  )
+  assert.equal(connection.release.mock.callCount(), 1)
 })
