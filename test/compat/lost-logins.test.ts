@@ -78,7 +78,12 @@ describe("a script exits with 0 although the pool's connect listener is still ru
     })
 })
 
-describe('after a reset', { concurrency: true }, () => {
+describe('a holder', { concurrency: true }, () => {
+  test("pg: keeps its lease and takes short ones at 60 ms, while the pool's listener runs 70 queries", async () => {
+    const { errors } = await fixed.play({ ...PLAIN, pool: 10, listener: 70, rtt: 60, program: 'locks' }, URLS.pg)
+    assert.deepEqual([errors.lost, errors.failed], [undefined, undefined])
+  })
+
   for (const [store, url] of Object.entries(URLS)) {
     const play = (cell, ...others) =>
       Promise.all(
@@ -90,7 +95,7 @@ describe('after a reset', { concurrency: true }, () => {
       'one lookup takes 10 s, at 60 ms': { fault: 'lost-lookup', rtt: 60 },
       'logins are lost for 2 s at a TTL of 5 s': { ttl: 5_000, fault: 'lost-logins', outage: 0.4 },
     }))
-      test(`${store}: an idle holder keeps its lease if ${when}`, async () => {
+      test(`${store}: while idle, keeps its lease after a reset if ${when}`, async () => {
         const [now, before] = await play(cell)
         assert.deepEqual([now.errors, fixed.uncaught], [{}, []])
         if (!IS_SAMPLE) assert.equal(before.lost, 1)
@@ -105,7 +110,7 @@ describe('after a reset', { concurrency: true }, () => {
       if (!IS_SAMPLE) assert.ok(before > limit, `${before} on 0.9.1`)
     })
 
-    test(`${store}: a busy holder at 60 ms keeps its lease through a lost login and 2 s of refusals`, async () => {
+    test(`${store}: while busy at 60 ms, keeps its lease through a lost login and 2 s of refusals`, async () => {
       const cell = { ...PLAIN, store, rtt: 60, program: 'locks', fault: 'lost-then-refused', outage: 0.2 }
       const { lost, crashed, closeFailed, errors } = await fixed.play(cell, url)
       assert.deepEqual([lost, crashed, closeFailed], [0, 0, 0], JSON.stringify(errors))

@@ -57,6 +57,7 @@ export async function run({ settings, events }) {
   const limit = new ConnectionLimit(pool)
   let used = 0
   let isDiscarding = false
+  let unserved = 0
   const checkOut = (onLogin) => {
     log(onLogin ? 'ask' : 'purge')
     if (!onLogin) return pool.checkOut()
@@ -70,8 +71,9 @@ export async function run({ settings, events }) {
       (lent, how, lentAt = clock.now()) =>
       () => {
         log(how)
-        // Work may close a connection on which its statement got no reply.
-        if (lent.isBusy() && !isDiscarding && clock.now() < lentAt + LISTENER_MS) violations.add('listener interrupted')
+        // Work may close a connection on which its statement got no reply, or get it back through the pool.
+        if (lent.isBusy() && !(how === 'discard' ? isDiscarding : unserved > 0) && clock.now() < lentAt + LISTENER_MS)
+          violations.add('listener interrupted')
         free()
         lent[how]()
       }
@@ -101,8 +103,13 @@ export async function run({ settings, events }) {
         }
       }
       let timer = settings.overdueMs ? clock.timer(settings.overdueMs, onLate) : undefined
+      const onServed = () => {
+        unserved--
+        timer?.cancel()
+      }
+      unserved++
       try {
-        const connection = await checkouts.take(isRenewal, settings.callTimeoutMs).finally(() => timer?.cancel())
+        const connection = await checkouts.take(isRenewal, settings.callTimeoutMs).finally(onServed)
         log('served', id)
         await new Promise((resolve) => clock.timer(holdMs, resolve))
         replies[how === 'release' ? 'repliedAt' : 'unansweredAt'] = clock.now()

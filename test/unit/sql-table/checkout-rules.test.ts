@@ -218,14 +218,14 @@ describe("a listener's queries", () => {
       assert.deepEqual([state.places, state.idle], [3, 2])
     })
 
-  test('the connections that wait for them count towards the share', async () => {
+  test('further work takes such a connection at once, instead of logging in', async () => {
     const { take, end, advance, state } = setUp({ share: 2, listenerMs: 1_000 })
     for (const work of [take(), take()]) {
       await end(0, 'answer')
       work.connection.release()
     }
     const third = take()
-    await advance(1_100)
+    await advance(1)
     assert.ok(third.connection)
     assert.equal(state.places, 2)
   })

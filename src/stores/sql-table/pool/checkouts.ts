@@ -88,12 +88,12 @@ export class Checkouts<Reply> {
   readonly #clock: Clock
   /** Oldest first. */
   readonly #attempts = new Set<Attempt>()
+  /** Connections that no work needs, but on which the application's queries are still running. */
+  readonly #heldBack = new Set<PooledConnection<Reply>>()
   /** In the order in which they are served. */
   #waiters: Waiter<Reply>[] = []
   /** The number of connections that the store has borrowed or asked for, including its logins. */
   #used = 0
-  /** How many of those are waiting for the application's queries to end. */
-  #heldBack = 0
   #purging = 0
   #count = 0
   #timer: Timer | undefined
@@ -123,6 +123,9 @@ export class Checkouts<Reply> {
   }
 
   take(isRenewal: boolean, timeoutMs = BUSY_SERVER_MS): Promise<PooledConnection<Reply>> {
+    // Another login would only run the application's listener again.
+    const [heldBack] = this.#heldBack
+    if (heldBack) this.#giveBack(heldBack)
     // By default, two timeouts are one renewal interval.
     const busyMs = isRenewal ? 2 * timeoutMs : BUSY_SERVER_MS
     return new Promise((resolve, reject) => {
@@ -156,7 +159,7 @@ export class Checkouts<Reply> {
 
   /** Returns whether the pool may be asked for a connection now. Makes room for that if necessary. */
   #prepareRequest(): boolean {
-    if (this.#attempts.size === 0) return this.#heldBack === 0 || this.#used < this.#share
+    if (this.#attempts.size === 0) return true
     const expected = this.#inState('new').length
     const needsLogin = this.#pool.idleCount() === 0
     const wouldBeSpare = needsLogin && this.#spareCount >= 0
@@ -275,13 +278,14 @@ export class Checkouts<Reply> {
   }
 
   #releaseWhenIdle(connection: PooledConnection<Reply>): void {
-    this.#heldBack++
-    const release = () => {
-      this.#heldBack--
-      connection.release()
-    }
+    if (this.#waiters.length > 0) return connection.release()
+    this.#heldBack.add(connection)
     // The application may be awaiting `pool.end()`, which waits for this connection.
-    afterHooks(this.#clock, connection, release, { keepAlive: true })
+    afterHooks(this.#clock, connection, () => this.#giveBack(connection), { keepAlive: true })
+  }
+
+  #giveBack(connection: PooledConnection<Reply>): void {
+    if (this.#heldBack.delete(connection)) connection.release()
   }
 
   #onFailed(attempt: Attempt, error: unknown): void {
