@@ -13,8 +13,9 @@ export interface Worsening {
 
 /** By how much a figure may exceed `before` through timing alone. */
 function tolerance(cell: Cell, figure: Figure, before: number): number {
-  const failed = cell.program === 'locks' ? 2 : 0
-  const tolerances: Partial<Outcome> = { failed, appFailed: 2, exitMs: 2_000, peak: 3, logins: 10 + before / 2 }
+  const appFailed = cell.fault === 'none' ? 0 : 2
+  const failed = cell.program === 'locks' ? appFailed : 0
+  const tolerances: Partial<Outcome> = { failed, appFailed, exitMs: 2_000, peak: 3, logins: 10 + before / 2 }
   return tolerances[figure] ?? 0
 }
 
@@ -23,7 +24,9 @@ export function findWorsenings(cell: Cell, trials: readonly Trial[], least: numb
   const isWorse = ({ figure, against }: Worsening) => {
     const exceeds = (a: Outcome, b: Outcome) => Number(a[figure] > b[figure] + tolerance(cell, figure, b[figure]))
     const pairs = trials.map((trial) => [trial[against], trial.at(-1)] as [Outcome, Outcome])
-    return pairs.reduce((sum, [older, newer]) => sum + exceeds(newer, older) - exceeds(older, newer), 0) >= least
+    // One overlap is enough, because it concerns safety.
+    const needed = figure === 'overlaps' ? 1 : least
+    return pairs.reduce((sum, [older, newer]) => sum + exceeds(newer, older) - exceeds(older, newer), 0) >= needed
   }
   const others = trials[0]?.slice(0, -1) ?? []
   return others.flatMap((_, against) => FIGURE_NAMES.map((figure) => ({ figure, against }))).filter(isWorse)

@@ -97,7 +97,7 @@ export async function runProgram(stage: Stage): Promise<void> {
   stage.shutdown.push(
     () => requests,
     () => leases.close(),
-    () => application?.end(),
+    () => application?.end().catch(stage.count('endFailed')),
   )
   await leases.run('first', WAIT, ignore)
   await PROGRAMS[cell.program](stage, leases)

@@ -8,7 +8,7 @@ import { isStalled, type Row } from './trials.js'
 
 type Builds = readonly Pick<Build, 'name' | 'uncaught'>[]
 
-const TOTALS: readonly Figure[] = ['lost', 'crashed', 'closeFailed', 'failed', 'appFailed', 'logins']
+const TOTALS: readonly Figure[] = ['lost', 'crashed', 'closeFailed', 'endFailed', 'failed', 'appFailed', 'logins']
 /** A stall harms all builds alike, and so can hide a difference. */
 const MAX_STALLED_SHARE = 0.05
 

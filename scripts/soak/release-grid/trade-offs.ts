@@ -29,7 +29,7 @@ const TRADE_OFFS: readonly TradeOff[] = [
   },
   {
     against: [V0_9_0, V0_9_1],
-    figure: 'closeFailed',
+    figure: 'endFailed',
     covers: (cell) => cell.store === 'mysql' && sharesPool(cell),
     reason: "mysql2's pool.end() rejects if one of the pool's pending logins fails.",
   },
@@ -45,6 +45,12 @@ const TRADE_OFFS: readonly TradeOff[] = [
     figure: 'failed',
     covers: ({ fault }) => fault === 'slow-lookups',
     reason: "Only a renewal repeats a slow lookup, because further lookups would delay the application's own.",
+  },
+  {
+    against: [V0_9_0],
+    figure: 'lost',
+    covers: ({ fault, ttl }) => fault === 'slow-lookups' && ttl < 10_000,
+    reason: 'A renewal gets a second lookup but no third, and a short TTL cannot outlast two slow ones.',
   },
 ]
 

@@ -41,7 +41,7 @@ test('any figure that is worse in most trials fails the run, but chance and impr
   for (const figure of FIGURE_NAMES) {
     const bad = { [figure]: 5_000 }
     assert.equal(exitCodeOf(PLAIN, [...trials(4, {}, bad), ...trials(2, {}, {})]), 1)
-    assert.equal(exitCodeOf(PLAIN, [...trials(4, {}, bad), ...trials(2, bad, {})]), 0)
+    assert.equal(exitCodeOf(PLAIN, [...trials(4, {}, bad), ...trials(2, bad, {})]), Number(figure === 'overlaps'))
     assert.equal(exitCodeOf(PLAIN, trials(6, bad, {})), 0)
   }
 })
