@@ -11,7 +11,7 @@ import { report } from './release-grid/report.js'
 import { Trials } from './release-grid/trials.js'
 
 export const summary =
-  '[NAME=VALUE,…]… [--against COMMIT]… [--build COMMIT] [--seed 1] [--full] [--log FILE]: what got worse since a release'
+  '[NAME=VALUE,…]… [--against COMMIT]… [--build COMMIT] [--seed 1] [--full] [--log FILE]: what has got worse'
 
 const OPTIONS = {
   /** Default: the last release. */

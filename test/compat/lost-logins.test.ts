@@ -1,4 +1,4 @@
-/** Logins that are lost, refused or not needed, which 0.9.1 mishandled. Outside CI, it runs too, and must still fail. */
+/** Logins that are lost, refused or not needed, which 0.9.1 mishandled. Outside CI, it runs too, as a control. */
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { randomUUID } from 'node:crypto'

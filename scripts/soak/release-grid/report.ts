@@ -54,7 +54,8 @@ export function report(builds: Builds, rows: readonly Row[]): { text: string; ex
     totals(builds, rows),
     ...[...excuses].flatMap((excuse) => [`**Accepted.** ${excuse}`, listed(excuse).join('\n')]),
     ...(worse.length > 0 ? ['**Worse, and not accepted:**', worse.join('\n')] : []),
-    `Worse outcomes: ${worse.length}. Accepted ones: ${found.length - listed().length}. Cells that the machine kept stalling: ${stalled.length}.`,
+    `Worse outcomes: ${worse.length}. Accepted ones: ${found.length - listed().length}.`,
+    `Cells that the machine kept stalling: ${stalled.length}.`,
     ...(isInconclusive ? ['The run is inconclusive. Repeat it on an idle machine.'] : []),
   ]
   return { text: paragraphs.join('\n\n'), exitCode: worse.length > 0 ? 1 : isInconclusive ? 2 : 0 }

@@ -38,7 +38,7 @@ const TRADE_OFFS: readonly TradeOff[] = [
     figure: 'lost',
     covers: ({ ttl, rtt }) => ttl < 10_000 && rtt >= 60,
     reason:
-      'To spare a busy server, a second login waits for two call timeouts. A distant one then ends too late for a short TTL.',
+      'To spare a busy server, a second login waits two call timeouts, which is too long for a short TTL at 60 ms.',
   },
   {
     against: [V0_9_0],

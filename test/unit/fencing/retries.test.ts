@@ -141,8 +141,8 @@ test('an SQL guard backs off between deadlocks, and gives up after five', async 
   assert.deepEqual([begin.mock.callCount(), pauses.length], [5, 3])
 })
 
-test("an imitation of a MySQL pool gets its connection back after failed work, and the work's error is kept", async () => {
-  const reply = async () => [[{ fence: '1', scope: null }]]
+test("a mocked MySQL pool gets its connection back after failed work, and the work's error is kept", async () => {
+  const reply = async () => [[{ fence: '1', scope: '' }]]
   const connection = { query: reply, execute: reply, release: mock.fn(), on() {}, off() {} }
   const guard = mysqlGuard({ getConnection: async () => connection })
   await assert.rejects(

@@ -55,7 +55,7 @@ for (const [lostReplies, expected] of [
   [0, ['keeps trying']],
   [1, ['keeps trying', 'may be used up']],
 ])
-  test(`if the store refuses the writes of three jobs after ${lostReplies} lost replies, the log says: ${expected}`, async () => {
+  test(`if three jobs' writes are refused after ${lostReplies} lost replies, the log says: ${expected}`, async () => {
     const fleet = createFleet(START)
     let writes = 0
     const refuse = () => Promise.reject(new StoreError('permission denied', 'none'))

@@ -69,8 +69,8 @@ interface Attempt {
 
 /**
  * A login that begins during a failover may never be answered, but it looks like a slow one until a later login has
- * overtaken it. While work is waiting, a late login is therefore joined by spare ones, one at a time, and the work takes
- * whichever connection is ready first. If there is no room, a late login other than the oldest gives up its place.
+ * overtaken it. While work is waiting, a late login is therefore joined by spare ones, one at a time, and the work
+ * takes the first connection that is ready. If there is no room, a late login other than the oldest gives up its place.
  *
  * Only a login that the pool begins at once is known to be the store's own. No other is ever touched.
  *
