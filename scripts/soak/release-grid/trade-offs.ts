@@ -23,7 +23,7 @@ const TRADE_OFFS: readonly TradeOff[] = [
   {
     against: [V0_9_0],
     figure: 'exitMs',
-    covers: ({ fault }) => ['slow-logins', 'lost-logins'].includes(fault),
+    covers: ({ fault }) => ['slow-logins', 'lost-logins', 'lost-lookup'].includes(fault),
     reason:
       'Work takes the first connection that is ready, so a slow or lost login can still be pending at the shutdown.',
   },
@@ -51,6 +51,21 @@ const TRADE_OFFS: readonly TradeOff[] = [
     figure: 'lost',
     covers: ({ fault, ttl }) => fault === 'slow-lookups' && ttl < 10_000,
     reason: 'A renewal gets a second lookup but no third, and a short TTL cannot outlast two slow ones.',
+  },
+  {
+    against: [V0_9_0],
+    figure: 'exitMs',
+    covers: ({ fault }) => fault === 'lost-then-refused',
+    reason: 'A refusal delays the next login, so a shutdown during the outage waits longer for its last requests.',
+  },
+  {
+    against: [V0_9_0],
+    figure: 'crashed',
+    covers: ({ store, pool, listener, timeout, app, fault }) =>
+      store === 'pg' && pool === 2 && app === 'busy' && fault === 'lost-logins' && Boolean(listener && timeout),
+    reason:
+      'If a queued request times out during its login, pg keeps the connection without lending it, so the store ' +
+      "cannot wait for the listener. Whether pool.end() then meets the listener's query depends on timing.",
   },
 ]
 
