@@ -47,6 +47,7 @@ const RELEASES = [
   { commit: 'a92f87b650b99d57041e3fab74952efa8369a401', introduced: ['failureGauge'] },
   { commit: 'a15138013edd89493a6b2d493bac307eb8bf1b8b', introduced: ['idleLogout'] },
   { commit: '21b67020116942df71c3b8b22e4ce45eba1cc047', introduced: ['spareLogins'] },
+  { commit: 'afea62359bd7cff3db0c51d101e2a206979ac465', introduced: ['switchovers'] },
 ] as const
 
 export type Feature = (typeof RELEASES)[number]['introduced'][number]
