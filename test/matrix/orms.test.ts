@@ -129,6 +129,19 @@ for (const name of Object.keys(ORMS))
         )
       })
 
+    for (const dialect of dialectsOf(name))
+      test(`${name} on ${dialect}: rowGuard reads the row count, or says that the row may have changed`, async () => {
+        const { url, sql } = await createDatabase(dialect, [
+          'CREATE TABLE invoices (id INTEGER PRIMARY KEY, total INTEGER, lock_version BIGINT NOT NULL DEFAULT 0)',
+          'INSERT INTO invoices (id) VALUES (1)',
+        ])
+        const update = (fence: number) => ask({ action: 'write', url, fence, total: fence })
+        // These calls of the guide return only rows.
+        if (/Prisma|MikroORM/.test(name)) return assert.match(await update(7), /^ok|row may have changed/)
+        assert.deepEqual([await update(7), await update(7), await update(6)], ['ok', 'ok', 'stale'])
+        assert.deepEqual(await sql('SELECT total FROM invoices'), ['7'])
+      })
+
     for (const pause of takesTimeout(name) ? (['commits', 'waits'] as const) : [])
       test(`${name}: a holder that resumes after the idle timeout and ${pause} loses only its write`, async () => {
         const { url, sql } = await createDatabase('postgres')

@@ -1,4 +1,4 @@
-/** Reads the result formats of pg, mysql2, mariadb, the SQLite drivers, Knex, Kysely, Drizzle and Prisma. */
+/** Reads the result formats of pg, postgres.js, mysql2, mariadb, the SQLite drivers, and the ORMs. */
 
 /**
  * Extracts the rows from a result, with column names in lower case, because a client may transform them.
@@ -17,29 +17,40 @@ function withLowerCaseNames(row: Record<string, unknown>): Record<string, unknow
 function rowsOf(result: unknown): readonly Record<string, unknown>[] {
   if (Array.isArray(result)) return Array.isArray(result[0]) ? result[0] : result
   if (isObject(result) && Array.isArray(result.rows)) return result.rows
-  throw unrecognisedResultError('rows', result)
+  if (isObject(result) && Array.isArray(result.records)) return result.records
+  throw new TypeError(describeMissing('rows', result))
 }
 
-const COUNT_FIELDS = ['rowCount', 'affectedRows', 'changes', 'numAffectedRows', 'rowsAffected']
+const COUNT_FIELDS = ['rowCount', 'affectedRows', 'changes', 'numAffectedRows', 'rowsAffected', 'affected']
 
 /** Returns the number of rows that an UPDATE matched, including those it left unchanged. */
 export function countMatchedRows(result: unknown): number {
-  if (typeof result === 'number' || typeof result === 'bigint') return Number(result)
-  // mysql2 returns [result, fields].
-  const summary = Array.isArray(result) ? result[0] : result
-  if (!isObject(summary)) throw unrecognisedResultError('row count', result)
-  // Without the FOUND_ROWS flag, MySQL counts only changed rows. The info string always has the matched count.
-  const info = typeof summary.info === 'string' ? /Rows matched: (\d+)/.exec(summary.info)?.[1] : undefined
-  const count =
-    info ?? summary[COUNT_FIELDS.find((name) => summary[name] !== undefined && summary[name] !== null) ?? '']
-  if (count === undefined) throw unrecognisedResultError('row count', result)
-  return Number(count)
+  const count = Array.isArray(result) ? countInArray(result) : countIn(result)
+  if (count !== undefined) return count
+  const message = `${describeMissing('row count', result)}; the UPDATE has been sent, so the row may have changed`
+  throw Object.assign(new TypeError(message), { effect: 'unknown' })
 }
 
-const unrecognisedResultError = (what: string, result: unknown) =>
-  new TypeError(
-    "run must resolve with your database client's result, " +
-      `but found no ${what} in ${isObject(result) ? `{ ${Object.keys(result).join(', ')} }` : typeof result}`,
-  )
+/**
+ * mysql2 returns `[summary, fields]`, Sequelize `[rows, summary]` and TypeORM `[rows, count]`. postgres.js returns the
+ * rows, with the count as a property of the array.
+ */
+function countInArray(result: readonly unknown[] & { readonly count?: unknown }): number | undefined {
+  const [first, second] = result
+  return (isObject(first) ? countIn(first) : undefined) ?? countIn(second) ?? countIn(result) ?? countIn(result.count)
+}
+
+function countIn(summary: unknown): number | undefined {
+  if (typeof summary === 'number' || typeof summary === 'bigint') return Number(summary)
+  if (!isObject(summary)) return undefined
+  // Without the FOUND_ROWS flag, MySQL counts only changed rows. The info string always has the matched count.
+  const info = typeof summary.info === 'string' ? /Rows matched: (\d+)/.exec(summary.info)?.[1] : undefined
+  const count = info ?? COUNT_FIELDS.map((name) => summary[name]).find((each) => each !== undefined && each !== null)
+  return count === undefined ? undefined : Number(count)
+}
+
+const describeMissing = (what: string, result: unknown): string =>
+  "run must resolve with your database client's result, " +
+  `but found no ${what} in ${isObject(result) ? `{ ${Object.keys(result).join(', ')} }` : typeof result}`
 
 const isObject = (value: unknown): value is Record<string, unknown> => typeof value === 'object' && value !== null

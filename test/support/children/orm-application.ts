@@ -2,7 +2,7 @@
 import { writeSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
-import { type CheckFenceOptions, checkFence, type Fenced } from '../../../src/fencing/index.js'
+import { type CheckFenceOptions, checkFence, type Fenced, rowGuard } from '../../../src/fencing/index.js'
 import { StaleFenceError } from '../../../src/index.js'
 import { ORMS, type Orm } from '../orms/clients.js'
 import { edited, example, runExample } from '../repository/manual.js'
@@ -14,6 +14,8 @@ export interface Request {
   readonly fence?: number
   /** Statements to run in the write's transaction, before the check. */
   readonly statements?: readonly string[]
+  /** Sets the total of the first invoice through `rowGuard`, instead of the check. */
+  readonly total?: number
   /** Stops the process after the check. When it resumes, it commits at once or waits first. */
   readonly pause?: 'commits' | 'waits'
   /** The members of an object literal, as the manual gives them. */
@@ -30,12 +32,13 @@ const parse = (members = ''): object => new Function(`return {${members}}`)()
 const readSockets = () => sleep(50).then(nextTurn).then(nextTurn)
 process.on('warning', ({ name, message }) => name === 'HoldfastWarning' && report({ event: 'warning', message }))
 
-function write({ scope }: Orm, { url, fence, statements, pause }: Request): Promise<void> {
+function write({ scope }: Orm, { url, fence, statements, total, pause }: Request): Promise<void> {
   const code = edited(example('guides/orms', name.split(' ')[0], 'ts'), /'postgres'/, `'${url.split(':')[0]}'`)
   return runExample(code, {
     ...scope,
     lease: { key: 'billing', fence: BigInt(fence) },
     async checkFence(lease: Fenced, options: CheckFenceOptions) {
+      if (total) return rowGuard({ ...options, table: 'invoices' }).update(lease, { id: 1 }, { total })
       for (const sql of statements) await options.run({ sql, strings: [sql], params: [] })
       await checkFence(lease, options)
       if (!pause) return
