@@ -1,14 +1,6 @@
 /** The store's own connections do not apply the `keyPrefix` of the application's client. */
 import type { Warn } from '../../util/warnings.js'
 
-type Options = { readonly keyPrefix?: unknown }
-
-/** A node-redis Cluster keeps its options in `_options`. */
-export function keyPrefixOf(client: unknown): string {
-  const { options, _options } = Object(client) as { options?: Options; _options?: Options }
-  return String((options ?? _options)?.keyPrefix ?? '')
-}
-
 export function warnOfIgnoredKeyPrefix(keyPrefix: string, warn: Warn): void {
   warn(
     'HOLDFAST_REDIS_KEY_PREFIX',

@@ -67,7 +67,7 @@ interface Sql {
 }
 
 /** Imports the driver lazily, so that a worker loads only what it uses. */
-const postgresSql = async (endpoints: Endpoints) => {
+export const postgresSql = async (endpoints: Endpoints) => {
   const { default: pg } = await import('pg')
   const pool = new pg.Pool({ connectionString: endpoints.postgres, max: 2 })
   const run: Run = ({ sql, params }) => pool.query(sql, [...params])
@@ -83,7 +83,7 @@ const postgresSql = async (endpoints: Endpoints) => {
   return { dialect: 'postgres', query, run, end: () => pool.end(), pool } as const
 }
 
-const mysqlSql = async (endpoints: Endpoints) => {
+export const mysqlSql = async (endpoints: Endpoints) => {
   const { createPool } = await import('mysql2/promise')
   const pool = createPool({ ...endpoints.mysql, connectionLimit: 2 })
   const run: Run = ({ sql, params }) => pool.execute(sql, [...params] as string[])
@@ -95,7 +95,7 @@ const mysqlSql = async (endpoints: Endpoints) => {
 }
 
 /** Uses one file per resource, because a worker that is stopped during a write keeps its file locked. */
-const sqliteSql = async (endpoints: Endpoints, name: string) => {
+export const sqliteSql = async (endpoints: Endpoints, name: string) => {
   const database = openDatabase(join(endpoints.directory, `${name}.db`))
   const query: Sql['query'] = async (text, params = []) => {
     const statement = database.prepare(text)

@@ -1,4 +1,4 @@
-import { keyPrefixOf } from '../key-prefix.js'
+import { keyPrefixOf } from '../../../util/redis-key-prefix.js'
 import type { Settings } from '../options.js'
 
 type PlainKeyMapping = NonNullable<Settings['plainKey']>

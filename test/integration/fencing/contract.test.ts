@@ -1,0 +1,61 @@
+/** The three promises of the Guarantees page, for every kind of guard. */
+import assert from 'node:assert/strict'
+import { after, describe, test } from 'node:test'
+import { isStaleFence } from '../../../src/fencing/index.js'
+import { KINDS, migrate, openResource } from '../../support/fencing/fenced-resources.js'
+import { CONTRACT, type Trial } from '../../support/fencing/guard-contract.js'
+import { FencingFixture } from '../../support/fencing/paused-holders.js'
+
+const fixture = await FencingFixture.open()
+const { endpoints } = fixture
+after(() => fixture.end())
+
+let trials = 0
+function createTrial(t): Trial {
+  const name = `contract_${++trials}`
+  return { endpoints, name, lease: { key: name, fence: 2n ** 50n }, after: (end) => t.after(end) }
+}
+
+async function withResource(t, kind) {
+  const trial = createTrial(t)
+  await migrate(kind, endpoints, trial.name)
+  const resource = await openResource(kind, endpoints, trial.name)
+  t.after(() => resource.end?.())
+  await resource.write(trial.lease, 'first')
+  return { ...trial, resource, next: { ...trial.lease, fence: trial.lease.fence + 1n } }
+}
+
+for (const kind of KINDS)
+  describe(kind, () => {
+    test("a former holder's write never lands after a later holder's advance()", async (t) => {
+      const { resource, lease, next } = await withResource(t, kind)
+      const racing = Promise.allSettled(['a', 'b', 'c'].map((value) => resource.write(lease, value)))
+      await resource.advance(next)
+      const seen = await resource.read()
+      await racing
+      await assert.rejects(resource.write(lease, 'stale'), isStaleFence)
+      assert.equal(await resource.read(), seen)
+    })
+
+    test('a write that rejects has changed nothing, then or later', async (t) => {
+      const trial = await withResource(t, kind)
+      const { resource, next } = trial
+      const steps = []
+      const later = (step) => new Promise((resolve) => steps.push(() => step().finally(resolve)))
+      await assert.rejects(CONTRACT[kind].fail({ ...trial, later }), /the work failed|null/i)
+      assert.equal(await resource.read(), 'first')
+      await resource.write(next, 'next')
+      await Promise.allSettled(steps.map((step) => step()))
+      assert.equal(await resource.read(), 'next')
+    })
+
+    for (const [title, plant] of Object.entries(CONTRACT[kind].existing))
+      test(`keeps ${title}`, async (t) => {
+        const { expected, read, calls } = await plant(createTrial(t))
+        const before = await read()
+        for (const call of calls) {
+          await (expected === 'refused' ? assert.rejects(async () => call()) : call())
+          assert.deepEqual(await read(), before)
+        }
+      })
+  })
