@@ -1,6 +1,7 @@
 /** The client that the PostgreSQL and MySQL guards give to a callback, during and after its write. */
 import assert from 'node:assert/strict'
-import { once } from 'node:events'
+import { AsyncResource } from 'node:async_hooks'
+import { EventEmitter, once } from 'node:events'
 import { createRequire } from 'node:module'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
@@ -87,7 +88,7 @@ for (const database of databases)
       test(`a late ${form} is refused, also during the next write, and the connection stays`, async (t) => {
         const { failAfter, write, insert, table, count, connectionId } = await poolOfOne(t, database)
         const id = await connectionId()
-        const [send] = await failAfter((client) => prepare(client, insert, table))
+        const [send] = await failAfter((client) => AsyncResource.bind(prepare(client, insert, table)))
         await assert.rejects(send(), REFUSED)
         await write(() => assert.rejects(send(), REFUSED))
         assert.deepEqual([await count(), await connectionId()], [0, id])
@@ -159,7 +160,7 @@ for (const database of databases)
         assert.equal(await count(), 1)
       })
 
-    test('a program that caches the client by connection fails only one further write', async (t) => {
+    test('a program that caches the client by connection is refused in only one further write', async (t) => {
       const { write, failAfter, insert, count } = await poolOfOne(t, database)
       const cache = {}
       const work = (client) => {
@@ -168,9 +169,25 @@ for (const database of databases)
         return cache[id].query(insert)
       }
       await failAfter(work)
-      await assert.rejects(write(work), REFUSED)
+      await write((client) => assert.rejects(work(client), REFUSED))
       await write(work)
       assert.equal(await count(), 1)
+    })
+
+    test('a failure also revokes the client of an earlier write on that connection', async (t) => {
+      const { write, failAfter, insert } = await poolOfOne(t, database)
+      const earlier = await write(itself)
+      await failAfter()
+      await assert.rejects(earlier.query(insert), REFUSED)
+    })
+
+    test('a listener counts as stored until it is removed', async (t) => {
+      const { failAfter, connectionId } = await poolOfOne(t, database)
+      const id = await connectionId()
+      await failAfter((client) => client.on('notice', ignore).off('notice', ignore))
+      assert.equal(await connectionId(), id)
+      await failAfter((client) => client.on('notice', ignore))
+      assert.notEqual(await connectionId(), id)
     })
 
     test('patching and restoring a method leaves the original in place', async (t) => {
@@ -190,19 +207,19 @@ for (const database of databases)
       assert.equal(lent[0].query, lent[0].constructor.prototype.query)
     })
 
-    test('a plain object is passed on unchanged, and its connection stays', async (t) => {
-      const double = {}
-      const lend = (client) => {
-        for (const name of ['query', 'execute', 'on', 'off', 'release', 'destroy'])
-          double[name] = client[name]?.bind(client)
-        return double
-      }
-      const { write, failAfter, connectionId } = await poolOfOne(t, database, { lend })
-      const id = await connectionId()
-      assert.equal((await failAfter((client) => Object.assign(client, { tag: 1 })))[0], double)
-      assert.equal(await write(itself), double)
-      assert.equal(await connectionId(), id)
-    })
+    for (const double of [{}, new EventEmitter()])
+      test(`a plain ${double.constructor.name} is passed on unchanged, and its connection stays`, async (t) => {
+        const lend = (client) => {
+          for (const name of ['query', 'execute', 'on', 'off', 'release', 'destroy'])
+            double[name] = client[name]?.bind(client)
+          return double
+        }
+        const { write, failAfter, connectionId } = await poolOfOne(t, database, { lend })
+        const id = await connectionId()
+        assert.equal((await failAfter((client) => Object.assign(client, { tag: 1 })))[0], double)
+        assert.equal(await write(itself), double)
+        assert.equal(await connectionId(), id)
+      })
 
     test('at a 60 ms round trip, queued writes get done between failing ones, on one connection', async (t) => {
       const url = new URL(database.url)
@@ -236,6 +253,14 @@ for (const setUp of ['PREPARE once AS SELECT 1', 'CREATE TEMPORARY TABLE once (i
       assert.equal(await connectionId(), id, 'a duplicate that the view has not caused keeps the connection')
     })
 
+test('a temporary table that a failed MySQL write has left fails only one further write', async (t) => {
+  const { write, failAfter } = await poolOfOne(t, mysql)
+  const create = (client) => client.query('CREATE TEMPORARY TABLE staging (id INTEGER)').catch(fail)
+  await failAfter(create)
+  await assert.rejects(write(create), FAULT)
+  await write(create)
+})
+
 test('if the pool ignores the order to close a connection, later writes work, with a warning', async (t) => {
   const { mock } = t.mock.method(process, 'emitWarning', ignore)
   const lend = (client) => Object.assign(client, { release: client.release.bind(client, false) })
@@ -254,9 +279,30 @@ test('if the pool ignores the order to close a connection, later writes work, wi
 describe('a callback that throws frees the next holder, although it has left open', { concurrency: true }, () => {
   const MANY = "SELECT repeat('x', 1000) FROM generate_series(1, 100000)"
   const OPEN = {
-    'a cursor': [postgres, (client) => client.query(new Cursor(MANY)).read(1)],
-    'a query stream': [postgres, (client) => once(client.query(new QueryStream(MANY)), 'readable')],
-    'COPY FROM': [postgres, (client, table) => client.query(copy.from(`COPY ${table} FROM STDIN`)).write('1\n')],
+    'a cursor': [
+      postgres,
+      async (client) => {
+        const cursor = client.query(new Cursor(MANY))
+        await cursor.read(1)
+        return { goOn: () => assert.rejects(cursor.read(1).finally(() => cursor.close())) }
+      },
+    ],
+    'a query stream': [
+      postgres,
+      async (client) => {
+        const stream = client.query(new QueryStream(MANY))
+        await once(stream, 'readable')
+        return { goOn: () => assert.rejects(stream.toArray()) }
+      },
+    ],
+    'COPY FROM': [
+      postgres,
+      (client, table) => {
+        const stream = client.query(copy.from(`COPY ${table} FROM STDIN`))
+        stream.write('1\n')
+        return { goOn: () => assert.equal(stream.write('2\n'), false) }
+      },
+    ],
     'COPY TO': [postgres, (client) => once(client.query(copy.to(`COPY (${MANY}) TO STDOUT`)), 'readable')],
     'a mysql2 stream': [
       mysql,
@@ -272,8 +318,9 @@ describe('a callback that throws frees the next holder, although it has left ope
         idleMs: 4_000,
       })
       const id = await connectionId()
-      await failAfter((client) => client.query(insert).then(() => open(client, table)))
+      const [branch] = await failAfter((client) => client.query(insert).then(() => open(client, table)))
       await takeOver()
+      await branch?.goOn?.()
       assert.notEqual(await connectionId(), id)
       assert.equal(await count(), 0)
     })
