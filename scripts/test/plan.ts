@@ -47,6 +47,7 @@ export const isSlow = matcher([
 /** CI runs part of each of these, as `test/support/host/sample.ts` tells them. The slow tier runs them whole. */
 export const isSampled = matcher([
   /^compat\//,
+  /^system\/metrics\/incidents\./,
   /^integration\/all-stores\/(?:check-others|silent-failover|table-long-outage)\./,
   /^integration\/all-stores\/(?:distant-patterns|docs|heartbeat-thread|jobs|listing|read-write|uptime)\./,
   /^integration\/(?:dynamodb|etcd|postgres|redis)\/conformance\./,

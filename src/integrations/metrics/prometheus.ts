@@ -11,6 +11,8 @@ export interface PrometheusOptions {
    * Adds a `key` label to every metric, with the value that this function returns. Map keys to a few groups, as in
    * `(key) => key.split(':')[0]`: each distinct value creates about 70 time series that last until the process exits.
    * By default there is no `key` label. If several `Leases` report to one registry, set it for all of them or for none.
+   *
+   * If a lease is lost before its label has been scraped for the first time, the alert `LeaseLost` misses that loss.
    */
   readonly keyLabel?: (key: string) => string
 }

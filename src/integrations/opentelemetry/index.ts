@@ -15,7 +15,13 @@ export interface OpenTelemetryOptions {
   readonly meter?: Meter
   /** Default: a tracer of the global provider, even if that is registered later. */
   readonly tracer?: Tracer
-  /** Adds a `key` attribute to every metric. Map keys to a few groups, since each value adds series. Default: none. */
+  /**
+   * Adds a `key` attribute to every metric. Map keys to a few groups, since each value adds series. Default: none.
+   *
+   * The SDK limits an instrument to 2,000 series by default, so the seven series of `holdfast_lease_lost_total` start
+   * at 0 only for the first 100 values. For later values, the alert `LeaseLost` misses the first loss with each reason.
+   * It also misses a loss that happens before the value is first scraped or exported.
+   */
   readonly keyLabel?: (key: string) => string
 }
 

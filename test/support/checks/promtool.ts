@@ -1,5 +1,9 @@
-/** Lints and parses the Prometheus text format. */
+/** Lints and parses the Prometheus text format, and evaluates the example alert rules. */
+import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { needs } from '../sqlite/hosts.js'
 
 export const withPromtool = needs(
@@ -41,4 +45,25 @@ export function byLabel(seen: Scrape, name: string, label: string): Record<strin
     return match && value !== 0 ? [[match[1] ?? '', value] as const] : []
   })
   return Object.fromEntries(found)
+}
+
+/** Returns the alerts that are firing after two hours, or `eval_time`, of these series, sampled once a minute. */
+export function alertsAfter(series: Record<string, string>, eval_time = '2h'): string[] {
+  const rules = readFileSync(new URL('../../../../examples/prometheus-alerts.yml', import.meta.url), 'utf8')
+  const alerts = [...rules.matchAll(/alert: (\w+)/g)].map(([, name = '']) => name)
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-rules-'))
+  writeFileSync(join(directory, 'rules.yaml'), rules)
+  const input_series = Object.entries(series).map(([name, values]) => ({ series: name, values }))
+  // Expect no alerts: promtool then reports each one that fires. JSON is valid YAML.
+  const alert_rule_test = alerts.map((alertname) => ({ eval_time, alertname, exp_alerts: [] }))
+  const tests = [{ interval: '1m', input_series, alert_rule_test }]
+  writeFileSync(join(directory, 'test.yaml'), JSON.stringify({ rule_files: ['rules.yaml'], tests }))
+  const { status, stderr, stdout } = spawnSync('promtool', ['test', 'rules', 'test.yaml'], {
+    cwd: directory,
+    encoding: 'utf8',
+  })
+  rmSync(directory, { recursive: true })
+  const firing = alerts.filter((name) => (stdout + stderr).includes(`alertname="${name}"`))
+  assert.equal(status === 0, firing.length === 0, stdout + stderr)
+  return firing
 }

@@ -9,7 +9,7 @@ import { RELOAD_METRIC } from '../../../src/cli/metrics/reload-gauge.js'
 import { RUN_METRICS } from '../../../src/cli/metrics/run-metrics.js'
 import { JOB_METRICS } from '../../../src/integrations/metrics/job-table.js'
 import { METRICS, type Metric } from '../../../src/integrations/metrics/table.js'
-import { withPromtool } from '../../support/checks/promtool.js'
+import { alertsAfter, withPromtool } from '../../support/checks/promtool.js'
 
 const page = readFileSync(new URL('../../../../docs/reference/monitoring.md', import.meta.url), 'utf8')
 const rules = readFileSync(new URL('../../../../examples/prometheus-alerts.yml', import.meta.url), 'utf8')
@@ -35,24 +35,6 @@ test('the page lists every metric and label value, and no unknown metric', () =>
     .filter((name) => !names.has(name))
   assert.deepEqual(unknownNames, [])
 })
-
-/** Returns the alerts that are firing after two hours, or `eval_time`, of these series, sampled once a minute. */
-function alertsAfter(series: Record<string, string>, eval_time = '2h'): string[] {
-  const alerts = [...rules.matchAll(/alert: (\w+)/g)].map(([, name = '']) => name)
-  writeFileSync(join(directory, 'rules.yaml'), rules)
-  const input_series = Object.entries(series).map(([name, values]) => ({ series: name, values }))
-  // Expect no alerts: promtool then reports each one that fires. JSON is valid YAML.
-  const alert_rule_test = alerts.map((alertname) => ({ eval_time, alertname, exp_alerts: [] }))
-  const tests = [{ interval: '1m', input_series, alert_rule_test }]
-  writeFileSync(join(directory, 'test.yaml'), JSON.stringify({ rule_files: ['rules.yaml'], tests }))
-  const { status, stderr, stdout } = spawnSync('promtool', ['test', 'rules', 'test.yaml'], {
-    cwd: directory,
-    encoding: 'utf8',
-  })
-  const firing = alerts.filter((name) => (stdout + stderr).includes(`alertname="${name}"`))
-  assert.equal(status === 0, firing.length === 0, stdout + stderr)
-  return firing
-}
 
 test('promtool accepts the alert rules', withPromtool, () => {
   writeFileSync(join(directory, 'rules.yaml'), rules)

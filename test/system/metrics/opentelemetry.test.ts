@@ -8,6 +8,7 @@ import { createLeases, type LeaseEvent } from '../../../src/index.js'
 import { METRICS } from '../../../src/integrations/metrics/table.js'
 import { openTelemetry } from '../../../src/integrations/opentelemetry/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
+import { testLeases } from '../../../src/verification/testing/index.js'
 import { consumerTool } from '../../support/host/packaging.js'
 
 interface EndedSpan extends Api.Span {
@@ -175,4 +176,20 @@ test('rejects arguments of the wrong type', () => {
   assert.throws(() => openTelemetry(undefined as never), /result of createLeases/)
   assert.throws(() => openTelemetry(leases, { meter: meters as never }), /getMeter/)
   assert.throws(() => openTelemetry(leases, { tracer: tracers as never }), /getTracer/)
+})
+
+test('the losses of the first 100 labels start at 0, and those of later labels are still counted', async () => {
+  const { meters, collect } = createSdk()
+  await using kit = testLeases()
+  await kit.leases.acquire('earlier')
+  openTelemetry(kit.leases, { meter: meters.getMeter('app'), keyLabel: (key) => key })
+  for (let i = 2; i <= 300; i++) await kit.leases.run(`k${i}`, () => {})
+  await kit.leases.acquire('last')
+  await kit.lose('last')
+  const series = await collect()
+  assert.deepEqual(
+    ['earlier', 'k100', 'k101', 'last'].map((key) => series[`${METRICS.lost.name} ${key} missing`]),
+    [0, 0, undefined, 1],
+  )
+  assert.equal(Object.keys(series).filter((name) => name.startsWith(METRICS.lost.name)).length, 701)
 })

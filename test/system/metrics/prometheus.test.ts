@@ -4,6 +4,7 @@ import { Counter, register as defaultRegistry, type OpenMetricsContentType, Regi
 import { createLeases, type Leases } from '../../../src/index.js'
 import { prometheus } from '../../../src/integrations/metrics/index.js'
 import { memoryServer, memoryStore } from '../../../src/stores/memory.js'
+import { testLeases } from '../../../src/verification/testing/index.js'
 import { exposeGc } from '../../support/checks/expose-gc.js'
 import { byLabel, lint, scrape, withPromtool } from '../../support/checks/promtool.js'
 import { onFixture } from '../../support/core/fixture.js'
@@ -285,4 +286,17 @@ test('a keyLabel that throws causes a warning, but does not affect counts, lease
   } finally {
     process.off('warning', listener)
   }
+})
+
+test('the losses of every label start at 0, even if its lease was acquired before reporting started', async () => {
+  await using kit = testLeases()
+  const registry = new Registry()
+  await kit.leases.acquire('earlier')
+  prometheus(kit.leases, registry, { keyLabel: (key) => key })
+  for (let i = 0; i < 100; i++) await kit.leases.run(`k${i}`, () => {})
+  const losses = [...scrape(await registry.metrics())].filter(([name]) => name.startsWith('holdfast_lease_lost_total'))
+  assert.deepEqual(
+    losses.map(([, value]) => value),
+    Array(707).fill(0),
+  )
 })
