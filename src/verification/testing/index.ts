@@ -13,6 +13,8 @@ import { ManualClock } from './manual-clock.js'
 
 const START_TIME = Date.UTC(2030, 0, 1)
 const RUN_LIMIT_MS = 3_600_000
+/** `lose()` waits for this many renewals, because a lease that it cannot delete may still end, as by `maxHoldMs`. */
+const LOSE_LIMIT_RENEWALS = 2_000
 
 /** The options of `testLeases()`. */
 export interface TestLeasesOptions extends Omit<LeasesOptions, 'environment'> {
@@ -36,6 +38,8 @@ export interface TestLeases extends AsyncDisposable {
    * Deletes the lease that `leases` holds. Advances the clock, if necessary, until its signal has aborted. The loss
    * normally has the reason `missing`. It is `expired` if no renewal can reach the store, as after `disconnect()` or
    * with `heartbeat: false`.
+   *
+   * A read lease cannot be deleted, so the call rejects if its renewals keep succeeding. Call `disconnect()` first.
    */
   lose(key: string): Promise<void>
   /** Makes every store call of `leases` fail until `reconnect()`. */
@@ -121,11 +125,18 @@ async function lose(clock: ManualClock, leases: Leases, other: Leases, key: stri
   await clock.advance(0)
   if (!isHeld()) throw new Error(`cannot lose ${JSON.stringify(key)}: it is not held. Start the work before lose()`)
   let isLost = false
+  let renewals = 0
   const unsubscribe = leases.observe((event) => {
     isLost ||= event.type === 'lost' && event.key === key
+    if (event.type === 'renewed' && event.key === key) renewals++
   })
   await other.revoke(key, { force: true })
   // A holder that is disconnected or has no heartbeat notices only at its deadline.
-  await clock.advance(Number.MAX_SAFE_INTEGER, () => isLost || !isHeld())
+  await clock.advance(Number.MAX_SAFE_INTEGER, () => isLost || !isHeld() || renewals >= LOSE_LIMIT_RENEWALS)
   unsubscribe()
+  if (renewals < LOSE_LIMIT_RENEWALS) return
+  throw new Error(
+    `cannot lose ${JSON.stringify(key)}: the lease is still renewed after its key was deleted, as a read lease is. ` +
+      'To let it expire, call disconnect(), and then advance() by its TTL',
+  )
 }

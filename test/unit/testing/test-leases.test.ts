@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
+import type { Lease } from '../../../src/index.js'
 import { testLeases } from '../../../src/verification/testing/index.js'
 
 test('a key held by the other process is renewed, and passes to a waiter on release', async () => {
@@ -33,6 +34,29 @@ test('lose() works from inside the work, without a heartbeat and while disconnec
   disconnect()
   await lose('k')
   assert.deepEqual([manual.signal.reason.reason, lease.signal.reason.reason], ['expired', 'expired'])
+})
+
+test('lose() rejects for a read lease, and its advice ends the lease', { timeout: 60_000 }, async () => {
+  await using kit = testLeases({ ttlMs: 10_000 })
+  const lease = await kit.runUntil(kit.leases.readWrite('k').read.acquire())
+  await assert.rejects(kit.lose('k'), /cannot lose "k": .*read lease.*disconnect\(\).*advance\(\) by its TTL/)
+  assert.equal(lease.signal.aborted, false)
+  kit.disconnect()
+  await kit.advance(10_000)
+  assert.equal(lease.signal.reason.reason, 'expired')
+})
+
+test('lose() ends a write lease, and waits for a read lease that ends in another way', async () => {
+  await using kit = testLeases()
+  const reasonOf = async (acquisition: Promise<Lease>, prepare = () => {}) => {
+    const lease = await kit.runUntil(acquisition)
+    prepare()
+    await kit.lose(lease.key)
+    return lease.signal.reason.reason
+  }
+  assert.equal(await reasonOf(kit.leases.readWrite('a').write.acquire()), 'missing')
+  assert.equal(await reasonOf(kit.leases.readWrite('b').read.acquire({ maxHoldMs: 600_000 })), 'max-hold')
+  assert.equal(await reasonOf(kit.leases.readWrite('c').read.acquire(), kit.disconnect), 'expired')
 })
 
 test('a lease survives a short outage, and a long one moves the leadership', async () => {
