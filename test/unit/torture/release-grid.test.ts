@@ -62,3 +62,10 @@ test('a trade-off excuses neither a later release, a broken promise, a healthy s
     for (const figure of ['overlaps', 'lost', 'crashed', 'logins'])
       assert.equal(findExcuse(each, figure, 'a151380'), undefined)
 })
+
+test("against 0.9.1, only slow lookups excuse a failure of mysql2's pool.end()", () => {
+  const faults = ['slow-lookups', 'lost-lookup', 'slow-logins', 'lost-logins'] as const
+  const excused = (release: string) =>
+    faults.filter((fault) => findExcuse({ ...PLAIN, store: 'mysql', pool: 10, fault }, 'endFailed', release))
+  assert.deepEqual(['a151380', '21b6702', 'later'].map(excused), [faults, ['slow-lookups'], []])
+})
