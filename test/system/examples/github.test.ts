@@ -1,11 +1,12 @@
-/** Runs the step in `examples/github-actions.yml` as a runner would: with `bash -e`, npm and npx. */
+/** Runs the step in `examples/github-actions.yml` as a runner would: with `bash -e` and npm. */
 import assert from 'node:assert/strict'
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
+import { connect } from '../../../src/connect/index.js'
 import { exampleText, parseYaml, withYaml } from '../../support/cli/example-host.js'
-import { cliFixture, MAIN } from '../../support/cli/fixture.js'
+import { alive, cliFixture, eventually, MAIN } from '../../support/cli/fixture.js'
 
 interface Workflow {
   readonly jobs: {
@@ -81,6 +82,35 @@ describe('the GitHub Actions step', { ...withYaml, concurrency: 2 }, () => {
     assert.match(stdout, /^::error::The lease was lost/m)
     assert.doesNotMatch(stdout, /^done$/m)
   })
+
+  // To cancel a run, GitHub sends INT and later TERM, both only to the step's shell.
+  for (const signal of ['SIGINT', 'SIGTERM'] as const) {
+    test(`after ${signal}, a waiting migration does not start`, async () => {
+      const { directory, store } = checkout(`waiting-${signal}`, 'echo migrated')
+      await using leases = await connect(store)
+      const running = await leases.run('migrate:production', { label: 'rival' }, async () => {
+        const waiting = start(directory, store)
+        await waiting.waitForOutput(/rival/)
+        waiting.process.kill(signal)
+        await eventually('the step has ended', () => !alive(waiting.pid))
+        return waiting
+      })
+      const { code, stdout } = await running.ended
+      assert.deepEqual([code, stdout], [130, ''])
+    })
+
+    test(`after ${signal}, a running migration is told to stop, and the key is released`, async () => {
+      const migrate = "trap 'echo stopping; exit 1' TERM; sh -c 'echo up; exec sleep 30' & wait"
+      const { directory, store } = checkout(`running-${signal}`, migrate)
+      const running = start(directory, store)
+      await running.waitForOutput(/^up$/m)
+      running.process.kill(signal)
+      const { code, stdout } = await running.ended
+      assert.match(stdout, /^stopping$/m)
+      assert.equal(code, 130)
+      assert.equal((await cli.run(['show', '--store', store, 'migrate:production'])).code, 1)
+    })
+  }
 
   for (const [what, secret] of [
     ['with an unknown store scheme', 'unknown:store'],
