@@ -5,7 +5,7 @@ import { systemEnvironment } from '../../runtime/environment.js'
 import { CliError, EXIT, usageError } from '../exit.js'
 import { say } from '../output/output.js'
 import type { Outcome } from '../run/report.js'
-import { RunMetrics } from './run-metrics.js'
+import { isOwnLine, RunMetrics } from './run-metrics.js'
 import { formatTextfile, parseTextfile, type Values } from './textfile.js'
 
 const SUFFIX = '.prom'
@@ -70,11 +70,17 @@ function validatePath(given: string): string {
 /** Reads the previous counters. They are only informational, so an unreadable file resets them. */
 function readPrevious(path: string): Values {
   const reset = (why: string): Values => {
-    say(`could not read previous metrics from ${quote(path)} (${why}); counters restart at 0`)
+    const effect = 'counters restart at 0, and the file is overwritten'
+    say(`could not read previous metrics from ${quote(path)} (${why}); ${effect}`)
     return new Map()
   }
   try {
-    return parseTextfile(readFileSync(path, 'utf8')) ?? reset('the file is corrupt or was not written by holdfast')
+    const text = readFileSync(path, 'utf8')
+    const values = parseTextfile(text)
+    if (!values) return reset('the file is corrupt or was not written by holdfast')
+    if (!text.trimEnd().split('\n').every(isOwnLine))
+      say(`dropping the lines of ${quote(path)} that holdfast run did not write; give --metrics-file a file of its own`)
+    return values
   } catch (error) {
     return errorCode(error) === 'ENOENT' ? new Map() : reset(errorCode(error))
   }

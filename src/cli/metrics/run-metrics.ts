@@ -42,6 +42,13 @@ export const RUN_METRICS = {
   heartbeat: gauge('holdfast_last_run_heartbeat_latency_seconds', 'Slowest renewal of the last run that had one.'),
 } as const satisfies Record<string, Metric>
 
+/** Whether a line of a metrics file is a sample or a description of a metric that `holdfast run` writes. */
+export function isOwnLine(line: string): boolean {
+  const found = /^(?:# (?:HELP|TYPE) )?(\w+)/.exec(line)?.[1]
+  const family = found?.replace(/_(?:bucket|count|sum)$/, '')
+  return [...Object.values(RUN_METRICS), ...Object.values(METRICS)].some(({ name }) => name === family)
+}
+
 /** Collects the metrics of one run. */
 export class RunMetrics {
   readonly #labels: Labels

@@ -265,7 +265,21 @@ describe('many runs', () => {
       assert.equal(code, 5)
       assert.match(stderr, ONE_LINE)
       assert.match(stderr, /could not read previous metrics from ".*" \(the file is corrupt.*\); counters restart at 0/)
+      assert.match(stderr, /the file is overwritten/)
       assert.deepEqual(job.outcomes(), { failed: 1 })
+    })
+  }
+
+  for (const line of ['backup_bytes{disk="a"} 5', 'holdfast_backup_bytes{disk="a"} 5', '# Owned by the backup team']) {
+    test(`dropping the line '${line}' is reported once, and the counters continue`, async () => {
+      const job = damaged
+      writeFileSync(job.path, `${intact}${line}\n`)
+      const { code, stderr } = await run(job, 'true')
+      assert.equal(code, 0)
+      assert.match(stderr, ONE_LINE)
+      assert.match(stderr, /dropping the lines of ".*" that holdfast run did not write/)
+      assert.equal((await run(job, 'true')).stderr, '')
+      assert.deepEqual(job.outcomes(), { completed: 3 })
     })
   }
 
