@@ -94,7 +94,7 @@ export async function assertBackendsBounded(store: Store, standby: Standby): Pro
   const askSteadily = async () => {
     for (; !isDone; await sleep(50)) {
       const result = await leases.tryRun(randomUUID(), () => {}).catch((error) => error)
-      if (/commits have waited .* synchronous standby/.test(result.message)) refusals++
+      if (/commits have waited .* synchronous standby.* disk is full/.test(result.message)) refusals++
     }
   }
   const load = Promise.all(Array.from({ length: 4 }, askSteadily))
