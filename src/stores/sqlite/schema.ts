@@ -36,6 +36,8 @@ export const CREATE_RECORDS = [
   'CREATE INDEX holdfast_records_expiry ON holdfast_records (wall_expires)',
 ]
 
+export const TABLE_NAMES: readonly string[] = [...Object.keys(TABLES), 'holdfast_records']
+
 /** `fresh`: no tables. `foreign`: only another application's tables. `ready`: the store's tables exist. */
 export type Contents = 'fresh' | 'foreign' | 'ready'
 

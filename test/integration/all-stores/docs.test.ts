@@ -201,6 +201,7 @@ async function problemRunning(
   const problem = (what: string) => `${block.page}:${block.line}: ${what}\n${stdout}${stderr}`
   const expected = Number(block.marks.get('exits') ?? 0)
   if (status !== expected) return problem(`ended with ${status ?? signal}, not ${expected}`)
+  if (/has tables that are not the store/.test(stdout + stderr)) return problem('shares a SQLite file by its path')
   return output.test(stdout) ? null : problem(`did not print ${output}`)
 }
 

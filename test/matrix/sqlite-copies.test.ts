@@ -1,0 +1,99 @@
+/** An application and the store open one file, each with its own copy of SQLite. */
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { describe } from 'node:test'
+import { type CliFixture, isolatedTest, type Result } from '../support/cli/fixture.js'
+import { toolchainBin } from '../support/host/toolchains.js'
+import { count, withRaw } from '../support/sqlite/raw.js'
+
+const PREBUILT = "require('@photostructure/sqlite').DatabaseSync"
+/** Makes the store fall back to its last driver. */
+const ONLY_PREBUILT = `
+  process.getBuiltinModule = ((get) => (id) => id === 'node:sqlite' ? undefined : get(id))(process.getBuiltinModule)
+  require.cache[require.resolve('better-sqlite3')].exports = undefined`
+
+/** By the store's driver. The installed better-sqlite3 is compiled for the Node.js that runs the tests. */
+const SETUPS = {
+  'node:sqlite': { node: join(toolchainBin('node24'), 'node'), application: PREBUILT },
+  'its default driver': { node: process.execPath, application: PREBUILT },
+  '@photostructure/sqlite': { node: process.execPath, application: `require('better-sqlite3'); ${ONLY_PREBUILT}` },
+}
+
+const PRELUDE = `
+  import fs from 'node:fs'
+  import { createRequire } from 'node:module'
+  import { setTimeout as sleep } from 'node:timers/promises'
+  import { connect } from '${new URL('../../bundle/lib/connect.js', import.meta.url)}'
+  const require = createRequire('${import.meta.url}')
+  const open = (path = 'app.db') => {
+    const database = new Database(path)
+    database.exec('PRAGMA journal_mode = WAL; PRAGMA synchronous = OFF; CREATE TABLE IF NOT EXISTS orders (id)')
+    return database
+  }
+  const insert = (rows) => {
+    for (let row = 0; row < rows; row++) database.exec('INSERT INTO orders VALUES (1)')
+  }
+  const start = (path = 'app.db') => connect('sqlite:' + path, { onWarning: ({ code }) => console.log(code) })
+  const lock = () => leases.run('k', () => {})
+  let database, leases`
+
+/** What happens between the application's first 10 rows and its other 90. */
+const USES = {
+  'check()': 'await leases.check()',
+  'run() and close()': 'await lock(); await leases.close()',
+  'a database that was reopened': 'await lock(); database.close(); database = open(); await lock()',
+  'a store that was garbage collected': `
+    await lock()
+    leases = undefined
+    const mappings = () => fs.readFileSync('/proc/self/maps', 'utf8').split('app.db-shm').length - 1
+    for (let tries = 0; mappings() > 1; tries++) {
+      if (tries > 200) throw new Error('the connection was never closed')
+      await sleep(50)
+      gc()
+    }`,
+}
+
+for (const [driver, { node, application }] of Object.entries(SETUPS)) {
+  const run = (cli: CliFixture, body: string): Promise<Result> => {
+    const source = `${PRELUDE}\nconst Database = ${application}\n${body}`
+    return cli.spawn(node, ['--expose-gc', '--input-type=module', '-e', source]).ended
+  }
+
+  describe(`the store uses ${driver}`, { concurrency: 2 }, () => {
+    for (const [what, use] of Object.entries(USES)) {
+      isolatedTest(`the application is warned, and its rows survive ${what}`, async (cli) => {
+        const { signal, stdout, stderr } = await run(
+          cli,
+          `database = open(); insert(10); leases = await start(); ${use}; insert(90); process.kill(process.pid)`,
+        )
+        assert.equal(signal, 'SIGTERM', stderr)
+        const path = join(cli.directory, 'app.db')
+        assert.equal(count(path, 'orders'), 100)
+        assert.deepEqual(
+          withRaw(path, (raw) => raw.prepare('PRAGMA integrity_check').all()),
+          [{ integrity_check: 'ok' }],
+        )
+        assert.equal(stdout, 'HOLDFAST_SHARED_DATABASE\n')
+      })
+    }
+
+    isolatedTest('100 shared databases leak no descriptor, and copies made after closing are complete', async (cli) => {
+      const { code, stdout, stderr } = await run(
+        cli,
+        `let before
+        for (let index = 0; index <= 100; index++) {
+          database = open(index + '.db'); insert(1)
+          leases = await start(index + '.db'); await lock(); insert(1)
+          if (index % 2) { await leases.close(); insert(1); database.close() }
+          else { insert(1); database.close(); await leases.close() }
+          fs.copyFileSync(index + '.db', index + '.copy')
+          before ??= fs.readdirSync('/proc/self/fd').length
+        }
+        console.log('leaked', fs.readdirSync('/proc/self/fd').length - before)`,
+      )
+      assert.equal(code, 0, stderr)
+      assert.match(stdout, /^leaked 0$/m)
+      for (let index = 0; index <= 100; index++) assert.equal(count(join(cli.directory, `${index}.copy`), 'orders'), 3)
+    })
+  })
+}
