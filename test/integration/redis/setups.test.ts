@@ -34,7 +34,7 @@ after(() => Promise.all([server.end(), cluster.end(), set.end()]))
 const call = () => ({ signal: new AbortController().signal })
 
 interface Client extends TestClient {
-  readonly options: { password: string; redisOptions: { password: string } }
+  readonly options: { password: string; sentinelPassword: string; redisOptions: { password: string } }
   select(database: number): Promise<unknown>
   ping(): Promise<unknown>
 }
@@ -200,6 +200,26 @@ test('new connections use a rotated password', async (t) => {
   clustered.options.redisOptions.password = 'new'
   for (const leases of all) assert.equal(await leases.run('k', async () => 'ran'), 'ran')
 })
+
+for (const library of SENTINEL_CLIENTS.slice(0, 2))
+  test(`${library.name}: the store reconnects with a rotated sentinelPassword`, async (t) => {
+    const setPassword = async (password: string) => {
+      for (const sentinel of set.sentinels) {
+        await sentinel.send('ACL', 'SETUSER', 'rotated', 'reset', 'on', `>${password}`, '&*', '+@all')
+        await sentinel.send('CLIENT', 'KILL', 'USER', 'rotated')
+      }
+    }
+    await setPassword('old')
+    const client = library.open({ sentinels: set.addresses, sentinelPassword: 'old' }) as Client
+    Object.assign(client.options, { sentinelUsername: 'rotated' })
+    const { leases } = openLeases(t, client)
+    const lock = (key: string) => leases.run(key, { waitMs: 15_000 }, async () => 'ran')
+    assert.equal(await lock('before'), 'ran')
+    await setPassword('new')
+    client.options.sentinelPassword = 'new'
+    await (await set.master()).send('CLIENT', 'KILL', 'TYPE', 'normal')
+    assert.equal(await lock('after'), 'ran')
+  })
 
 test('connections that are being opened survive a blocked event loop', async (t) => {
   const clients = [
