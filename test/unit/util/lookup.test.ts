@@ -60,13 +60,18 @@ test('IP addresses and attempts without a name are never limited', (t) => {
   for (; time.now <= 1_000; time.now += 1_000) assert.deepEqual(['127.0.0.1', '::1', undefined].filter(isLimited), [])
 })
 
-test('nothing is limited on Cloudflare Workers', (t) => {
-  const { time, isLimited } = setUp(t)
-  Object.assign(globalThis, { WebSocketPair: class {} })
-  t.after(() => Reflect.deleteProperty(globalThis, 'WebSocketPair'))
-  time.now = 250
-  assert.equal(isLimited(HOST), false)
-})
+for (const [runtime, object, mark] of [
+  ['Cloudflare Workers', globalThis, 'WebSocketPair'],
+  ['Deno', process.versions, 'deno'],
+  ['Bun', process.versions, 'bun'],
+] as const)
+  test(`nothing is limited on ${runtime}`, (t) => {
+    const { time, isLimited } = setUp(t)
+    Object.assign(object, { [mark]: '1' })
+    t.after(() => Reflect.deleteProperty(object, mark))
+    time.now = 250
+    assert.equal(isLimited(HOST), false)
+  })
 
 for (const [threads, usual, reduced] of [
   [undefined, 2, 1],
