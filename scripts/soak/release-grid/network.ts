@@ -7,6 +7,8 @@ import { type Cell, outageMs } from './cells.js'
 const HOST = '127.0.0.1'
 /** A resolver waits this long for each lost packet. */
 const RESOLVER_MS = 5_000
+/** Node.js runs this many lookups at a time by default, and queues the others. */
+const LOOKUP_THREADS = 2
 
 interface Link {
   readonly client: Socket
@@ -20,12 +22,16 @@ export class Network {
   port = 0
   /** The most connections that the server had at once. */
   peak = 0
+  /** How often the program has asked for its server's address. */
+  lookups = 0
   readonly #cell: Cell
   readonly #serverPort: number
   readonly #server = createServer({ noDelay: true, allowHalfOpen: true })
   readonly #links: Link[] = []
   /** Both ends of a connection that reserves the port while the relay refuses others. */
   readonly #reservation: Socket[] = []
+  readonly #queuedLookups: (() => void)[] = []
+  #freeThreads: number
   #faultEndsAt = 0
   #losesNextLookup = false
   #reopening: NodeJS.Timeout | undefined
@@ -33,6 +39,8 @@ export class Network {
   constructor(cell: Cell, serverPort: number) {
     this.#cell = cell
     this.#serverPort = serverPort
+    // The trade-offs of the table stores were measured without a queue.
+    this.#freeThreads = cell.store === 'redis' ? LOOKUP_THREADS : Number.POSITIVE_INFINITY
   }
 
   async open(): Promise<void> {
@@ -51,8 +59,26 @@ export class Network {
     if (fault === 'refused') this.#refuse()
   }
 
+  /** Calls `answer` when a lookup that is requested now would end. */
+  lookUp(answer: () => void): void {
+    this.lookups++
+    this.#queuedLookups.push(answer)
+    this.#runNextLookup()
+  }
+
+  #runNextLookup(): void {
+    const answer = this.#freeThreads > 0 && this.#queuedLookups.shift()
+    if (!answer) return
+    this.#freeThreads--
+    setTimeout(() => {
+      this.#freeThreads++
+      this.#runNextLookup()
+      answer()
+    }, this.#beginLookup())
+  }
+
   /** Returns how long the lookup that begins now will take. */
-  beginLookup(): number {
+  #beginLookup(): number {
     if (!this.#losesNextLookup) return this.#isDuring('slow-lookups') ? RESOLVER_MS : 0
     this.#losesNextLookup = false
     return 2 * RESOLVER_MS

@@ -30,7 +30,7 @@ Object.assign(dns, {
     const resolve = (host: string): void => Reflect.apply(lookup, dns, [host, ...rest])
     if (!name.endsWith(DOMAIN)) return resolve(name)
     // The port of a finished run may belong to another by now, so its lookups get no answer.
-    setTimeout(() => runs.has(name) && resolve('127.0.0.1'), runs.get(name)?.network.beginLookup())
+    runs.get(name)?.network.lookUp(() => runs.has(name) && resolve('127.0.0.1'))
   },
 })
 
@@ -79,6 +79,7 @@ async function play(cell: Cell, directUrl: string): Promise<Outcome> {
   const stage: Stage = { cell, url, directUrl, network, load, count, shutdown: [], isStopping: false }
   runs.set(url.hostname, { network, outcome, sockets })
   await runProgram(stage).catch(count('crashed'))
+  if (network.lookups === 0 && !outcome.crashed) count('crashed')("the server's name was never looked up")
   const exitMs = await shutDown(stage, sockets)
   runs.delete(url.hostname)
   network.close()
