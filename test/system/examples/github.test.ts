@@ -100,7 +100,7 @@ describe('the GitHub Actions step', { ...withYaml, concurrency: 2 }, () => {
     })
 
     test(`after ${signal}, a running migration is told to stop, and the key is released`, async () => {
-      const migrate = "trap 'echo stopping; exit 1' TERM; sh -c 'echo up; exec sleep 30' & wait"
+      const migrate = "trap 'echo stopping; exit 1' INT; sh -c 'echo up; exec sleep 30'"
       const { directory, store } = checkout(`running-${signal}`, migrate)
       const running = start(directory, store)
       await running.waitForOutput(/^up$/m)
@@ -111,6 +111,19 @@ describe('the GitHub Actions step', { ...withYaml, concurrency: 2 }, () => {
       assert.equal((await cli.run(['show', '--store', store, 'migrate:production'])).code, 1)
     })
   }
+
+  test('a migration that stops slowly keeps the lease until it has ended', async () => {
+    const program =
+      "for (const name of ['SIGINT', 'SIGTERM']) process.on(name, () => setTimeout(process.exit, 2000)); " +
+      "console.log('pid', String(process.pid)); setTimeout(() => {}, 30000)"
+    const { directory, store } = checkout('slow', `node -e "${program}"`)
+    await using leases = await connect(store)
+    const running = start(directory, store)
+    const [, pid] = await running.waitForOutput(/^pid (\d+)$/m)
+    running.process.kill('SIGINT')
+    assert.equal(await leases.run('migrate:production', { waitMs: 20_000 }, () => alive(Number(pid))), false)
+    assert.equal((await running.ended).code, 130)
+  })
 
   for (const [what, secret] of [
     ['with an unknown store scheme', 'unknown:store'],
