@@ -299,4 +299,7 @@ test('the losses of every label start at 0, even if its lease was acquired befor
     losses.map(([, value]) => value),
     Array(707).fill(0),
   )
+  registry.resetMetrics()
+  await kit.leases.run('k0', () => {})
+  assert.equal((await registry.metrics()).match(/^holdfast_lease_lost_total.* 0$/gm)?.length, 7)
 })
