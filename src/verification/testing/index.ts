@@ -39,7 +39,8 @@ export interface TestLeases extends AsyncDisposable {
    * normally has the reason `missing`. It is `expired` if no renewal can reach the store, as after `disconnect()` or
    * with `heartbeat: false`.
    *
-   * A read lease cannot be deleted, so the call rejects if its renewals keep succeeding. Call `disconnect()` first.
+   * A read lease cannot be deleted, so the call rejects if its renewals keep succeeding. Call `disconnect()` first,
+   * which lets your other leases expire too.
    */
   lose(key: string): Promise<void>
   /** Makes every store call of `leases` fail until `reconnect()`. */
