@@ -13,7 +13,7 @@ import { ManualClock } from './manual-clock.js'
 
 const START_TIME = Date.UTC(2030, 0, 1)
 const RUN_LIMIT_MS = 3_600_000
-/** `lose()` waits for this many renewals, because a lease that it cannot delete may still end, as by `maxHoldMs`. */
+/** `lose()` waits for this many renewals, because a lease that it cannot delete may still be released. */
 const LOSE_LIMIT_RENEWALS = 2_000
 
 /** The options of `testLeases()`. */
@@ -131,11 +131,13 @@ async function lose(clock: ManualClock, leases: Leases, other: Leases, key: stri
     isLost ||= event.type === 'lost' && event.key === key
     if (event.type === 'renewed' && event.key === key) renewals++
   })
+  const lastDeadline = clock.lastDeadline()
+  const isEndless = (): boolean => renewals >= LOSE_LIMIT_RENEWALS && clock.now() > lastDeadline
   await other.revoke(key, { force: true })
   // A holder that is disconnected or has no heartbeat notices only at its deadline.
-  await clock.advance(Number.MAX_SAFE_INTEGER, () => isLost || !isHeld() || renewals >= LOSE_LIMIT_RENEWALS)
+  await clock.advance(Number.MAX_SAFE_INTEGER, () => isLost || !isHeld() || isEndless())
   unsubscribe()
-  if (renewals < LOSE_LIMIT_RENEWALS) return
+  if (isLost || !isHeld()) return
   throw new Error(
     `cannot lose ${JSON.stringify(key)}: the lease is still renewed after its key was deleted, as a read lease is. ` +
       'To let it expire, call disconnect(), and then advance() by its TTL',

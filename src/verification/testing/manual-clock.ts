@@ -1,5 +1,5 @@
 import { MessageChannel } from 'node:worker_threads'
-import type { Clock, Timer } from '../../runtime/environment.js'
+import type { Clock, Timer, TimerOptions } from '../../runtime/environment.js'
 import { type Entry, TimerHeap } from '../../runtime/timer-heap.js'
 
 /**
@@ -9,6 +9,7 @@ import { type Entry, TimerHeap } from '../../runtime/timer-heap.js'
 export class ManualClock implements Clock {
   readonly hasSteadyWall = true
   readonly #timers = new TimerHeap<Entry>()
+  readonly #deadlines = new Set<Entry>()
   readonly #wallStart: number
   #now = 0
 
@@ -24,10 +25,24 @@ export class ManualClock implements Clock {
     return this.#wallStart + this.#now
   }
 
-  timer(ms: number, callback: () => void): Timer {
-    const entry: Entry = { due: this.#now + Math.max(ms, 0), sequence: 0, callback }
+  timer(ms: number, callback: () => void, options?: TimerOptions): Timer {
+    const fire = (): void => {
+      this.#deadlines.delete(entry)
+      callback()
+    }
+    const cancel = (): void => {
+      this.#deadlines.delete(entry)
+      this.#timers.cancel(entry)
+    }
+    const entry: Entry = { due: this.#now + Math.max(ms, 0), sequence: 0, callback: fire }
     this.#timers.add(entry)
-    return { cancel: () => void this.#timers.cancel(entry) }
+    if (options?.prompt) this.#deadlines.add(entry)
+    return { cancel }
+  }
+
+  /** Returns when the last pending timer with `prompt` is due. Such a timer ends a lease at its `maxHoldMs`. */
+  lastDeadline(): number {
+    return [...this.#deadlines].reduce((last, { due }) => Math.max(last, due), this.#now)
   }
 
   /** Runs the timers of the next `ms` in order, or until `isDone`. Promise callbacks finish between timers. */

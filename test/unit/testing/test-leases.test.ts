@@ -56,6 +56,7 @@ test('lose() ends a write lease, and waits for a read lease that ends in another
   }
   assert.equal(await reasonOf(kit.leases.readWrite('a').write.acquire()), 'missing')
   assert.equal(await reasonOf(kit.leases.readWrite('b').read.acquire({ maxHoldMs: 600_000 })), 'max-hold')
+  assert.equal(await reasonOf(kit.leases.readWrite('long').read.acquire({ maxHoldMs: 3 * 3_600_000 })), 'max-hold')
   assert.equal(await reasonOf(kit.leases.readWrite('c').read.acquire(), kit.disconnect), 'expired')
 })
 
