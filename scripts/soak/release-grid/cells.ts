@@ -22,6 +22,8 @@ export interface Cell {
   readonly fault: (typeof DIMENSIONS.fault)[number] | 'lost-replies'
   /** The fault's length as a fraction of the TTL. */
   readonly outage?: number
+  /** Node.js queues all lookups but two. A replacement of `dns.lookup` may run them all at once. */
+  readonly resolver?: (typeof DIMENSIONS.resolver)[number]
 }
 
 export type Dimensions = Readonly<Record<string, readonly (string | number)[]>>
@@ -52,6 +54,7 @@ export const DIMENSIONS = {
     'lost-lookup',
   ],
   outage: [0.2, 0.4],
+  resolver: ['node', 'replaced'],
 } as const
 
 export const PLAIN: Cell = { store: 'pg', pool: 'url', program: 'holder', ttl: 10_000, rtt: 1, login: 0, fault: 'none' }
@@ -83,12 +86,14 @@ export const PAST_REGRESSIONS: Readonly<Record<string, readonly Cell[]>> = {
 }
 
 export const sharesPool = ({ pool }: Partial<Cell>): boolean => typeof pool === 'number'
+export const hasLookupFault = ({ fault }: Partial<Cell>): boolean => fault === 'slow-lookups' || fault === 'lost-lookup'
 export const outageMs = ({ ttl, outage = 0 }: Cell): number => ttl * outage
 
 function applies(cell: Partial<Cell>, name: string): boolean {
   if (name === 'pool') return cell.store !== 'redis'
   if (name === 'pause') return cell.program === 'occasional'
   if (name === 'outage') return cell.fault !== 'none' && cell.fault !== 'reset' && cell.fault !== 'lost-lookup'
+  if (name === 'resolver') return cell.store === 'redis' && hasLookupFault(cell)
   if (name === 'password') return cell.store === 'pg' && sharesPool(cell)
   return sharesPool(cell) || !['listener', 'timeout', 'app'].includes(name)
 }

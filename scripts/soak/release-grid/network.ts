@@ -40,7 +40,7 @@ export class Network {
     this.#cell = cell
     this.#serverPort = serverPort
     // The trade-offs of the table stores were measured without a queue.
-    this.#freeThreads = cell.store === 'redis' ? LOOKUP_THREADS : Number.POSITIVE_INFINITY
+    this.#freeThreads = cell.resolver === 'node' ? LOOKUP_THREADS : Number.POSITIVE_INFINITY
   }
 
   async open(): Promise<void> {
