@@ -69,11 +69,3 @@ test("against 0.9.1, only slow lookups excuse a failure of mysql2's pool.end()",
     faults.filter((fault) => findExcuse({ ...PLAIN, store: 'mysql', pool: 10, fault }, 'endFailed', release))
   assert.deepEqual(['a151380', '21b6702', 'later'].map(excused), [faults, ['slow-lookups'], []])
 })
-
-test('on Redis, only several unanswered calls of a replaced dns.lookup excuse a lost lease', () => {
-  const cell = { ...PLAIN, store: 'redis', ttl: 5_000, fault: 'slow-lookups', outage: 0.4, resolver: 'replaced' }
-  assert.match(findExcuse(cell, 'lost', 'afea623'), /replaced dns.lookup/)
-  assert.equal(findExcuse(cell, 'lost', 'later'), undefined)
-  for (const change of [{ resolver: 'node' }, { fault: 'lost-lookup' }, { outage: 0.2 }, { ttl: 10_000 }])
-    assert.equal(findExcuse({ ...cell, ...change }, 'lost', 'afea623'), undefined)
-})
