@@ -59,6 +59,7 @@ export const DIMENSIONS = {
 
 export const PLAIN: Cell = { store: 'pg', pool: 'url', program: 'holder', ttl: 10_000, rtt: 1, login: 0, fault: 'none' }
 const SHARED: Cell = { ...PLAIN, pool: 10, listener: 0, timeout: 5_000, password: 'text', app: 'idle' }
+const SLOW_RESOLVER = { store: 'redis', login: 100, fault: 'slow-lookups', resolver: 'replaced' } as const
 const onBothTables = (cell: Cell): Cell[] => [cell, { ...cell, store: 'mysql' }]
 
 /** Every run includes these, because a seed can miss a fault. Add a cell for each new regression. */
@@ -83,6 +84,10 @@ export const PAST_REGRESSIONS: Readonly<Record<string, readonly Cell[]>> = {
     fault: 'lost-then-refused',
     outage: 1,
   }),
+  'the limit on lookups delayed recovery with a replaced dns.lookup': [
+    { ...SLOW_RESOLVER, program: 'locks', ttl: 5_000, rtt: 60, outage: 0.4 },
+    { ...SLOW_RESOLVER, program: 'locks', ttl: 10_000, rtt: 1, outage: 0.2 },
+  ],
 }
 
 export const sharesPool = ({ pool }: Partial<Cell>): boolean => typeof pool === 'number'
