@@ -66,6 +66,11 @@ export class Network {
     this.#runNextLookup()
   }
 
+  /** How many of the cell's lookups would occupy or await one of libuv's threads. */
+  get lookupsInLibuv(): number {
+    return this.#cell.resolver === 'node' ? LOOKUP_THREADS - this.#freeThreads + this.#queuedLookups.length : 0
+  }
+
   #runNextLookup(): void {
     const answer = this.#freeThreads > 0 && this.#queuedLookups.shift()
     if (!answer) return

@@ -24,10 +24,20 @@ const load = createRequire(join(process.argv[2] as string, 'package.json'))
 for (const name of ['connect', 'cron', 'postgres', 'mysql']) load(`holdfast/${name}`)
 const runs = new Map<string | undefined, { network: Network; outcome: Outcome; sockets: InnerSocket[] }>()
 
+/** The name that is being connected to or answered. A store asks at those moments whether libuv's threads are taken. */
+let currentName: string | undefined
+process.getActiveResourcesInfo = () =>
+  Array(runs.get(currentName)?.network.lookupsInLibuv ?? 0).fill('GetAddrInfoReqWrap')
+
 const { lookup } = dns
 Object.assign(dns, {
   lookup(name: string, ...rest: unknown[]): void {
-    const resolve = (host: string): void => Reflect.apply(lookup, dns, [host, ...rest])
+    const callback = rest.pop() as (...results: unknown[]) => void
+    const answer = (...results: unknown[]): void => {
+      currentName = name
+      callback(...results)
+    }
+    const resolve = (host: string): void => Reflect.apply(lookup, dns, [host, ...rest, answer])
     if (!name.endsWith(DOMAIN)) return resolve(name)
     // The port of a finished run may belong to another by now, so its lookups get no answer.
     runs.get(name)?.network.lookUp(() => runs.has(name) && resolve('127.0.0.1'))
@@ -36,6 +46,7 @@ Object.assign(dns, {
 
 const { connect } = Socket.prototype
 Socket.prototype.connect = function (this: InnerSocket, ...args: unknown[]): Socket {
+  currentName = (args.flat()[0] as { host?: string }).host
   Reflect.apply(connect, this, args)
   runs.get(this._host)?.sockets.push(this)
   return this

@@ -34,6 +34,7 @@ mock.method(dns, 'lookup', (host, options, done) => {
   if (isIP(host)) return lookup(host, options, done)
   return deadNames.get(host)?.push(done) ?? toLoopback(host, options, done)
 })
+mock.method(process, 'getActiveResourcesInfo', () => [...deadNames.values()].flat().map(() => 'GetAddrInfoReqWrap'))
 const connects = mock.method(Socket.prototype, 'connect').mock
 /** Returns the options of every socket that was opened to `host`. */
 const socketsTo = (host: string) =>

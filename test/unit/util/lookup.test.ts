@@ -3,8 +3,10 @@ import assert from 'node:assert/strict'
 import dns from 'node:dns'
 import { type TestContext, test } from 'node:test'
 import { LookupLimiter } from '../../../src/stores/shared/lookup.js'
+import { until } from '../../support/waiting/until.js'
 
 const HOST = 'lock.invalid'
+const { lookup } = dns
 const FAILURE = new Error('EAI_AGAIN')
 
 /** One attempt to reach `HOST` begins at time 0. */
@@ -15,6 +17,7 @@ function setUp(t: TestContext, threads?: string) {
   const limiter = new LookupLimiter(() => time.now)
   const running: ((error: Error | null, address?: string) => void)[] = []
   const resolver = t.mock.method(dns, 'lookup', (_host, _options, done) => void running.push(done)).mock
+  const libuv = t.mock.method(process, 'getActiveResourcesInfo', () => running.map(() => 'GetAddrInfoReqWrap')).mock
   const first = limiter.beginAttempt(HOST)
   const ask = (options = {}, host = HOST) => {
     const attempt = limiter.beginAttempt(host)
@@ -24,7 +27,7 @@ function setUp(t: TestContext, threads?: string) {
     return { ...attempt, answers }
   }
   return {
-    ...{ time, running, resolver, first, ask },
+    ...{ time, running, resolver, libuv, first, ask },
     askMany: (length: number) => Array.from({ length }, () => ask()),
     isLimited: (host?: string) => limiter.beginAttempt(host).options !== undefined,
     failOldest: () => running.shift()?.(FAILURE),
@@ -110,6 +113,33 @@ test('the lower limit needs both 20 s without a connection and a last lookup tha
       askMany(5)
       assert.equal(running.length, limit)
     })
+})
+
+test('a resolver that needs no thread is limited only after 20 s', (t) => {
+  const { time, running, libuv, askMany, failOldest } = setUp(t)
+  libuv.restore()
+  time.now = 250
+  askMany(10)
+  time.now = 19_999
+  failOldest()
+  askMany(10)
+  assert.equal(running.length, 19)
+  time.now = 20_000
+  askMany(10)
+  assert.equal(running.length, 19)
+  time.now = 25_000
+  for (const finish of running.splice(0)) finish(FAILURE)
+  assert.equal(running.length, 1)
+})
+
+test("Node.js's own resolver is limited from the start, even behind a wrapper", async (t) => {
+  const { time, resolver, libuv, askMany } = setUp(t)
+  libuv.restore()
+  resolver.mockImplementation((_host, _options, done) => void lookup('localhost', { family: 4 }, done))
+  time.now = 250
+  const attempts = askMany(10)
+  await until('every attempt has an answer', async () => answersOf(attempts).flat().length === 10)
+  assert.equal(resolver.callCount(), 2)
 })
 
 test('each name has its own places', (t) => {
