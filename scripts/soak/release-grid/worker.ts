@@ -24,7 +24,10 @@ const load = createRequire(join(process.argv[2] as string, 'package.json'))
 for (const name of ['connect', 'cron', 'postgres', 'mysql']) load(`holdfast/${name}`)
 const runs = new Map<string | undefined, { network: Network; outcome: Outcome; sockets: InnerSocket[] }>()
 
-/** The name that is being connected to or answered. A store asks at those moments whether libuv's threads are taken. */
+/**
+ * The lookup limiter asks whether libuv's threads are taken when a socket connects, and when a lookup ends. Each cell
+ * imitates its own threads, so the worker notes the host name at both moments, and answers for that cell.
+ */
 let currentName: string | undefined
 process.getActiveResourcesInfo = () =>
   Array(runs.get(currentName)?.network.lookupsInLibuv ?? 0).fill('GetAddrInfoReqWrap')
