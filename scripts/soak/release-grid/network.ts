@@ -8,7 +8,7 @@ const HOST = '127.0.0.1'
 /** A resolver waits this long for each lost packet. */
 const RESOLVER_MS = 5_000
 /** Node.js runs this many lookups at a time by default, and queues the others. */
-const LOOKUP_THREADS = 2
+export const LOOKUP_THREADS = 2
 
 interface Link {
   readonly client: Socket

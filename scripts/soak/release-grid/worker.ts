@@ -9,7 +9,7 @@ import { Socket } from 'node:net'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Cell } from './cells.js'
-import { Network } from './network.js'
+import { LOOKUP_THREADS, Network } from './network.js'
 import { emptyOutcome, type Outcome } from './outcome.js'
 import { runProgram } from './programs.js'
 import type { Stage } from './stage.js'
@@ -24,23 +24,17 @@ const load = createRequire(join(process.argv[2] as string, 'package.json'))
 for (const name of ['connect', 'cron', 'postgres', 'mysql']) load(`holdfast/${name}`)
 const runs = new Map<string | undefined, { network: Network; outcome: Outcome; sockets: InnerSocket[] }>()
 
-/**
- * The lookup limiter asks whether libuv's threads are taken when a socket connects, and when a lookup ends. Each cell
- * imitates its own threads, so the worker notes the host name at both moments, and answers for that cell.
- */
-let currentName: string | undefined
-process.getActiveResourcesInfo = () =>
-  Array(runs.get(currentName)?.network.lookupsInLibuv ?? 0).fill('GetAddrInfoReqWrap')
+// The lookup limiter calls this to learn whether a lookup needs a thread. It must not be misled by the application's
+// own lookups, so the worker always reports enough of them to occupy every thread.
+process.getActiveResourcesInfo = () => {
+  const count = [...runs.values()].reduce((sum, { network }) => sum + network.lookupsInLibuv, LOOKUP_THREADS)
+  return Array(count).fill('GetAddrInfoReqWrap')
+}
 
 const { lookup } = dns
 Object.assign(dns, {
   lookup(name: string, ...rest: unknown[]): void {
-    const callback = rest.pop() as (...results: unknown[]) => void
-    const answer = (...results: unknown[]): void => {
-      currentName = name
-      callback(...results)
-    }
-    const resolve = (host: string): void => Reflect.apply(lookup, dns, [host, ...rest, answer])
+    const resolve = (host: string): void => Reflect.apply(lookup, dns, [host, ...rest])
     if (!name.endsWith(DOMAIN)) return resolve(name)
     // The port of a finished run may belong to another by now, so its lookups get no answer.
     runs.get(name)?.network.lookUp(() => runs.has(name) && resolve('127.0.0.1'))
@@ -49,7 +43,6 @@ Object.assign(dns, {
 
 const { connect } = Socket.prototype
 Socket.prototype.connect = function (this: InnerSocket, ...args: unknown[]): Socket {
-  currentName = (args.flat()[0] as { host?: string }).host
   Reflect.apply(connect, this, args)
   runs.get(this._host)?.sockets.push(this)
   return this

@@ -115,21 +115,34 @@ test('the lower limit needs both 20 s without a connection and a last lookup tha
     })
 })
 
-test('a resolver that needs no thread is limited only after 20 s', (t) => {
-  const { time, running, libuv, askMany, failOldest } = setUp(t)
+for (const otherLookups of [0, 2, 50])
+  test(`a resolver that needs no thread is limited only after 20 s, beside ${otherLookups} lookups that do`, (t) => {
+    const { time, running, libuv, askMany, failOldest } = setUp(t)
+    libuv.mockImplementation(() => Array(otherLookups).fill('GetAddrInfoReqWrap'))
+    time.now = 250
+    askMany(10)
+    time.now = 19_999
+    failOldest()
+    askMany(10)
+    assert.equal(running.length, 19)
+    time.now = 20_000
+    askMany(10)
+    assert.equal(running.length, 19)
+    time.now = 25_000
+    for (const finish of running.splice(0)) finish(FAILURE)
+    assert.equal(running.length, 1)
+  })
+
+test("the application's own lookups do not hold back a resolver that needs no thread", async (t) => {
+  const { time, running, libuv, askMany } = setUp(t)
   libuv.restore()
   time.now = 250
-  askMany(10)
-  time.now = 19_999
-  failOldest()
-  askMany(10)
-  assert.equal(running.length, 19)
-  time.now = 20_000
-  askMany(10)
-  assert.equal(running.length, 19)
-  time.now = 25_000
-  for (const finish of running.splice(0)) finish(FAILURE)
-  assert.equal(running.length, 1)
+  const own = Array.from({ length: 10 }, () => {
+    askMany(1)
+    return dns.promises.lookup('localhost', { family: 4 })
+  })
+  assert.equal(running.length, 10)
+  await Promise.all(own)
 })
 
 test("Node.js's own resolver is limited from the start, even behind a wrapper", async (t) => {
