@@ -55,5 +55,6 @@ export function prismaClient(url: string, models: Record<string, string> = {}): 
     provider === 'mysql'
       ? new (load('@prisma/adapter-mariadb').PrismaMariaDb)(url)
       : new (load('@prisma/adapter-pg').PrismaPg)({ connectionString: url })
-  return new PrismaClient({ adapter })
+  // By default, Prisma ends a transaction after 5 s. On a busy machine, a test can pause a holder for longer.
+  return new PrismaClient({ adapter, transactionOptions: { maxWait: 120_000, timeout: 120_000 } })
 }
