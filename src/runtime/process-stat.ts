@@ -14,11 +14,13 @@ export interface ProcessStat {
   readonly threads: number
   /** The start time in 10 ms ticks since boot. Together with the PID, it identifies a process despite PID reuse. */
   readonly started: string
+  /** A mask of the ignored signals up to 31. Signal 1 is the lowest bit. */
+  readonly ignoredSignals: number
 }
 
 const RESOURCE_ERRORS = ['EMFILE', 'ENFILE', 'ENOMEM']
 
-/** The file is about 300 bytes long, and the fields used here are in its first half. */
+/** The file is about 300 bytes long. */
 const buffer = Buffer.alloc(1_024)
 
 /**
@@ -45,7 +47,7 @@ export function readStat(directory: string): ProcessStat | null {
 export function parseStat(text: string): ProcessStat | null {
   // The name is in parentheses and may itself hold parentheses and spaces.
   const [open, close] = [text.indexOf('('), text.lastIndexOf(')')]
-  const fields = text.slice(close + 2).split(' ', 20)
+  const fields = text.slice(close + 2).split(' ', 31)
   const [state, parent, group, session, terminal, foreground] = fields
   const [threads, started] = [Number(fields[17]), fields[19]]
   if (!state || !started || !Number.isInteger(threads)) return null
@@ -59,6 +61,7 @@ export function parseStat(text: string): ProcessStat | null {
     foreground: Number(foreground),
     threads,
     started,
+    ignoredSignals: Number(fields[30] ?? 0),
   }
 }
 

@@ -16,6 +16,19 @@ export function readProcess(pid: number): ProcessInfo | null {
   return stat && { ...stat, pid, started: Number(stat.started), alive: !hasEnded(stat) }
 }
 
+export const ignoresSignal = ({ ignoredSignals }: ProcessInfo, signal: number): boolean =>
+  (ignoredSignals & (1 << (signal - 1))) !== 0
+
+/** Whether a process that was seen earlier still runs. If `/proc` cannot be read, assumes that it does. */
+export function isStillRunning({ pid, started }: ProcessInfo): boolean {
+  try {
+    const now = readProcess(pid)
+    return now?.started === started && now.alive
+  } catch {
+    return true
+  }
+}
+
 /** Limits how often one scan catches up with newly allocated process IDs. */
 const MAX_CATCH_UP_ROUNDS = 100
 

@@ -5,6 +5,8 @@ import type { ProcessTree } from './tree.js'
 
 /** These signals cancel the wait for the lease. Once the command runs, they go to all its processes. */
 const TERMINATING_SIGNALS = ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGQUIT'] as const
+/** After these signals, holdfast waits for every process that got them. A daemon may take HUP or QUIT for a request. */
+export const STOP_SIGNALS: readonly NodeJS.Signals[] = ['SIGTERM', 'SIGINT']
 /** These signals go only to the command itself, because they could kill children that have no handler. */
 const COMMAND_ONLY_SIGNALS = ['SIGUSR1', 'SIGUSR2', 'SIGWINCH'] as const
 /** The terminal sends these signals to the whole foreground process group. */
@@ -37,6 +39,7 @@ export class Signals {
   readonly #interrupt = new AbortController()
   readonly #stop = new AbortController()
   readonly #drained = new AbortController()
+  readonly #cancelled = new AbortController()
   /** The terminal that the commands share with holdfast. */
   readonly #terminal: ControllingTerminal | null
   readonly #drainMs: number | undefined
@@ -82,6 +85,11 @@ export class Signals {
     return this.#drained.signal
   }
 
+  /** Aborts on INT, by which a user at a terminal gives up. */
+  get cancelled(): AbortSignal {
+    return this.#cancelled.signal
+  }
+
   /** Returns a function that stops forwarding, once the command has exited. */
   forwardTo(tree: ProcessTree, resumed: () => void): () => void {
     this.#trees.set(tree, resumed)
@@ -96,12 +104,17 @@ export class Signals {
     const forward = () => {
       this.#drainTimer?.cancel()
       this.#stop.abort(reason)
-      if (this.#trees.size > 0 && !this.#reachedCommand(signal)) this.#signalAll(signal)
+      const mustSend = this.#trees.size > 0 && !this.#reachedCommand(signal)
+      for (const tree of this.#trees.keys()) {
+        if (STOP_SIGNALS.includes(signal)) tree.expectStop(reason.number)
+        if (mustSend) tree.signal(signal)
+      }
       if (this.#drainTimer) this.#drained.abort()
     }
     if (this.#drainMs === undefined || signal !== 'SIGTERM' || this.interrupted.aborted) forward()
     else this.#drainTimer = systemEnvironment().clock.timer(this.#drainMs, forward)
     this.#interrupt.abort(reason)
+    if (signal === 'SIGINT') this.#cancelled.abort(reason)
   }
 
   #signalAll(signal: NodeJS.Signals): void {

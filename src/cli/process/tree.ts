@@ -1,7 +1,7 @@
 import { nextLoopIteration, systemEnvironment } from '../../runtime/environment.js'
 import { killGroup } from './cgroup.js'
 import { findMembers, type Search } from './members.js'
-import { type ProcessInfo, readProcess } from './processes.js'
+import { ignoresSignal, isStillRunning, type ProcessInfo, readProcess } from './processes.js'
 import { PsDescendants } from './ps.js'
 
 /** The number of consecutive scans that must find no new process before the result is considered complete. */
@@ -50,6 +50,8 @@ export class ProcessTree {
   readonly #ps: PsDescendants | null
   #groupIsOurs: boolean
   #isEmpty = false
+  /** The members that TERM or INT has asked to stop, by process ID. */
+  readonly #stopping = new Map<number, ProcessInfo>()
   /** The result of the latest scan. It is used only once, so that consecutive results come from different scans. */
   #unread: { readonly members: ProcessInfo[]; readonly at: number } | null = null
 
@@ -149,6 +151,29 @@ export class ProcessTree {
     else this.#signalListed(signal)
   }
 
+  /**
+   * Records the members of the command's process group that do not ignore the signal. Call this before sending it,
+   * because a handler can start further processes, or ignore the signal from then on.
+   */
+  expectStop(signal: number): void {
+    const members = this.members()
+    if (members.length === 0) return
+    // On a terminal, the command begins in holdfast's group, but can move to its own.
+    const groups = [this.root.pid, this.root.ownGroup ? null : readProcess(process.pid)?.group]
+    for (const member of members)
+      if (groups.includes(member.group) && !ignoresSignal(member, signal)) this.#stopping.set(member.pid, member)
+  }
+
+  /** Returns the members that {@link expectStop} has recorded, and that are still running. This needs no scan. */
+  stillStopping(): ProcessInfo[] {
+    for (const [pid, member] of this.#stopping) {
+      if (isStillRunning(member)) continue
+      this.#stopping.delete(pid)
+      this.#discardScanWith(pid)
+    }
+    return [...this.#stopping.values()]
+  }
+
   /** Signals the members that `ps` shows and returns their IDs. If it fails, signals only the command. */
   #signalListed(...signals: NodeJS.Signals[]): number[] {
     const pids = this.#ps?.find()
@@ -231,13 +256,17 @@ export class ProcessTree {
   /** Call this once the command is reaped. An empty group's ID can be reused, so it must no longer be signalled. */
   commandEnded(): void {
     this.#ps?.commandEnded()
-    // A scan that saw the command is from before its exit.
-    if (this.#unread?.members.some(({ pid }) => pid === this.root.pid)) this.#unread = null
+    this.#discardScanWith(this.root.pid)
     const left = this.#tryScan()
     if (!left) return
     this.#isEmpty = left.length === 0
     const { pid } = this.root
     if (!left.some((each) => each.group === pid || each.session === pid)) this.#groupIsOurs = false
+  }
+
+  /** A scan that saw a process is from before its exit. */
+  #discardScanWith(exited: number | null): void {
+    if (this.#unread?.members.some(({ pid }) => pid === exited)) this.#unread = null
   }
 
   /** Whether a member remains in the session of a command that has exited. A daemon has left that session. */

@@ -27,7 +27,7 @@ export interface WaitScope extends Grant {
 }
 
 const POLL_MS = 200
-const STOPPED = 'when holdfast was stopped'
+export const STOPPED = 'when holdfast was stopped'
 
 /**
  * With `wait`, waits until the session of a command that has exited is empty, or termination begins. If the work has

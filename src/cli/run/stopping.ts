@@ -1,0 +1,59 @@
+/** The end of a command that was asked to stop. A shell exits at once on TERM, while its programs still clean up. */
+import { constants } from 'node:os'
+import { type Environment, sleep } from '../../runtime/environment.js'
+import { signalExitCode } from '../exit.js'
+import type { CommandResult } from '../process/child.js'
+import { formatProcess } from '../process/processes.js'
+import { type InterruptedError, type Signals, STOP_SIGNALS } from '../process/signals.js'
+import type { ProcessTree } from '../process/tree.js'
+import type { CommandDeadline } from './command-deadline.js'
+
+interface StopScope {
+  readonly signals: Signals
+  readonly environment: Environment
+  say(message: string): void
+}
+
+const POLL_MS = 50
+const ANNOUNCE_AFTER_MS = 1_000
+/** How much later than the command holdfast may get a signal that is sent to every process in turn. */
+const SIGNAL_LAG_MS = 200
+
+/** Once the command has exited, waits until the processes that got TERM or INT have ended, or termination begins. */
+export async function waitForStopping(
+  scope: StopScope,
+  tree: ProcessTree,
+  deadline: CommandDeadline,
+  ended: CommandResult,
+): Promise<void> {
+  if (deadline.isWatching) await noticeSharedSignal(scope, tree, ended)
+  const { clock } = scope.environment
+  let announceAt = clock.now() + ANNOUNCE_AFTER_MS
+  while (deadline.isWatching) {
+    const left = tree.stillStopping()
+    if (left.length === 0) return
+    if (clock.now() >= announceAt) {
+      announceAt = Number.POSITIVE_INFINITY
+      scope.say(`keeping the lease until these processes have stopped: ${left.map(formatProcess).join(', ')}`)
+    }
+    // All runs wake together, and so share the scan that follows.
+    await sleep(clock, POLL_MS - (clock.now() % POLL_MS), { keepAlive: true })
+  }
+}
+
+/**
+ * A service manager can signal every process itself. The command may then die of a signal that holdfast has not
+ * forwarded, because it has yet to get its own, or holds it back for a drain.
+ */
+async function noticeSharedSignal(
+  { signals, environment }: StopScope,
+  tree: ProcessTree,
+  { exitCode }: CommandResult,
+): Promise<void> {
+  const signal = STOP_SIGNALS.map((name) => constants.signals[name]).find((each) => signalExitCode(each) === exitCode)
+  if (signal === undefined || signals.stopping.aborted || tree.leftBehind().length === 0) return
+  const { interrupted } = signals
+  if (!interrupted.aborted) await sleep(environment.clock, SIGNAL_LAG_MS, { signal: interrupted, keepAlive: true })
+  const reason = interrupted.reason as InterruptedError | undefined
+  if (reason?.number === signal && !signals.stopping.aborted) tree.expectStop(signal)
+}
