@@ -9,7 +9,8 @@ import { type RedisServer, type RedisServerOptions, redisServer } from '../../su
 import { type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/waiting/until.js'
 
-const TTL_MS = 7000
+/** Leases without a heartbeat must outlast the restart and the steps after it, also on a busy machine. */
+const TTL_MS = 15_000
 /** Allows for slow connections while these tests run concurrently. */
 const CALL_MS = 3500
 const [DRIVER = assert.fail('no client library')] = NEWEST_CLIENTS
