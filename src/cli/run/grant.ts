@@ -2,7 +2,7 @@
 
 import { coreOf, type Lease, type ReleaseResult, releaseUnused } from '../../core/lease.js'
 import { LeaseLostError } from '../../errors.js'
-import type { SlotRun } from '../../jobs/run/finish.js'
+import type { Rewriting, SlotRun } from '../../jobs/run/finish.js'
 import type { CommandResult } from '../process/child.js'
 
 export interface Grant {
@@ -33,19 +33,22 @@ export async function releaseEnded(
   { lease, run }: Grant,
   ended: CommandResult | null,
   unfinished?: string,
+  rewriting?: Rewriting,
 ): Promise<Ending> {
   if (!run) return { outcome: await lease.release() }
   const own = ended ? summarize(ended) : 'terminated: the lease was not renewed in time'
   const summary = own ?? unfinished ?? null
   const failed = summary === null ? undefined : { ...failure(summary), isFinal: own === null }
   const wasHeld = lease.held
-  const slotError = await run.end(failed).catch((error: unknown) => error)
+  const slotError = await run.end(failed, rewriting).catch((error: unknown) => error)
   const { reason } = lease.signal
   const outcome = await lease.release()
   // Waiting for the history must not turn a finished run into a loss.
   const endedLater = wasHeld && reason instanceof LeaseLostError && ['expired', 'max-hold'].includes(reason.reason)
   const isSettled = summary !== null || run.isComplete
-  return { outcome: endedLater && isSettled ? 'released' : outcome, slotError }
+  // Nor must the further tries to record its slot.
+  const endedWhileRewriting = slotError !== undefined && reason instanceof LeaseLostError
+  return { outcome: (endedLater && isSettled) || endedWhileRewriting ? 'released' : outcome, slotError }
 }
 
 function summarize(ended: CommandResult): string | null {

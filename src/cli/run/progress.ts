@@ -79,6 +79,12 @@ export class Progress {
     say(`${signal} interrupted the wait for ${this.#name} after ${waited}${effect}`)
   }
 
+  /** Reports that the command has succeeded, but the first write of its slot has failed. */
+  rewritingSlot(error: unknown): void {
+    if (!this.#options.quiet)
+      say(`the command succeeded, and holdfast keeps trying to record that: ${errorMessage(error)}`)
+  }
+
   #onAttempt(event: AttemptEvent): void {
     if (this.#options.quiet || this.#options.waitMs === 0) return
     const now = this.#clock.now()

@@ -18,9 +18,10 @@ import { WatchdogLink } from '../watchdog/link.js'
 import { describeSpawnError } from '../watchdog/watchdog.js'
 import { CommandDeadline } from './command-deadline.js'
 import { releaseEnded, releaseUnstarted } from './grant.js'
-import { type WaitScope, waitForBackground } from './leftovers.js'
+import { STOPPED, type WaitScope, waitForBackground } from './leftovers.js'
 import type { Progress } from './progress.js'
 import type { Report } from './report.js'
+import { waitForStopping } from './stopping.js'
 
 /** `elect` and `cron` continue afterwards, so they keep the store open and terminate the processes left behind. */
 export type RunMode = 'run' | 'elect' | 'cron'
@@ -168,7 +169,11 @@ async function watchCommand(
     deadline.finish()
   }
   const stopForwarding = signals.forwardTo(tree, () => deadline.check())
-  const cancelKill = killAfterDrain(context, tree)
+  let wasKilledAfterDrain = false
+  const cancelKill = killAfterDrain(context, () => {
+    wasKilledAfterDrain = true
+    tree.kill()
+  })
   progress.onRenewed = () => deadline.check()
   let isStopped = false
   context.run?.onStop(() => {
@@ -176,12 +181,15 @@ async function watchCommand(
   })
 
   const exited = commandEnded.then(async (ended) => {
-    // The watchdog may be what ended the command or, below, its background work.
+    // The watchdog may be what ended the command or, below, its other processes.
     const readNotices = () => watchdog.readNotices(() => !deadline.isWatching)
     await readNotices()
     report.ended(ended)
-    const cutShort = await waitForBackground(context, tree, deadline)
-    if (leftovers?.action === 'wait') await readNotices()
+    await waitForStopping(context, tree, deadline, ended)
+    const awaitsBackground = leftovers?.action === 'wait'
+    const wasBackgroundKilled = awaitsBackground && wasKilledAfterDrain && ended.exitCode === 0
+    const cutShort = wasBackgroundKilled ? STOPPED : await waitForBackground(context, tree, deadline)
+    if (awaitsBackground || signals.interrupted.aborted) await readNotices()
     return { ended, cutShort, wasProtected: deadline.commandEnded() }
   })
   // Do not wait forever for a command that cannot be killed; report it along with the loss.
@@ -196,7 +204,10 @@ async function watchCommand(
   running.delete(tree)
   const watchdogStopped = watchdog.stop()
   const unfinished = end?.cutShort ? `background work was terminated ${end.cutShort} (leftovers=wait)` : undefined
-  const { outcome, slotError } = await releaseEnded(context, end?.wasProtected ? end.ended : null, unfinished)
+  const { outcome, slotError } = await releaseEnded(context, end?.wasProtected ? end.ended : null, unfinished, {
+    onStart: (error) => progress.rewritingSlot(error),
+    signal: signals.cancelled,
+  })
   await Promise.all([watchdogStopped, mode === 'run' && context.close()])
   if (!end?.wasProtected && tree.missesDescendants) say(DESCENDANTS_UNKNOWN)
   if (isStopped && outcome !== 'lost' && survivors.length === 0) return reportStop(context, outcome)
@@ -217,13 +228,13 @@ async function watchCommand(
 }
 
 /** A drain has a time limit even if the command ignores the signal. Returns a function that cancels the KILL. */
-function killAfterDrain({ signals, plan, report, environment, say }: RunContext, tree: ProcessTree): () => void {
+function killAfterDrain({ signals, plan, report, environment, say }: RunContext, kill: () => void): () => void {
   let timer: Timer | undefined
   const unsubscribe = onAbort(signals.drained, () => {
     timer = environment.clock.timer(plan.graceMs, () => {
       report.killing()
       say(`sent SIGKILL to the command, which was still running ${formatDuration(plan.graceMs)} after the drain`)
-      tree.kill()
+      kill()
     })
   })
   return () => {

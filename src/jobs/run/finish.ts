@@ -7,12 +7,19 @@ import type { Lease } from '../../core/lease.js'
 import { SharedLease } from '../../core/reentrancy.js'
 import type { Work } from '../../core/run.js'
 import type { LeaseLostError } from '../../errors.js'
+import type { Cancellation } from '../../store.js'
 import { shorten } from '../history/format.js'
 import type { Slot } from '../slot-record.js'
 import type { RunFailure, RunRecorder, RunResult } from './recorder.js'
 
 /** A final failure uses the slot up as a success does, so that it is not retried. */
 type SlotFailure = RunFailure & { readonly isFinal?: boolean }
+
+/** Lets the caller follow the further tries to record a success, and end them. */
+export interface Rewriting {
+  onStart(error: unknown): void
+  readonly signal: Cancellation
+}
 
 /** A run whose work may start. */
 export interface SlotRun {
@@ -21,10 +28,10 @@ export interface SlotRun {
   /** Whether the slot is recorded only after success, for which the lease must still be held. */
   readonly usesSlotOnSuccess: boolean
   /**
-   * Call this when the work has ended, before releasing the lease. It rejects only if the work succeeded, the lease is
-   * valid and the slot could not be recorded.
+   * Call this when the work has ended, before releasing the lease. It rejects only if the work succeeded, and the slot
+   * could not be recorded although the lease was valid. The lease may have ended during the further tries.
    */
-  end(failure?: SlotFailure): Promise<void>
+  end(failure?: SlotFailure, rewriting?: Rewriting): Promise<void>
   /** Leaves it to the caller to limit the rest of the work. */
   liftMaxHold(): void
   /** Sets the function that ends the work after `stopJob()`. The lease stays valid. */
@@ -47,11 +54,12 @@ export const slotText = (slot: Slot): string =>
 /** Unlike a loss that the store reports, these cannot have happened earlier than they were noticed. */
 const LOCAL_ENDS: readonly unknown[] = ['expired', 'max-hold', 'closed']
 
-/** With `usesSlotOnSuccess`, a success calls `write` to record the slot. */
+/** With `usesSlotOnSuccess`, a success calls `write` to record the slot, and then `rewrite` if that has failed. */
 export function runningSlot(
   lease: ActiveLease,
   recorder: RunRecorder,
   write: () => Promise<void>,
+  rewrite: ((signal?: Cancellation) => Promise<void>) | undefined,
   { slot, usesSlotOnSuccess = false }: { readonly slot: Slot; readonly usesSlotOnSuccess?: boolean },
 ): SlotRun {
   // Work that ignores its signal may never end.
@@ -82,7 +90,7 @@ export function runningSlot(
     liftMaxHold: () => lease.liftMaxHold(),
     hasSucceeded: false,
     isComplete: false,
-    async end(failure?: SlotFailure) {
+    async end(failure?: SlotFailure, rewriting?: Rewriting) {
       const ended = recorder.end(failure)
       lease.liftMaxHold()
       run.hasSucceeded = !failure && !lease.lost
@@ -93,7 +101,12 @@ export function runningSlot(
         run.isComplete = lease.isHeld
       } catch (error) {
         // The caller reports a loss, together with the result.
-        if (!lease.lost) throw error
+        if (lease.lost) return
+        if (!rewrite || rewriting?.signal.aborted) throw error
+        rewriting?.onStart(error)
+        // The work had its lease, so the store's failure is what the caller must learn, and not a later loss.
+        await rewrite(rewriting?.signal).catch(() => Promise.reject(error))
+        run.isComplete = lease.isHeld
       } finally {
         await ended
       }

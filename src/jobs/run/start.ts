@@ -15,12 +15,15 @@
 
 import type { ActiveLease } from '../../core/active-lease.js'
 import { sleep } from '../../runtime/environment.js'
+import type { Cancellation } from '../../store.js'
 import type { SharedJobs } from '../shared.js'
 import { type Slot, SlotRecord } from '../slot-record.js'
 import { runningSlot, type SlotRun, slotText } from './finish.js'
 import { type RunDetails, RunRecorder } from './recorder.js'
 
 const REWRITE_PAUSE_MS = 100
+/** A service can have thousands of calls of `once()` in one outage, so their pauses grow to this. */
+const MAX_REWRITE_PAUSE_MS = 1_000
 const MIN_REWRITE_MS = 10_000
 
 /** What differs between `once()`, a planned time and a trigger. `Skip` says why nothing runs. */
@@ -114,7 +117,9 @@ export async function startRun<Skip extends string | null>(
 
   lease.resumeHoldLimits()
   if (plan.reportLifeMs) recorder.reportLife(plan.reportLifeMs)
-  return runningSlot(lease, recorder, writeSlot, plan)
+  const rewriteSlot = (signal?: Cancellation) =>
+    repeat(jobs, lease, () => writeSlots(lease, slots, 0), { backsOff: true, signal })
+  return runningSlot(lease, recorder, writeSlot, plan.repeatsWrites ? undefined : rewriteSlot, plan)
 }
 
 const writeSlots = (
@@ -124,15 +129,28 @@ const writeSlots = (
   onPossibleEffect?: () => void,
 ): Promise<void> => lease.writeRecord({ value: slots.encode(), retainMs: slots.retainMs }, retries, onPossibleEffect)
 
-/** Giving up after a lost reply would use up the slot or the attempt. */
-async function repeat(jobs: SharedJobs, lease: ActiveLease, write: () => Promise<void>): Promise<void> {
-  const until = jobs.clock.now() + Math.max(lease.ttlMs, MIN_REWRITE_MS)
-  for (;;) {
+interface Pacing {
+  /** Whether each pause is longer than the one before. */
+  readonly backsOff?: boolean
+  readonly signal?: Cancellation | undefined
+}
+
+/** Giving up after a lost reply would use up the slot or the attempt. After the work, it would have that done again. */
+async function repeat(
+  { clock }: SharedJobs,
+  lease: ActiveLease,
+  write: () => Promise<void>,
+  { backsOff, signal }: Pacing = {},
+): Promise<void> {
+  const until = clock.now() + Math.max(lease.ttlMs, MIN_REWRITE_MS)
+  for (let tries = 1; ; tries++) {
     try {
       return await write()
     } catch (error) {
-      if (!lease.isHeld || jobs.clock.now() >= until) throw error
+      if (!lease.isHeld || clock.now() >= until || signal?.aborted) throw error
     }
-    await sleep(jobs.clock, REWRITE_PAUSE_MS, { keepAlive: true })
+    const leftMs = Math.max(until - clock.now(), 0)
+    const pauseMs = backsOff ? Math.min(tries * REWRITE_PAUSE_MS, MAX_REWRITE_PAUSE_MS, leftMs) : REWRITE_PAUSE_MS
+    await sleep(clock, pauseMs, { signal, keepAlive: true })
   }
 }

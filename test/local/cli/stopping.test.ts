@@ -6,6 +6,7 @@ import { connect } from '../../../src/connect/index.js'
 import { alive, eventually, isolatedLinuxTest, pidsIn } from '../../support/cli/fixture.js'
 import { crontabDueNow } from '../../support/cli/jobs.js'
 import { KEEPING, SLOW_THEN_MORE, slowProgram } from '../../support/cli/slow-stop.js'
+import { IMITATIONS } from '../../support/host/platform.js'
 
 const NEXT = 'echo next >> log'
 const IN_ORDER = ['started', 'TERM', 'cleaned up', 'next']
@@ -141,13 +142,14 @@ describe('holdfast does not wait', { concurrency: 2 }, () => {
   const CASES = {
     'for a process that ignores the signal': [`sh -c "trap '' TERM; echo pid \\$\\$; exec sleep 300" & wait`, 143],
     'for a daemon in another session': [`setsid sh -c '${READY}' & wait`, 143],
+    'without /proc': [SLOW_THEN_MORE, 143, 'SIGTERM', IMITATIONS.macOS],
     'after HUP': [SLOW_THEN_MORE, 129, 'SIGHUP'],
     'after QUIT': [`ulimit -c 0; ${SLOW_THEN_MORE}`, 131, 'SIGQUIT'],
   }
-  for (const [name, [script, code, signal = 'SIGTERM']] of Object.entries(CASES))
+  for (const [name, [script, code, signal = 'SIGTERM', env]] of Object.entries(CASES))
     isolatedLinuxTest(name, async (cli) => {
       slowProgram(cli)
-      const holder = cli.start(['run', 'key', '-c', script])
+      const holder = cli.start(['run', 'key', '-c', script], { env })
       const [, pid] = await holder.waitForOutput(/^pid (\d+)/m)
       holder.process.kill(signal)
       assert.equal(await holder.exited, code)

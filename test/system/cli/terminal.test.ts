@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { alive, cliFixture, eventually, PROCESS_TREE, pidsIn } from '../../support/cli/fixture.js'
+import { alive, cliFixture, eventually, PROCESS_TREE, pidsIn, tryKill } from '../../support/cli/fixture.js'
+import { KEEPING, slowProgram } from '../../support/cli/slow-stop.js'
 import { type Terminal, terminals } from '../../support/cli/terminal.js'
 import { needsCommands, WITHIN_MS } from '../../support/cli/tmux.js'
 import { openRaw } from '../../support/sqlite/raw.js'
@@ -132,6 +133,32 @@ describe('keys that send signals', withTmux, () => {
       assert.equal(await shell.prompt(), code)
       assert.equal(await shell.run('clear'), 0)
     }
+  })
+
+  test('after Ctrl-C, the key stays held until a program that outlives its launcher has ended', async () => {
+    const shell = await terminal()
+    const slow = slowProgram(cli)
+    writeFileSync(path('launcher.cjs'), "require('node:child_process').spawn('sh', ['slow'], { stdio: 'inherit' })")
+    shell.line('holdfast run launched -- "$NODE" launcher.cjs')
+    await slow.logged('started')
+    shell.press('C-c')
+    await shell.sees(KEEPING)
+    assert.equal((await cli.run(['run', '-n', 'launched', '--', 'true'])).code, 75)
+    shell.press('C-c')
+    await slow.logged('INT', 2)
+    slow.finish()
+    assert.equal(await shell.prompt(), 130)
+    assert.deepEqual(slow.log(), ['started', 'INT', 'INT', 'cleaned up'])
+  })
+
+  test("after Ctrl-C, holdfast does not wait for a shell's background process, which ignores it", async () => {
+    const shell = await terminal()
+    shell.line(`holdfast run ignoring -c 'sh -c "echo pid \\$\\$; exec sleep 300" & wait'`)
+    await shell.sees(/^pid \d+/m)
+    const [pid] = pidsIn(shell.screen())
+    shell.press('C-c')
+    assert.equal(await shell.prompt(), 130)
+    assert.ok(tryKill(pid))
   })
 
   test('Ctrl-C breaks out of a shell loop', async () => {
