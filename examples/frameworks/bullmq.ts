@@ -11,15 +11,22 @@ interface ExportJob {
 /**
  * Returns false if an export of the account is already queued or running.
  *
- * A lease can be passed only once, so BullMQ's own retries of the job cannot get it. To retry a failed job, call this
- * function again.
+ * A lease can be passed only once, so BullMQ's own retries cannot repeat an export that has started. To retry a failed
+ * export, call this function again.
  */
 export async function enqueueExport(leases: Leases, queue: Queue<ExportJob>, account: string): Promise<boolean> {
   // The TTL must cover the time in the queue. On Redis, more than 30 s needs the store's maxTtlMs.
   await using lease = await leases.tryAcquire(`export:${account}`, { ttlMs: 30_000 })
   if (!lease) return false
-  // If add() fails, the job may still have been queued. Otherwise the lease expires.
-  await queue.add('export', { account, token: await lease.detach() })
+  const token = await lease.detach()
+  try {
+    // The attempts cover an outage of the store, during which the worker cannot adopt the lease.
+    await queue.add('export', { account, token }, { attempts: 5, backoff: 3_000 })
+  } catch (error) {
+    // Take the lease back, to free the key. If the job was queued after all, either it or this call fails to adopt.
+    await leases.adopt(token).then((own) => own.release(), console.error)
+    throw error
+  }
   return true
 }
 
@@ -36,8 +43,13 @@ export async function exportWorker(
       // The lease has expired, or this is a second delivery. A retry could not adopt it either.
       throw error instanceof LeaseLostError ? new UnrecoverableError(error.message) : error
     })
-    await exportAccount(data.account, lease)
-    lease.assertHeld()
+    try {
+      await exportAccount(data.account, lease)
+      lease.assertHeld()
+    } catch (cause) {
+      // The token is used up, so a retry would only replace this error with that of adopt().
+      throw Object.assign(new UnrecoverableError(String(cause)), { cause })
+    }
   }
   return new Worker<ExportJob>('exports', processJob, { connection })
 }

@@ -12,7 +12,10 @@ export function buildApp(leases: Leases, checkout: (user: string, lease: Lease) 
 
   app.post<{ Params: { user: string } }>('/checkout/:user', { schema }, async ({ params: { user }, log }, reply) => {
     try {
-      const result = await leases.tryRun(`checkout:${user}`, (lease) => checkout(user, lease))
+      const result = await leases.tryRun(`checkout:${user}`, (lease) =>
+        // After a loss, this replaces the work's own error, often an AbortError, with a LeaseLostError.
+        checkout(user, lease).finally(() => lease.assertHeld()),
+      )
       return result.ran ? result.value : reply.code(409).send({ error: 'a checkout is in progress' })
     } catch (error) {
       if (!(error instanceof LeaseError)) throw error

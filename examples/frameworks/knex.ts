@@ -13,11 +13,13 @@ export async function migrate(leases: Leases, db: Knex): Promise<string[]> {
   await leases.check()
   return leases.run('migrations', { waitMs: 600_000 }, async (lease) => {
     const applied: string[] = []
-    // A migration cannot be cancelled, so check the lease before each one.
     for (;;) {
+      // An empty result of up() does not mean the end: a former holder may just have finished that migration.
+      const [, pending] = await db.migrate.list()
+      if (pending.length === 0) return applied
+      // A migration cannot be cancelled, so check the lease before each one.
       lease.assertHeld()
       const [, names] = await db.migrate.up()
-      if (names.length === 0) return applied
       applied.push(...names)
     }
   })

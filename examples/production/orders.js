@@ -20,7 +20,10 @@ orders.post('/', async (_request, response) => {
 orders.post('/:id/confirm', async ({ params: { id } }, response) => {
   if (!ID.test(id)) return response.status(404).json({ result: 'unknown order' })
   try {
-    const result = await leases.run(`order:${id}`, { waitMs: 2_000, maxHoldMs: 60_000 }, (lease) => confirm(lease, id))
+    const result = await leases.run(`order:${id}`, { waitMs: 2_000, maxHoldMs: 60_000 }, (lease) =>
+      // After a loss, this replaces the work's own error, often an AbortError, with a LeaseLostError.
+      confirm(lease, id).finally(() => lease.assertHeld()),
+    )
     response.status(result === 'unknown order' ? 404 : 200).json({ result })
   } catch (error) {
     if (!(error instanceof AcquireTimeoutError)) throw error

@@ -31,7 +31,9 @@ app.use((error, _request, response, _next) => {
 // A wrong password or a missing privilege ends the process here, which stops the deploy.
 await leases.check()
 const schema = await readFile(new URL('schema.sql', import.meta.url), 'utf8')
-await leases.run('migrations', { waitMs: 600_000 }, () => pool.query(schema))
+// The pool's timeout of 30 s would free the key, but not stop the statement.
+const migration = { text: schema, query_timeout: 600_000 }
+await leases.run('migrations', { waitMs: 600_000 }, () => pool.query(migration))
 
 await once(server.listen(Number(process.env.PORT ?? 3000), process.env.HOST ?? '127.0.0.1'), 'listening')
 const report = scheduleReport()
