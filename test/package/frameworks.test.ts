@@ -17,6 +17,7 @@ import { testLeases } from '../../src/verification/testing/index.js'
 import { cliFixture, eventually } from '../support/cli/fixture.js'
 import { consumerTool, linkPackage, ROOT, run, writeFiles } from '../support/host/packaging.js'
 import { establishedRedis } from '../support/servers/redis.js'
+import { until } from '../support/waiting/until.js'
 
 const cli = cliFixture()
 const app = writeFiles(cli.directory, { 'package.json': '{ "type": "module" }' })
@@ -92,6 +93,33 @@ test('BullMQ: the key stays held in the queue, and a second delivery is refused'
   assert.equal(error.name, 'UnrecoverableError')
   assert.deepEqual(fences, [queued?.fence])
   assert.equal(await consumer.inspect('export:42'), null)
+})
+
+test('BullMQ: a job outlasts an outage of the store, and a failure frees the key', async (t) => {
+  const { enqueueExport, exportWorker } = await example('bullmq')
+  const { Queue } = createRequire(join(app, 'package.json'))('bullmq')
+  const connection = { host: '127.0.0.1', port: redis.port, db: 1 }
+  const queue = new Queue('exports', { connection })
+  const store = faultyStore(memoryStore({ detachable: true }))
+  await using leases = createLeases(store)
+  let exports = 0
+  const worker = await exportWorker(leases, connection, async () => {
+    throw new Error(`export ${++exports} failed`)
+  })
+  t.after(() => Promise.all([worker.close(), queue.close()]))
+
+  const fullQueue = { add: () => Promise.reject(new Error('the queue is full')) }
+  await assert.rejects(enqueueExport(leases, fullQueue, '42'), /the queue is full/)
+  assert.equal(await leases.inspect('export:42'), null)
+
+  await queue.pause()
+  assert.equal(await enqueueExport(leases, queue, '42'), true)
+  store.fail('none')
+  await Promise.all([once(worker, 'failed'), queue.resume()])
+  store.heal()
+  await until('the job fails for good', async () => (await queue.getFailedCount()) === 1)
+  assert.match((await queue.getFailed())[0].failedReason, /export 1 failed/)
+  assert.equal(await leases.inspect('export:42'), null)
 })
 
 test('Fastify: one checkout per user, and 503 without the store', async () => {

@@ -47,15 +47,17 @@ describe('locks and transactions', () => {
 
   test('the order in the guide loses none of 20 updates', async () => {
     await server.sql('UPDATE accounts SET balance = 0')
-    await Promise.all(Array.from({ length: 20 }, (_, n) => runExample(code, { knex, leases: n % 2 ? leases : rival })))
+    const add = (_: unknown, n: number) => runExample(code, { knex, checkFence, leases: n % 2 ? leases : rival })
+    await Promise.all(Array.from({ length: 20 }, add))
     assert.deepEqual(await server.sql('SELECT balance FROM accounts'), ['20'])
   })
 
-  test('control: inside an open transaction, the same code loses an update', async () => {
+  test('control: inside an open transaction and without its check, the same code loses an update', async () => {
+    const unfenced = edited(code, /await checkFence.*/, '')
     await server.sql('UPDATE accounts SET balance = 0')
     const outer = await knex.transaction()
-    await runExample(code, { knex: outer, leases })
-    await Promise.all([runExample(code, { knex, leases: rival }), untilBlocked().finally(() => outer.commit())])
+    await runExample(unfenced, { knex: outer, leases })
+    await Promise.all([runExample(unfenced, { knex, leases: rival }), untilBlocked().finally(() => outer.commit())])
     assert.deepEqual(await server.sql('SELECT balance FROM accounts'), ['1'])
   })
 })

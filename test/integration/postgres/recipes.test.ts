@@ -1,0 +1,193 @@
+/** Runs code from the manual and from `examples/` under the failure that it handles, on a real database. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { after, describe, type TestContext, test } from 'node:test'
+import createKnex from 'knex'
+import pg from 'pg'
+import { connect } from '../../../src/connect/index.js'
+import { checkFence, fenceMigration } from '../../../src/fencing/index.js'
+import { deferred } from '../../../src/util/async.js'
+import { settling } from '../../support/core/fixture.js'
+import { JsonChild } from '../../support/processes/json-child.js'
+import { edited, example, exampleFile, runExample } from '../../support/repository/manual.js'
+import { establishedPostgres } from '../../support/servers/postgres.js'
+import { until } from '../../support/waiting/until.js'
+
+const server = await establishedPostgres()
+const url = `${server.url()}?locks=table`
+const [leases, rival] = [await connect(url), await connect(url)]
+const knex = createKnex({ client: 'pg', connection: server.url() })
+after(async () => {
+  await Promise.all([leases.close(), rival.close(), knex.destroy()])
+  await server.end()
+})
+await server.sql(`${fenceMigration({ dialect: 'postgres' }).up.join(';')};
+  CREATE TABLE accounts (id integer PRIMARY KEY, balance integer)`)
+
+/** Stops a holder at one line. `expire()` then frees its keys without its knowledge, as a long pause would. */
+function pausePoint() {
+  const [reached, resumed] = [deferred(), deferred()]
+  return {
+    pause() {
+      reached.resolve()
+      return resumed.promise
+    },
+    async expire(...keys: string[]) {
+      await reached.promise
+      for (const key of keys) await rival.revoke(key, { force: true })
+    },
+    /** Resumes the holder when its successor has finished, or waits for one of its rows. */
+    async resumeAfter(successor: Promise<unknown>) {
+      const seen = settling(successor)
+      const isBlocked = async () => (await server.sql('SELECT 1 FROM pg_locks WHERE NOT granted')).length > 0
+      await until('the successor ends or waits', async () => seen.state !== 'pending' || isBlocked()).finally(
+        resumed.resolve,
+      )
+      await successor
+    },
+  }
+}
+
+describe('a holder that is paused until its lease expires', () => {
+  const addOne = example('guides/locks', 'Locks and transactions', 'js')
+  const addTen = (id: number) =>
+    runExample(edited(edited(addOne, /\+ 1\b/, '+ 10'), /\b7\b/g, String(id)), { leases: rival, knex, checkFence })
+  const reset = () => server.sql('TRUNCATE accounts; INSERT INTO accounts VALUES (1, 0), (2, 0), (7, 0)')
+  const balanceOf = async (id: number) => Number(await server.sql(`SELECT balance FROM accounts WHERE id = ${id}`))
+
+  test('between its read and its update loses no update', async () => {
+    await reset()
+    const { pause, expire, resumeAfter } = pausePoint()
+    const code = edited(addOne, /(?=await trx.*update)/, 'await pause();')
+    const holder = runExample(code, { leases, knex, checkFence, pause }).catch(({ name }) => name)
+    await expire('account:7')
+    await resumeAfter(addTen(7))
+    assert.deepEqual([await holder, await balanceOf(7)], ['LeaseLostError', 11])
+  })
+
+  test('before its transaction writes nothing', async () => {
+    await reset()
+    const { pause, expire, resumeAfter } = pausePoint()
+    const late = { transaction: (work) => pause().then(() => knex.transaction(work)) }
+    const holder = runExample(addOne, { leases, knex: late, checkFence }).catch(({ name }) => name)
+    await expire('account:7')
+    await resumeAfter(addTen(7))
+    assert.deepEqual([await holder, await balanceOf(7)], ['StaleFenceError', 10])
+  })
+
+  /** Moves 1 from the first account to the second, while a rival deposits 10 in one of them. Returns the total. */
+  async function transferDuringDeposit(code: string, id: number) {
+    await reset()
+    const { pause, expire, resumeAfter } = pausePoint()
+    async function transfer(trx) {
+      const [from, to] = await trx('accounts').whereIn('id', [1, 2]).orderBy('id')
+      await pause()
+      await trx.raw('UPDATE accounts SET balance = ? WHERE id = 1', [from.balance - 1])
+      await trx.raw('UPDATE accounts SET balance = ? WHERE id = 2', [to.balance + 1])
+    }
+    const holder = assert.rejects(runExample(code, { leases, knex, checkFence, transfer }), { name: 'LeaseLostError' })
+    await expire('account:1', 'account:2')
+    await resumeAfter(addTen(id))
+    await holder
+    return (await balanceOf(1)) + (await balanceOf(2))
+  }
+  const severalKeys = () => example('guides/locks', 'Several keys', 'js')
+
+  test('in a transfer loses no deposit under either key', async () => {
+    for (const id of [1, 2]) assert.equal(await transferDuringDeposit(severalKeys(), id), 10)
+  })
+
+  test('control: a transfer that checks only its first key loses a deposit', async () => {
+    assert.equal(await transferDuringDeposit(edited(severalKeys(), /keys\.toSorted\(\)/, "['account:1']"), 2), 0)
+  })
+
+  test('in the first of three Knex migrations leaves none pending after its successor', async (t) => {
+    const { pause, expire, resumeAfter } = pausePoint()
+    const applied: string[] = []
+    const migrationSource = {
+      getMigrations: async () => ['a', 'b', 'c'],
+      getMigrationName: (name: string) => name,
+      getMigration: async (name: string) => ({
+        up: () => (name === 'a' ? pause() : Promise.resolve()).then(() => applied.push(name)),
+        down: async () => {},
+      }),
+    }
+    function migrate(replica) {
+      const db = createKnex({ client: 'pg', connection: server.url(), migrations: { migrationSource } })
+      t.after(() => db.destroy())
+      return runExample(exampleFile('examples/frameworks/knex.ts'), { replica, db }, 'migrate(replica, db)')
+    }
+    const holder = settling(migrate(leases))
+    await expire('migrations')
+    // The holder has noticed the loss when it resumes, so it applies no further migration.
+    await until('the holder notices', async () => !leases.heldKeys().includes('migrations'))
+    await resumeAfter(migrate(rival))
+    assert.deepEqual(applied, ['a', 'b', 'c'])
+    await until('the holder rejects', async () => holder.state === 'rejected')
+  })
+})
+
+test("the production example's migration may outlast the timeout of its pool", async (t) => {
+  const [code] = exampleFile('examples/production/server.js').match(/(?<=^const schema = .*\n)(?:.+\n)+/m)
+  const pool = new pg.Pool({ connectionString: server.url(), query_timeout: 100 })
+  t.after(() => pool.end())
+  await runExample(code, { leases, pool, schema: 'SELECT pg_sleep(0.5); CREATE TABLE migrated AS SELECT 1' })
+  assert.deepEqual(await server.sql('SELECT * FROM migrated'), ['1'])
+})
+
+/** Starts a replica. `runs-recipe.ts` lists the names that its code can use. */
+function startReplica(t: TestContext, namespace: string, code: string) {
+  const program = new URL('../../support/children/runs-recipe.js', import.meta.url)
+  const child = new JsonChild<{ event: string }>(program, [url, namespace, code])
+  t.after(() => child.kill())
+  const closed = once(child.process, 'close')
+  return { child, outcome: () => closed.then(([status]) => [status, ...child.events.map(({ event }) => event)]) }
+}
+
+describe('the graceful shutdown', () => {
+  const code = example('guides/ttl-and-shutdown', 'Graceful shutdown', 'ts')
+
+  test('lets a replica that waits for the key finish its other work', async (t) => {
+    await using holder = await connect(url, { namespace: 'waiting' })
+    await using _held = await holder.acquire('worker')
+    const given = `const processBatch = () => report('batch')
+      const other = await leases.acquire('other')
+      once(process, 'SIGTERM').then(() => sleep(500)).then(() => (report('other work ends'), other.release()))
+      setImmediate(report, 'waiting');`
+    const { child, outcome } = startReplica(t, 'waiting', given + code)
+    await child.waitFor('waiting')
+    await child.kill('SIGTERM')
+    assert.deepEqual(await outcome(), [0, 'waiting', 'other work ends'])
+    assert.equal(await holder.inspect('other'), null)
+  })
+
+  test('frees the keys of work that outlasts the drain', async (t) => {
+    const given = `const processBatch = ({ signal }) => (report('working'), sleep(600_000, null, { signal }))
+      const other = await leases.acquire('other')
+      once(other.signal, 'abort').then(() => sleep(300)).then(() => other.release());`
+    const { child, outcome } = startReplica(t, 'holding', given + edited(code, /15_000/, '200'))
+    await child.waitFor('working')
+    await child.kill('SIGTERM')
+    assert.deepEqual(await outcome(), [0, 'working'])
+    await using observer = await connect(url, { namespace: 'holding' })
+    assert.deepEqual([await observer.inspect('worker'), await observer.inspect('other')], [null, null])
+  })
+
+  test('does not hide a failure before the shutdown', async (t) => {
+    const given = "const processBatch = () => (report('working'), Promise.reject(new Error('bad batch')));"
+    assert.deepEqual(await startReplica(t, 'failing', given + code).outcome(), [1, 'working'])
+  })
+})
+
+test('a timer that calls once() survives work that throws, and runs it again', async (t) => {
+  const [timers] = example('guides/testing', 'Fake timers', 'js').match(/^ {2}for \(const replica.*?^ {2}\}$/ms)
+  const given = `const other = leases
+    let runs = 0
+    const send = () => (report('run ' + ++runs), sleep(20).then(() => Promise.reject(new Error('no mail server'))));`
+  const { child } = startReplica(
+    t,
+    'timer',
+    given + edited(edited(timers, /everyMs: 60_000/, 'everyMs: 1_000'), /60_000/, '200'),
+  )
+  await child.waitFor('run 3')
+})
