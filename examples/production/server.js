@@ -31,7 +31,7 @@ app.use((error, _request, response, _next) => {
 // A wrong password or a missing privilege ends the process here, which stops the deploy.
 await leases.check()
 const schema = await readFile(new URL('schema.sql', import.meta.url), 'utf8')
-// The pool's timeout of 30 s would free the key, but not stop the statement.
+// Overrides the pool's timeout of 30 s, which would free the key while the migration still runs.
 const migration = { text: schema, query_timeout: 600_000 }
 await leases.run('migrations', { waitMs: 600_000 }, () => pool.query(migration))
 
