@@ -16,6 +16,8 @@ export interface ProcessStat {
   readonly started: string
   /** A mask of the ignored signals up to 31. Signal 1 is the lowest bit. */
   readonly ignoredSignals: number
+  /** The same for the signals that have a handler. */
+  readonly caughtSignals: number
 }
 
 const RESOURCE_ERRORS = ['EMFILE', 'ENFILE', 'ENOMEM']
@@ -47,7 +49,7 @@ export function readStat(directory: string): ProcessStat | null {
 export function parseStat(text: string): ProcessStat | null {
   // The name is in parentheses and may itself hold parentheses and spaces.
   const [open, close] = [text.indexOf('('), text.lastIndexOf(')')]
-  const fields = text.slice(close + 2).split(' ', 31)
+  const fields = text.slice(close + 2).split(' ', 32)
   const [state, parent, group, session, terminal, foreground] = fields
   const [threads, started] = [Number(fields[17]), fields[19]]
   if (!state || !started || !Number.isInteger(threads)) return null
@@ -62,6 +64,7 @@ export function parseStat(text: string): ProcessStat | null {
     threads,
     started,
     ignoredSignals: Number(fields[30] ?? 0),
+    caughtSignals: Number(fields[31] ?? 0),
   }
 }
 

@@ -16,8 +16,23 @@ export function readProcess(pid: number): ProcessInfo | null {
   return stat && { ...stat, pid, started: Number(stat.started), alive: !hasEnded(stat) }
 }
 
-export const ignoresSignal = ({ ignoredSignals }: ProcessInfo, signal: number): boolean =>
-  (ignoredSignals & (1 << (signal - 1))) !== 0
+/** The unit of start times. */
+export const TICK_MS = 10
+
+/** Whether the process will act on the signal. A stopped process without a handler just dies, if it ever continues. */
+export function reactsTo({ state, ignoredSignals, caughtSignals }: ProcessInfo, signal: number): boolean {
+  const bit = 1 << (signal - 1)
+  return (ignoredSignals & bit) === 0 && (state !== 'T' || (caughtSignals & bit) !== 0)
+}
+
+/** Returns false for a process that has exited or belongs to another user. */
+export function maySignal({ pid }: ProcessInfo): boolean {
+  try {
+    return process.kill(pid, 0)
+  } catch {
+    return false
+  }
+}
 
 /** Whether a process that was seen earlier still runs. If `/proc` cannot be read, assumes that it does. */
 export function isStillRunning({ pid, started }: ProcessInfo): boolean {

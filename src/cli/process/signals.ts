@@ -13,6 +13,8 @@ const COMMAND_ONLY_SIGNALS = ['SIGUSR1', 'SIGUSR2', 'SIGWINCH'] as const
 const TERMINAL_SIGNALS: readonly NodeJS.Signals[] = ['SIGINT', 'SIGQUIT', 'SIGWINCH']
 /** How long the command's TSTP handler may run before STOP is sent. */
 const STOP_HANDLER_MS = 200
+/** How much later than the command holdfast may notice a signal that is sent to both. */
+export const SIGNAL_LAG_MS = 200
 
 export class InterruptedError extends Error {
   readonly number: number
@@ -105,8 +107,9 @@ export class Signals {
       this.#drainTimer?.cancel()
       this.#stop.abort(reason)
       const mustSend = this.#trees.size > 0 && !this.#reachedCommand(signal)
+      const sentAt = mustSend ? undefined : systemEnvironment().clock.now() - SIGNAL_LAG_MS
       for (const tree of this.#trees.keys()) {
-        if (STOP_SIGNALS.includes(signal)) tree.expectStop(reason.number)
+        if (STOP_SIGNALS.includes(signal)) tree.expectStop(reason.number, sentAt)
         if (mustSend) tree.signal(signal)
       }
       if (this.#drainTimer) this.#drained.abort()

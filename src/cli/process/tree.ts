@@ -1,7 +1,7 @@
 import { nextLoopIteration, systemEnvironment } from '../../runtime/environment.js'
 import { killGroup } from './cgroup.js'
 import { findMembers, type Search } from './members.js'
-import { ignoresSignal, isStillRunning, type ProcessInfo, readProcess } from './processes.js'
+import { isStillRunning, maySignal, type ProcessInfo, reactsTo, readProcess, TICK_MS } from './processes.js'
 import { PsDescendants } from './ps.js'
 
 /** The number of consecutive scans that must find no new process before the result is considered complete. */
@@ -45,6 +45,8 @@ export class ProcessTree {
   /** The duration of the slowest recent scan. */
   static #scanMs = 0
   readonly root: TreeRoot
+  /** In holdfast's own process, this is when the command started. */
+  readonly #createdAt = now()
   /** Start times by process ID. A process that was found once remains a member after its parent exits. */
   #known = new Map<number, number>()
   readonly #ps: PsDescendants | null
@@ -152,16 +154,21 @@ export class ProcessTree {
   }
 
   /**
-   * Records the members of the command's process group that do not ignore the signal. Call this before sending it,
-   * because a handler can start further processes, or ignore the signal from then on.
+   * Records the members of the command's process group that the signal asks to stop. Call this before sending it,
+   * because a handler can start further processes, or ignore the signal from then on. If the terminal has sent the
+   * signal already, `sentAt` is the earliest time at which that can have happened.
    */
-  expectStop(signal: number): void {
+  expectStop(signal: number, sentAt?: number): void {
+    const { pid, started, ownGroup } = this.root
     const members = this.members()
-    if (members.length === 0) return
+    if (started === null || members.length === 0) return
     // On a terminal, the command begins in holdfast's group, but can move to its own.
-    const groups = [this.root.pid, this.root.ownGroup ? null : readProcess(process.pid)?.group]
+    const groups = [pid, ownGroup ? null : readProcess(process.pid)?.group]
+    const getsSignal = (member: ProcessInfo) =>
+      sentAt === undefined ? maySignal(member) : (member.started - started) * TICK_MS <= sentAt - this.#createdAt
     for (const member of members)
-      if (groups.includes(member.group) && !ignoresSignal(member, signal)) this.#stopping.set(member.pid, member)
+      if (groups.includes(member.group) && getsSignal(member) && reactsTo(member, signal))
+        this.#stopping.set(member.pid, member)
   }
 
   /** Returns the members that {@link expectStop} has recorded, and that are still running. This needs no scan. */

@@ -4,7 +4,7 @@ import { type Environment, sleep } from '../../runtime/environment.js'
 import { signalExitCode } from '../exit.js'
 import type { CommandResult } from '../process/child.js'
 import { formatProcess } from '../process/processes.js'
-import { type InterruptedError, type Signals, STOP_SIGNALS } from '../process/signals.js'
+import { SIGNAL_LAG_MS, type Signals, STOP_SIGNALS } from '../process/signals.js'
 import type { ProcessTree } from '../process/tree.js'
 import type { CommandDeadline } from './command-deadline.js'
 
@@ -16,8 +16,6 @@ interface StopScope {
 
 const POLL_MS = 50
 const ANNOUNCE_AFTER_MS = 1_000
-/** How much later than the command holdfast may get a signal that is sent to every process in turn. */
-const SIGNAL_LAG_MS = 200
 
 /** Once the command has exited, waits until the processes that got TERM or INT have ended, or termination begins. */
 export async function waitForStopping(
@@ -26,7 +24,7 @@ export async function waitForStopping(
   deadline: CommandDeadline,
   ended: CommandResult,
 ): Promise<void> {
-  if (deadline.isWatching) await noticeSharedSignal(scope, tree, ended)
+  if (deadline.isWatching) await waitForOwnSignal(scope, tree, ended)
   const { clock } = scope.environment
   let announceAt = clock.now() + ANNOUNCE_AFTER_MS
   while (deadline.isWatching) {
@@ -41,19 +39,13 @@ export async function waitForStopping(
   }
 }
 
-/**
- * A service manager can signal every process itself. The command may then die of a signal that holdfast has not
- * forwarded, because it has yet to get its own, or holds it back for a drain.
- */
-async function noticeSharedSignal(
-  { signals, environment }: StopScope,
+/** A service manager can signal every process in turn, so the command may die before holdfast has its own signal. */
+async function waitForOwnSignal(
+  { signals: { interrupted }, environment }: StopScope,
   tree: ProcessTree,
   { exitCode }: CommandResult,
 ): Promise<void> {
-  const signal = STOP_SIGNALS.map((name) => constants.signals[name]).find((each) => signalExitCode(each) === exitCode)
-  if (signal === undefined || signals.stopping.aborted || tree.leftBehind().length === 0) return
-  const { interrupted } = signals
-  if (!interrupted.aborted) await sleep(environment.clock, SIGNAL_LAG_MS, { signal: interrupted, keepAlive: true })
-  const reason = interrupted.reason as InterruptedError | undefined
-  if (reason?.number === signal && !signals.stopping.aborted) tree.expectStop(signal)
+  const wasStopped = STOP_SIGNALS.some((name) => signalExitCode(constants.signals[name]) === exitCode)
+  if (wasStopped && !interrupted.aborted && tree.leftBehind().length > 0)
+    await sleep(environment.clock, SIGNAL_LAG_MS, { signal: interrupted, keepAlive: true })
 }

@@ -34,6 +34,8 @@ export class HistoryWriter {
   #changes: Change[] = []
   #open: OpenRecord | undefined
   #opening: Promise<OpenRecord> | undefined
+  /** The latest lease whose release has begun. */
+  #released: LockedRecord | undefined
   #lingering: Timer | undefined
   #expectsMore = false
   /** The write that will include a change that is added now. */
@@ -68,6 +70,12 @@ export class HistoryWriter {
       this.#last = this.#next.catch(() => {})
     }
     return this.#next
+  }
+
+  /** Repeats a release that has failed in an outage. The next change would otherwise wait for that lease to expire. */
+  async repeatRelease(): Promise<void> {
+    const lease = this.#released?.lease
+    if (lease && (await lease.releaseOnce()) === 'unknown') await lease.release()
   }
 
   async #flush(): Promise<HistoryRecord> {
@@ -131,7 +139,10 @@ export class HistoryWriter {
   }
 
   #release(): void {
-    if (this.#open) this.#sideRecords.release(this.#open.locked)
+    const locked = this.#open?.locked
     this.#open = undefined
+    if (!locked) return
+    this.#sideRecords.release(locked)
+    this.#released = locked
   }
 }

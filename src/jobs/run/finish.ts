@@ -107,6 +107,7 @@ export function runningSlot(
         // The work had its lease, so the store's failure is what the caller must learn, and not a later loss.
         await rewrite(rewriting?.signal).catch(() => Promise.reject(error))
         run.isComplete = lease.isHeld
+        await recorder.repeatEnd()
       } finally {
         await ended
       }

@@ -10,7 +10,8 @@ import { redisServer } from '../../support/servers/redis.js'
 
 const server = await redisServer()
 after(() => server.end())
-const runOn = (port: number) => ['run', `--store=redis://127.0.0.1:${port}?trust-restart=yes`, '--slot=a', '--retry']
+const storeOn = (port: number) => `--store=redis://127.0.0.1:${port}?trust-restart=yes`
+const runOn = (port: number) => ['run', storeOn(port), '--slot=a', '--retry']
 
 function afterTheWork(name: string, flags: string[], body) {
   isolatedTest(name, async (cli) => {
@@ -25,7 +26,8 @@ function afterTheWork(name: string, flags: string[], body) {
       await holder.waitForOutput(/the command succeeded, and holdfast keeps trying to record that/)
       const runAgain = () => cli.run([...runOn(server.port), name, '--', 'true'])
       const outcome = () => JSON.parse(readFileSync(join(cli.directory, 'log'), 'utf8').trim().split('\n').at(-1))
-      await body({ holder, proxy, runAgain, outcome })
+      const history = async () => (await cli.run(['history', storeOn(server.port), name])).stdout
+      await body({ holder, proxy, runAgain, outcome, history })
     } finally {
       await proxy.close()
     }
@@ -40,6 +42,13 @@ describe('the record of a success', { concurrency: true }, () => {
     const { code, stderr } = await run.holder.ended
     assert.equal(code, 0, stderr)
     assert.equal((await run.runAgain()).code, 75)
+  })
+
+  afterTheWork('reaches the history too after a long outage', ['--ttl=30s'], async (run) => {
+    await delay(12_000)
+    run.proxy.heal()
+    assert.equal(await run.holder.exited, 0)
+    assert.match(await run.history(), /succeeded/)
   })
 
   afterTheWork('fails with 69, and not as a loss, if the store stays down', [], async ({ holder, outcome }) => {

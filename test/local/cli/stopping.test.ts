@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { describe } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { connect } from '../../../src/connect/index.js'
-import { alive, eventually, isolatedLinuxTest, pidsIn } from '../../support/cli/fixture.js'
+import { alive, eventually, isolatedLinuxTest, isolatedTest, MAIN, pidsIn, tryKill } from '../../support/cli/fixture.js'
 import { crontabDueNow } from '../../support/cli/jobs.js'
 import { KEEPING, SLOW_THEN_MORE, slowProgram } from '../../support/cli/slow-stop.js'
 import { IMITATIONS } from '../../support/host/platform.js'
@@ -123,14 +123,14 @@ describe('if every process gets TERM, as under systemd', { concurrency: 2 }, () 
       assert.equal(slow.log().at(-1), 'cleaned up')
     })
 
-  isolatedLinuxTest('cron waits during a drain', async (cli) => {
+  isolatedLinuxTest('a crontab lets the cleanup finish during a drain', async (cli) => {
     const slow = slowProgram(cli)
     await crontabDueNow(cli, { job: JOB })
-    const replica = cli.start(['cron', '--file=tab', '--drain=1m', '--leftovers=kill', '--grace=100ms'])
+    const replica = cli.start(['cron', '--file=tab', '--drain=1m', '--grace=100ms'])
     await replica.waitForOutput(/^pid/m)
     await slow.logged('started')
     for (const target of [replica.pid, groupOf(replica)]) process.kill(target, 'SIGTERM')
-    await replica.waitForOutput(KEEPING)
+    await replica.waitForOutput(/waiting up to .* for its background work/)
     slow.finish()
     await replica.ended
     assert.deepEqual(slow.log(), ['started', 'TERM', 'cleaned up'])
@@ -142,6 +142,10 @@ describe('holdfast does not wait', { concurrency: 2 }, () => {
   const CASES = {
     'for a process that ignores the signal': [`sh -c "trap '' TERM; echo pid \\$\\$; exec sleep 300" & wait`, 143],
     'for a daemon in another session': [`setsid sh -c '${READY}' & wait`, 143],
+    'for a stopped process, which the signal will kill': [
+      `sleep 300 & sleep 0.2; kill -STOP $!; sleep 0.2; echo pid $!; wait`,
+      143,
+    ],
     'without /proc': [SLOW_THEN_MORE, 143, 'SIGTERM', IMITATIONS.macOS],
     'after HUP': [SLOW_THEN_MORE, 129, 'SIGHUP'],
     'after QUIT': [`ulimit -c 0; ${SLOW_THEN_MORE}`, 131, 'SIGQUIT'],
@@ -163,6 +167,30 @@ describe('holdfast does not wait', { concurrency: 2 }, () => {
     holder.process.kill('SIGTERM')
     assert.equal(await holder.exited, 3)
     assert.ok(alive(Number((await holder.waitForOutput(/^pid (\d+)/m))[1])))
+  })
+
+  isolatedTest(
+    'for a process that it may not signal',
+    async (cli) => {
+      const script = `setpriv --reuid=65534 sh -c '${READY}' & wait`
+      const holder = cli.spawn('setpriv', ['--bounding-set=-kill', process.execPath, MAIN, 'run', 'key', '-c', script])
+      const pid = Number((await holder.waitForOutput(/^pid (\d+)/m))[1])
+      holder.process.kill('SIGTERM')
+      assert.equal(await holder.exited, 143)
+      assert.ok(tryKill(pid))
+    },
+    { skip: process.platform !== 'linux' || process.getuid() !== 0 },
+  )
+
+  isolatedLinuxTest('for the background work of a command that exits with 143 by itself in a drain', async (cli) => {
+    await crontabDueNow(cli, { job: 'sleep 300 & echo pid $!; until [ -e finish ]; do sleep 0.1; done; exit 143' })
+    const replica = cli.start(['cron', '--file=tab', '--drain=1h', '--leftovers=leave'])
+    const [, pid] = await replica.waitForOutput(/^pid (\d+)/m)
+    replica.process.kill('SIGTERM')
+    await replica.waitForOutput(/waiting up to/)
+    slowProgram(cli).finish()
+    await replica.exited
+    assert.ok(alive(Number(pid)))
   })
 
   for (const code of [0, 143])

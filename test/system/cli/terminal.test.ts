@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
 import { alive, cliFixture, eventually, PROCESS_TREE, pidsIn, tryKill } from '../../support/cli/fixture.js'
 import { KEEPING, slowProgram } from '../../support/cli/slow-stop.js'
 import { type Terminal, terminals } from '../../support/cli/terminal.js'
@@ -141,6 +142,8 @@ describe('keys that send signals', withTmux, () => {
     writeFileSync(path('launcher.cjs'), "require('node:child_process').spawn('sh', ['slow'], { stdio: 'inherit' })")
     shell.line('holdfast run launched -- "$NODE" launcher.cjs')
     await slow.logged('started')
+    // holdfast takes a process that is only just starting for one that a handler has started.
+    await delay(500)
     shell.press('C-c')
     await shell.sees(KEEPING)
     assert.equal((await cli.run(['run', '-n', 'launched', '--', 'true'])).code, 75)
@@ -159,6 +162,18 @@ describe('keys that send signals', withTmux, () => {
     shell.press('C-c')
     assert.equal(await shell.prompt(), 130)
     assert.ok(tryKill(pid))
+  })
+
+  test('after Ctrl-C, holdfast does not wait for a process that a trap starts', async () => {
+    const shell = await terminal()
+    const serve = "serve() { sh -c 'echo pid $$; exec sleep 300'; true; }"
+    writeFileSync(path('trapping'), `${serve}; trap 'serve &' EXIT; echo up; sleep 300`)
+    shell.line('holdfast run trapping -- bash trapping')
+    await shell.sees(/^up$/m)
+    shell.press('C-c')
+    assert.equal(await shell.prompt(), 130)
+    await shell.sees(/pid \d+$/m)
+    assert.ok(tryKill(Number(/pid (\d+)$/m.exec(shell.screen())[1])))
   })
 
   test('Ctrl-C breaks out of a shell loop', async () => {

@@ -24,6 +24,19 @@ for (const history of [true, false])
       assert.ok(!f.events.some(({ type }) => type === 'lost'))
     })
 
+for (const workMs of [0, 300, 2_500, 5_000])
+  for (const outageMs of [500, 2_000, 4_000, 5_500])
+    onDefaultTtl(`the history has the success of ${workMs} ms of work after an outage of ${outageMs} ms`, async (f) => {
+      const work = async () => {
+        await sleep(f.env.clock, workMs)
+        f.store.plan(() => refuse)
+        f.env.clock.timer(outageMs, () => f.store.heal())
+      }
+      await f.runUntil(f.leases.once('event', EVENT, work))
+      await f.runUntil(f.leases.close())
+      assert.equal((await f.runUntil(f.others.once('event', EVENT, mustNotRun))).outcome, 'succeeded')
+    })
+
 const LASTING_FAULTS = {
   'the store stays down, and the lease expires': () => refuse,
   'the store renews the lease, but refuses the write': (...call) => (isSlotWrite(call) ? refuse : pass),
