@@ -24,13 +24,21 @@ import { fencingToken, HEADER, readFencingToken } from './header.js'
 export function fencedFetch(lease: Fenced, fetch: typeof globalThis.fetch = globalThis.fetch): typeof globalThis.fetch {
   const token = fencingToken(lease)
   return async (input, init) => {
-    const headers = new Headers(init?.headers ?? (input instanceof Request ? input.headers : undefined))
+    // The Request of a package such as undici is not an instance of the global class.
+    const headers = new Headers(init?.headers ?? (input as Partial<Request> | undefined)?.headers)
     headers.set(HEADER, token)
     const response = await fetch(input, { ...init, headers })
     const reply = response.status === 409 ? (response.headers.get(HEADER) ?? '') : ''
     const current = /^(\d{1,19})(?:;|$)/.exec(reply)?.[1]
     if (current === undefined) return response
-    await response.body?.cancel()
+    discard(response.body)
     throw staleError(resolveFence(readerToken(lease) ?? lease, {}), BigInt(current), readFencingToken(reply)?.key)
   }
+}
+
+/** Frees a response's connection. The body is a web stream, or with node-fetch a stream of Node.js. */
+function discard(body: { cancel?(): Promise<void>; resume?(): unknown } | null): void {
+  // Cancelling fails if the body has broken off, and waits for the other reader if the response was cloned.
+  if (body?.cancel) Promise.resolve(body.cancel()).catch(() => {})
+  else body?.resume?.()
 }
