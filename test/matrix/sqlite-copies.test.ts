@@ -77,6 +77,29 @@ for (const [driver, { node, application }] of Object.entries(SETUPS)) {
       })
     }
 
+    const CREATE = "database.exec('CREATE TABLE orders (id)')"
+    const READ = "leases = await start(); await leases.inspect('k')"
+    for (const [when, steps] of Object.entries({ before: [CREATE, READ], after: [READ, CREATE] }))
+      isolatedTest(
+        `close() leaves an open transaction alone, on a table made ${when} the store's read`,
+        async (cli) => {
+          const { code, stderr } = await run(
+            cli,
+            `leases = await start(); await lock(); await leases.close()
+          database = new Database('app.db')
+          database.exec('PRAGMA journal_mode = DELETE; PRAGMA cache_size = 10')
+          ${steps.join('; ')}
+          database.exec('BEGIN'); insert(5000); database.exec('COMMIT')
+          // This exceeds the cache, so it changes the file before the commit.
+          database.exec('BEGIN; UPDATE orders SET id = zeroblob(200)')
+          await leases.close()
+          database.exec('COMMIT')`,
+          )
+          assert.equal(code, 0, stderr)
+          assert.equal(count(join(cli.directory, 'app.db'), 'orders WHERE length(id) = 200'), 5000)
+        },
+      )
+
     isolatedTest('100 shared databases leak no descriptor, and copies made after closing are complete', async (cli) => {
       const { code, stdout, stderr } = await run(
         cli,
