@@ -12,6 +12,7 @@ import { mysqlDatabase, postgresDatabase } from '../../support/fencing/databases
 import { FAULT, fail, ignore, poolOfOne } from '../../support/fencing/pool-of-one.js'
 import { consumerTool } from '../../support/host/packaging.js'
 import { until } from '../../support/waiting/until.js'
+import { sessionState } from './session-state.js'
 
 const load = createRequire(consumerTool('pg-cursor'))
 const [Cursor, QueryStream, copy] = ['pg-cursor', 'pg-query-stream', 'pg-copy-streams'].map((name) => load(name))
@@ -19,6 +20,7 @@ const [Cursor, QueryStream, copy] = ['pg-cursor', 'pg-query-stream', 'pg-copy-st
 const databases = await Promise.all([postgresDatabase(), mysqlDatabase()])
 const [postgres, mysql] = databases
 after(() => Promise.all(databases.map((each) => each.end())))
+await postgres.sql("CREATE FUNCTION set_up() RETURNS void LANGUAGE plpgsql AS 'BEGIN PREPARE once AS SELECT 1; END'")
 
 const REFUSED = /statement was not sent/
 const READ = 'SELECT 1'
@@ -235,7 +237,9 @@ for (const database of databases)
     })
   })
 
-for (const setUp of ['PREPARE once AS SELECT 1', 'CREATE TEMPORARY TABLE once (id INTEGER)'])
+sessionState(postgres, mysql, { Cursor, QueryStream })
+
+for (const setUp of ['PREPARE once AS SELECT 1', 'CREATE TEMPORARY TABLE once (id INTEGER)', 'SELECT set_up()'])
   for (const [form, send] of Object.entries({
     'with a callback': (client) => promisify(client.query).call(client, setUp),
     'with an error of its own': (client) => client.query(setUp).catch(fail),
@@ -248,14 +252,17 @@ for (const setUp of ['PREPARE once AS SELECT 1', 'CREATE TEMPORARY TABLE once (i
       await failAfter(work)
       await assert.rejects(write(work))
       await write(work)
+      // A failed callback that has sent PREPARE always loses its connection.
+      if (setUp.startsWith('PREPARE')) return
       const id = await connectionId()
       await assert.rejects(write(send))
       assert.equal(await connectionId(), id, 'a duplicate that the view has not caused keeps the connection')
     })
 
-test('a temporary table that a failed MySQL write has left fails only one further write', async (t) => {
+test("a temporary table that a failed MySQL write's function has left fails only one further write", async (t) => {
   const { write, failAfter } = await poolOfOne(t, mysql)
-  const create = (client) => client.query('CREATE TEMPORARY TABLE staging (id INTEGER)').catch(fail)
+  await mysql.sql('CREATE FUNCTION stage() RETURNS INT BEGIN CREATE TEMPORARY TABLE staging (id INT); RETURN 1; END')
+  const create = (client) => client.query('SELECT stage()').catch(fail)
   await failAfter(create)
   await assert.rejects(write(create), FAULT)
   await write(create)
