@@ -126,6 +126,11 @@ for (const flavor of ['mysql8', 'mariadb'] as const) {
       t.after(() => server.sql('DROP TABLE archive'))
       await fails(admin, CREATE + (await up('mysql')), /ERROR .*(different|renamed) table/)
       await assertProtected(admin, 'archive')
+      const undo = await script('mysql', '--table', 'archive', '--undo')
+      for (const flags of [[], ['--force']]) {
+        await fails(client('root', ...flags), undo, /renamed table: first drop triggers holdfast_fence_\w{12}_\*/)
+        await assertProtected(admin, 'archive')
+      }
     })
 
     test('the printed GRANTs are sufficient', async (t) => {

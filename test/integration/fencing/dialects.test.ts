@@ -4,6 +4,7 @@ import { after, before, describe, test } from 'node:test'
 import Database from 'better-sqlite3'
 import { fenceMigration, isStaleFence } from '../../../src/fencing/index.js'
 import { type DatabaseServer, mysqlDatabase, postgresDatabase } from '../../support/fencing/databases.js'
+import { mysqlTriggers } from './mysql-triggers.js'
 import { sqlTakeovers } from './sql-takeovers.js'
 
 const UNUSUAL_NAMES = [
@@ -205,6 +206,30 @@ for (const [name, open] of [
       else await sql(...down)
       await sql('SELECT lock_version FROM invoices')
     })
+
+    for (const column of ['lock_version', 'o\'dd "näme\\'])
+      test(`undoing the column ${column} of a renamed table changes nothing, and names the remedy`, async () => {
+        await sql('DROP TABLE IF EXISTS archive', 'DROP TABLE IF EXISTS notes', 'CREATE TABLE notes (id INTEGER)')
+        await sql(...migration('notes', column).up, 'ALTER TABLE notes RENAME TO archive')
+        // The triggers of this second column must not be named or dropped.
+        await sql(...migration('archive', 'other').up, 'INSERT INTO archive VALUES (1, 5, 5)')
+        const { down } = migration('archive', column)
+        const error = await sql(...down).then(() => assert.fail('the migration was undone'), String)
+        assert.match(error, /renamed/)
+        await refused(`UPDATE archive SET ${quoted(column)} = 4`)
+
+        const names = error.match(/holdfast_fence_\w+/g)
+        const remedy = {
+          postgres: () => [error.split('first run: ')[1], ...down],
+          mysql: () => [`DROP TRIGGER ${names[0]}insert`, `DROP TRIGGER ${names[0]}update`, ...down],
+          sqlite: () => [...names.map((each) => `DROP TRIGGER ${each}`), `ALTER TABLE archive DROP ${quoted(column)}`],
+        }
+        await sql(...remedy[server.dialect](), 'INSERT INTO archive VALUES (2, 5)')
+        await refused('UPDATE archive SET other = 4')
+        await sql(...migration('archive', 'other').down, 'INSERT INTO archive VALUES (3)')
+      })
+
+    if (name === 'MariaDB' || name === 'MySQL 8.4') mysqlTriggers(() => server, name === 'MariaDB')
 
     for (const table of UNUSUAL_NAMES) {
       test(`a table named ${table}`, async () => {

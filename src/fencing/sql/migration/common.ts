@@ -9,7 +9,10 @@ export interface Migration {
    * failure never removes triggers that are already installed.
    */
   readonly up: readonly string[]
-  /** Statements that undo `up`. On SQLite, run them in a transaction. */
+  /**
+   * Statements that undo `up`. On SQLite, run them in a transaction. If the table has triggers from before it was
+   * renamed, the statements fail without a change, and the error names the triggers that you must drop.
+   */
   readonly down: readonly string[]
 }
 
@@ -21,6 +24,9 @@ export interface MigrationTarget {
   /** Unique for each table and column, and short enough for every server. */
   readonly trigger: string
 }
+
+/** Begins the name of every trigger. Twelve hex digits follow, which depend on the table and the column. */
+export const TRIGGER_PREFIX = 'holdfast_fence_'
 
 /**
  * Identifies a column that a migration added, so that an application's column of the same name is never adopted or

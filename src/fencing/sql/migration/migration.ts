@@ -4,7 +4,7 @@ import * as check from '../../../util/validate.js'
 import { checkName } from '../../fenced.js'
 import { createTable, FENCE_TABLE } from '../fence-table.js'
 import { checkDialect, type SqlDialect } from '../statement.js'
-import type { Migration } from './common.js'
+import { type Migration, TRIGGER_PREFIX } from './common.js'
 import { mysql } from './mysql.js'
 import { postgres } from './postgres.js'
 import { sqlite } from './sqlite.js'
@@ -72,6 +72,6 @@ export function fenceMigration(options: AllowUndefined<MigrationOptions>): Migra
     )
   // The schema is not hashed, so that a table gets the same trigger name whether or not its schema is given.
   const hash = createHash('sha256').update(JSON.stringify([table, column]))
-  const trigger = `holdfast_fence_${hash.digest('hex').slice(0, 12)}`
+  const trigger = `${TRIGGER_PREFIX}${hash.digest('hex').slice(0, 12)}`
   return DIALECTS[dialect]({ table, schema, column, trigger })
 }

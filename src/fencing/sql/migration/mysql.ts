@@ -1,17 +1,20 @@
 import { CEILING } from '../../fenced.js'
 import { STALE_PREFIX } from '../stale.js'
 import { quoteName } from '../statement.js'
-import { COLUMN_COMMENT, type Migration, type MigrationTarget } from './common.js'
+import { COLUMN_COMMENT, type Migration, type MigrationTarget, TRIGGER_PREFIX } from './common.js'
 
 /** SIGNAL cannot be prepared, so these raise an error by calling a missing procedure whose name is the message. */
 const NOT_TRANSACTIONAL = 'CALL `holdfast: only for tables with transactions, such as InnoDB`()'
 const NOT_INSTALLED = 'CALL `holdfast: triggers are missing or belong to a renamed table`()'
+/** With the start of the triggers' names, this message fills the 64 characters that a procedure's name may have. */
+const renamed = (stem: string): string => `CONCAT('CALL \`renamed table: first drop triggers ', ${stem}, '_*\`()')`
 /** MySQL before 8.0.29 lacks the clause. There, a second run fails harmlessly with "Trigger already exists". */
 const CREATE_TRIGGER = 'CREATE TRIGGER /*!80029 IF NOT EXISTS */ /*M! IF NOT EXISTS */'
 
 /**
  * MySQL cannot roll back DDL, and a user who may drop a trigger is not always allowed to create one. So `up` never
- * drops a trigger that protects the table. A release that changes a trigger's body must give it a new name.
+ * drops a trigger that protects the table, and leaves that of an earlier release as it is. The triggers' names must
+ * not change, so that every release's `down` finds them.
  */
 export function mysql({ table, schema, column, trigger }: MigrationTarget): Migration {
   const name = (identifier: string) => quoteName('mysql', identifier)
@@ -20,17 +23,16 @@ export function mysql({ table, schema, column, trigger }: MigrationTarget): Migr
   const [target, fence] = [inSchema(table), name(column)]
   const triggers = (['INSERT', 'UPDATE'] as const).map((event) => ({
     event,
+    // With a BEFORE INSERT trigger, MySQL computes a default before it has the row's other values. An update must be
+    // checked beforehand, because a stored function can catch the error of an AFTER trigger and keep the change.
+    timing: event === 'INSERT' ? 'AFTER' : 'BEFORE',
     trigger: inSchema(`${trigger}_${event.toLowerCase()}`),
   }))
   const drops = triggers.map(({ trigger }) => `DROP TRIGGER IF EXISTS ${trigger}`)
   const database = schema === undefined ? 'DATABASE()' : literal(schema)
   const of = `table_schema = ${database} AND table_name = ${literal(table)}`
-  const prepared = (condition: string, yes: string, no: string, minRows = 1) => [
-    `SET @holdfast = (SELECT IF(COUNT(*) >= ${minRows}, ${literal(yes)}, ${literal(no)}) FROM ${condition})`,
-    'PREPARE holdfast FROM @holdfast',
-    'EXECUTE holdfast',
-    'DEALLOCATE PREPARE holdfast',
-  ]
+  const prepared = (condition: string, yes: string, no: string, minRows = 1) =>
+    executeResult(`SELECT IF(COUNT(*) >= ${minRows}, ${literal(yes)}, ${literal(no)}) FROM ${condition}`)
   // Without transactions, a rejected statement would keep the rows it had already changed.
   const checkTransactional = prepared(
     `information_schema.tables JOIN information_schema.engines USING (engine)\n  WHERE ${of} AND transactions <> 'YES'`,
@@ -38,13 +40,9 @@ export function mysql({ table, schema, column, trigger }: MigrationTarget): Migr
     'DO 0',
   )
   // MySQL has no ADD COLUMN IF NOT EXISTS.
-  const ifColumnInstalled = (yes: string, no: string) =>
-    prepared(
-      `information_schema.columns
-  WHERE ${of} AND column_name = ${literal(column)} AND column_comment = ${literal(COLUMN_COMMENT)}`,
-      yes,
-      no,
-    )
+  const installedColumn = `information_schema.columns
+  WHERE ${of} AND column_name = ${literal(column)} AND column_comment = ${literal(COLUMN_COMMENT)}`
+  const ifColumnInstalled = (yes: string, no: string) => prepared(installedColumn, yes, no)
   // Fail before adding the column: with the column but no triggers, stale writes would succeed unnoticed.
   const probe = inSchema(`${trigger}_probe`)
   const checkTriggerPrivilege = [
@@ -52,14 +50,27 @@ export function mysql({ table, schema, column, trigger }: MigrationTarget): Migr
     `DROP TRIGGER IF EXISTS ${probe}`,
   ]
   const checkAlterPrivilege = ifColumnInstalled(`ALTER TABLE ${target} ALTER COLUMN ${fence} SET DEFAULT 0`, 'DO 0')
+  const tableTriggers = `information_schema.triggers
+  WHERE event_object_schema = ${database} AND event_object_table = ${literal(table)}`
   // In MariaDB, a trigger of the same name on another table also satisfies IF NOT EXISTS.
   const checkInstalled = prepared(
-    `information_schema.triggers
-  WHERE event_object_schema = ${database} AND event_object_table = ${literal(table)}
+    `${tableTriggers}
   AND trigger_name IN ('${trigger}_insert', '${trigger}_update')`,
     'DO 0',
     NOT_INSTALLED,
     triggers.length,
+  )
+  // Triggers that were made for the table's former name would fail every write once the column is gone.
+  const stem = `LEFT(trigger_name, ${trigger.length})`
+  const formerTriggers = `${tableTriggers}
+  AND trigger_name REGEXP '^${TRIGGER_PREFIX}[0-9a-f]{12}_' AND ${stem} <> '${trigger}'
+  AND LOCATE(LOWER(${literal(`NEW.${fence} IS NULL`)}), LOWER(action_statement))`
+  const checkNotRenamed = executeResult(`SELECT IFNULL(${renamed(`MIN(${stem})`)}, 'DO 0') FROM ${formerTriggers}`)
+  // The condition is repeated for a client that continues after an error.
+  const dropColumn = prepared(
+    `${installedColumn}\n  AND NOT EXISTS (SELECT 1 FROM ${formerTriggers})`,
+    `ALTER TABLE ${target} DROP COLUMN ${fence}`,
+    'DO 0',
   )
   return {
     up: [
@@ -70,7 +81,7 @@ export function mysql({ table, schema, column, trigger }: MigrationTarget): Migr
         `ALTER TABLE ${target} ADD COLUMN ${fence} BIGINT NOT NULL DEFAULT 0 COMMENT '${COLUMN_COMMENT}'`,
       ),
       ...triggers.map(
-        ({ event, trigger }) => `${CREATE_TRIGGER} ${trigger} BEFORE ${event} ON ${target} FOR EACH ROW
+        ({ event, timing, trigger }) => `${CREATE_TRIGGER} ${trigger} ${timing} ${event} ON ${target} FOR EACH ROW
 BEGIN
   DECLARE said VARCHAR(128);
   IF NEW.${fence} IS NULL OR NEW.${fence} < 0 THEN
@@ -91,13 +102,17 @@ END`,
       ),
       ...checkInstalled,
     ],
-    down: [
-      ...checkAlterPrivilege,
-      ...drops,
-      ...ifColumnInstalled(`ALTER TABLE ${target} DROP COLUMN ${fence}`, 'DO 0'),
-    ],
+    down: [...checkNotRenamed, ...checkAlterPrivilege, ...drops, ...dropColumn],
   }
 }
+
+/** Runs the statement whose text the query returns. */
+const executeResult = (query: string): string[] => [
+  `SET @holdfast = (${query})`,
+  'PREPARE holdfast FROM @holdfast',
+  'EXECUTE holdfast',
+  'DEALLOCATE PREPARE holdfast',
+]
 
 /** MESSAGE_TEXT is limited to 128 characters. */
 const message = (text: string): string => literal(text.slice(0, 128))

@@ -1,7 +1,7 @@
 import { CEILING } from '../../fenced.js'
 import { STALE_PREFIX } from '../stale.js'
 import { quoteName } from '../statement.js'
-import { COLUMN_COMMENT, type Migration, type MigrationTarget } from './common.js'
+import { COLUMN_COMMENT, type Migration, type MigrationTarget, TRIGGER_PREFIX } from './common.js'
 
 export function postgres({ table, schema, column, trigger }: MigrationTarget): Migration {
   const name = (identifier: string) => quoteName('postgres', identifier)
@@ -18,6 +18,13 @@ export function postgres({ table, schema, column, trigger }: MigrationTarget): M
   const installedColumn =
     `SELECT FROM pg_attribute WHERE attrelid = ${literal(target)}::regclass AND attname = ${literal(column)} AND ` +
     `col_description(attrelid, attnum) = ${literal(COLUMN_COMMENT)}`
+  // A trigger that was made for the table's former name would fail every write once the column is gone.
+  const formerTriggers =
+    `FROM pg_trigger JOIN pg_proc ON pg_proc.oid = tgfoid WHERE tgrelid = ${literal(target)}::regclass AND ` +
+    `proname ~ '^${TRIGGER_PREFIX}[0-9a-f]{12}$' AND strpos(prosrc, ${literal(`NEW.${fence} IS NULL`)}) > 0`
+  const renamedMessage =
+    `${literal(`holdfast: ${table} was renamed, so nothing was changed; first run: `)} ||\n        ` +
+    `(SELECT string_agg(format('DROP TRIGGER %I ON %s;', tgname, tgrelid::regclass), ' ') ${formerTriggers})`
   return {
     up: atomically([
       // A row trigger does not fire for the rows of a child table.
@@ -49,6 +56,9 @@ END
       `DROP TRIGGER IF EXISTS ${name(trigger)} ON ${target}`,
       `DROP FUNCTION IF EXISTS ${routine}()`,
       `IF EXISTS (${installedColumn}) THEN
+    IF EXISTS (SELECT ${formerTriggers}) THEN
+      RAISE EXCEPTION USING MESSAGE = ${renamedMessage};
+    END IF;
     ALTER TABLE ${target} DROP COLUMN ${fence};
   END IF`,
     ]),

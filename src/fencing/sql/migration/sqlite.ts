@@ -1,7 +1,7 @@
 import { CEILING } from '../../fenced.js'
 import { STALE_PREFIX } from '../stale.js'
 import { quoteName } from '../statement.js'
-import type { Migration, MigrationTarget } from './common.js'
+import { type Migration, type MigrationTarget, TRIGGER_PREFIX } from './common.js'
 
 export function sqlite({ table, column, trigger }: MigrationTarget): Migration {
   const name = (identifier: string) => quoteName('sqlite', identifier)
@@ -27,13 +27,22 @@ END`,
   ]
   // No IF EXISTS: without the triggers, the column belongs to the application and `down` must fail.
   const drops = triggers.map((each) => `DROP TRIGGER ${each.name}`)
+  // The triggers of a renamed table have other names. Only a trigger can call RAISE, so an invalid JSON path serves as
+  // the message.
+  const renamedMessage =
+    `${literal(`holdfast: ${table} was renamed, so nothing was changed. Drop the triggers `)} || ` +
+    `group_concat(name, ', ') || ${literal(`, and then the column ${column}`)}`
+  const checkNotRenamed = `SELECT json_extract('{}', ${renamedMessage})
+  FROM sqlite_master WHERE type = 'trigger' AND tbl_name = ${literal(table)} COLLATE NOCASE
+  AND name GLOB '${TRIGGER_PREFIX}*' AND instr(sql, ${literal(`NEW.${fence} <`)})
+  GROUP BY type HAVING max(name NOT GLOB '${trigger}_*')`
   return {
     // SQLite has no ADD COLUMN IF NOT EXISTS, so a second run fails here without changing anything.
     up: [
       `ALTER TABLE ${target} ADD COLUMN ${fence} INTEGER NOT NULL DEFAULT 0`,
       ...triggers.map((each) => `CREATE TRIGGER ${each.name} ${each.sql}`),
     ],
-    down: [...drops, `ALTER TABLE ${target} DROP COLUMN ${fence}`],
+    down: [checkNotRenamed, ...drops, `ALTER TABLE ${target} DROP COLUMN ${fence}`],
   }
 }
 
