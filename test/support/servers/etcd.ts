@@ -9,6 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import type { EtcdOptions } from '../../../src/stores/etcd.js'
 import { type EtcdMember, etcdMembers } from '../../../src/verification/torture/servers/etcd.js'
+import type { Network } from '../../../src/verification/torture/servers/network.js'
 import { removeDataDirectory } from '../../../src/verification/torture/servers/process.js'
 import { type Certificates, makeCertificates } from './certificates.js'
 
@@ -28,6 +29,8 @@ export interface EtcdClusterOptions {
   readonly jwtTtlMs?: number
   /** Default 4, the minimum. At etcd's own default of 10, a login takes about 100 ms of CPU time. */
   readonly bcryptCost?: number
+  /** Carries the traffic between the members, so that a test can cut it. */
+  readonly network?: Network
   /** Extra command-line arguments for each member. */
   readonly args?: readonly string[]
 }
@@ -172,7 +175,7 @@ export async function etcdCluster(options: EtcdClusterOptions = {}): Promise<Etc
     ...(syncs ? [] : ['--unsafe-no-fsync']),
     ...args,
   ]
-  const members = await etcdMembers(home, count, settings, certificates)
+  const members = await etcdMembers(home, count, settings, certificates, options.network)
   const cluster = new EtcdCluster(home, members, certificates)
   try {
     await Promise.all(members.map((member) => member.start()))

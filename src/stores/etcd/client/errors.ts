@@ -70,10 +70,11 @@ export const isRejected = (error: unknown): boolean =>
 /** The storage quota is exceeded. etcd may apply the first write that exceeds it and still report this error. */
 const isFull = (error: unknown): boolean => matches(error, RESOURCE_EXHAUSTED, /space exceeded/)
 
+/** The server has examined the request and rejected it, as opposed to timing out or being unavailable. */
+export const isRefusal = (error: unknown): boolean => error instanceof GrpcError && REJECTIONS.includes(error.status)
+
 const effectOf = (error: unknown): 'none' | 'unknown' =>
-  error instanceof GrpcError && ((REJECTIONS.includes(error.status) && !isFull(error)) || isLeaderless(error))
-    ? 'none'
-    : 'unknown'
+  error instanceof GrpcError && ((isRefusal(error) && !isFull(error)) || isLeaderless(error)) ? 'none' : 'unknown'
 
 export const toStoreError = (location: string, error: unknown): StoreError =>
   error instanceof StoreError

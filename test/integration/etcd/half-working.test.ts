@@ -1,0 +1,166 @@
+/** A client leaves a member that responds but cannot serve it, unless no other member can either. */
+import assert from 'node:assert/strict'
+import { describe, type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { createLeases, type Lease, type Leases } from '../../../src/index.js'
+import { systemEnvironment } from '../../../src/runtime/environment.js'
+import { type EtcdOptions, etcdStore } from '../../../src/stores/etcd.js'
+import { routingProxy, tcpProxy } from '../../../src/verification/faults/tcp-proxy.js'
+import { etcdMembers } from '../../../src/verification/torture/servers/etcd.js'
+import { Network, UNDISTURBED } from '../../../src/verification/torture/servers/network.js'
+import { temporaryDirectory } from '../../../src/verification/torture/servers/process.js'
+import { controlDisks, STALLED } from '../../support/etcd/slow-disk.js'
+import { TESTS_A_DEADLINE } from '../../support/host/stalls.js'
+import { EtcdCluster, type EtcdClusterOptions, etcdCluster } from '../../support/servers/etcd.js'
+import { until } from '../../support/waiting/until.js'
+
+const DEFAULT_TTL_MS = 10_000
+const LATENCY_MS = 60
+const LOGINS = 'grpc_server_started_total{grpc_method="Authenticate"'
+
+const setSyncMs = controlDisks()
+
+/** Returns a cluster of three, and its members with the leader last. */
+async function startCluster(t: TestContext, options: EtcdClusterOptions) {
+  const cluster = await etcdCluster({ members: 3, ...options })
+  t.after(() => cluster.end())
+  const leader = await cluster.leader()
+  return { cluster, members: [...cluster.members.filter((member) => member !== leader), leader] }
+}
+
+/** The client tries the endpoints in the given order. */
+function openLeases(t: TestContext, options: EtcdOptions, leasesOptions = {}): Leases {
+  const system = systemEnvironment()
+  const environment = { ...system, random: Object.create(system.random, { next: { value: () => 0 } }) }
+  const store = etcdStore({ ...options, environment })
+  t.after(() => store.close())
+  return createLeases(store, { onWarning() {}, ...leasesOptions })
+}
+
+/** Acquires four leases at different times, so that their keep-alives leave the connection no long silence. */
+async function holdLeases(leases: Leases): Promise<Lease[]> {
+  const held: Lease[] = []
+  for (const key of ['a', 'b', 'c', 'd']) {
+    held.push(await leases.acquire(key))
+    await sleep(700)
+  }
+  return held
+}
+
+/** Starts ten locks a second for a whole TTL. Asserts that no lease was lost, and that the last locks succeeded. */
+async function assertKeepsWorking(leases: Leases, held: readonly Lease[]): Promise<void> {
+  const locks: Promise<boolean>[] = []
+  for (const endsAt = performance.now() + DEFAULT_TTL_MS; performance.now() < endsAt; await sleep(100)) {
+    const lock = leases.run(`load ${locks.length}`, () => true)
+    locks.push(Promise.race([lock.catch(() => false), sleep(DEFAULT_TTL_MS, false, { ref: false })]))
+  }
+  const lost = held.filter((lease) => !lease.held).map(({ key }) => key)
+  assert.deepEqual(lost, [])
+  assert.deepEqual(await Promise.all(locks.slice(-10)), Array(10).fill(true))
+}
+
+/** Sends each new connection to the next port, starting with the first. */
+async function loadBalancer(t: TestContext, ports: readonly number[]): Promise<string> {
+  let count = 0
+  const nextPort = () => ports[count++ % ports.length]
+  const { clock } = systemEnvironment()
+  const proxy = await routingProxy(clock, (link) => link.route({ host: '127.0.0.1', port: nextPort() }), LATENCY_MS)
+  t.after(() => proxy.close())
+  return `http://127.0.0.1:${proxy.port}`
+}
+
+function relayedNetwork(t: TestContext): Network {
+  const network = new Network()
+  t.after(() => network.close())
+  return network
+}
+
+describe('one member cannot serve', { concurrency: true }, () => {
+  test('the clients of a follower whose disk stalls keep their leases', TESTS_A_DEADLINE, async (t) => {
+    const { cluster, members } = await startCluster(t, { syncs: true, auth: true })
+    const proxies = await Promise.all(members.map(({ port }) => tcpProxy({ port, latencyMs: LATENCY_MS })))
+    t.after(() => Promise.all(proxies.map((proxy) => proxy.close())))
+    // The others are slow to connect at first, so that the client is sure to start with the follower.
+    for (const proxy of proxies.slice(1)) proxy.hang()
+    const leases = openLeases(t, { ...cluster.options, endpoints: proxies.map(({ port }) => cluster.urlOf(port)) })
+    const held = await holdLeases(leases)
+    for (const proxy of proxies) proxy.heal()
+    setSyncMs(members[0], STALLED)
+    // A write makes the follower sync. Without other calls, only the renewals can reveal the fault.
+    await leases.tryRun('write', () => {}).catch(() => {})
+    await sleep(DEFAULT_TTL_MS / 2)
+    await assertKeepsWorking(leases, held)
+  })
+
+  test('a client behind a load balancer leaves a member that is cut off', TESTS_A_DEADLINE, async (t) => {
+    const network = relayedNetwork(t)
+    const { cluster, members } = await startCluster(t, { network, auth: true })
+    const [cutOff, ...others] = members
+    // The first attempt to find another member reaches the same one.
+    const ports = [cutOff, cutOff, ...others].map(({ port }) => port)
+    const leases = openLeases(t, { ...cluster.options, endpoints: await loadBalancer(t, ports) })
+    const held = await holdLeases(leases)
+    network.apply((from, to) => (from === cutOff || to === cutOff ? Infinity : 0))
+    await assertKeepsWorking(leases, held)
+  })
+
+  test('a client uses a voting member instead of a learner', async (t) => {
+    const home = temporaryDirectory('etcd')
+    const [voter, learner] = await etcdMembers(home, 2, ['--unsafe-no-fsync', '--strict-reconfig-check=false'])
+    const cluster = new EtcdCluster(home, [voter], undefined)
+    t.after(() => learner.kill().then(() => cluster.end()))
+    await voter.start(`--initial-cluster=m0=${voter.peerUrl}`)
+    await cluster.ready()
+    await cluster.ctl('member', 'add', 'm1', '--learner', `--peer-urls=${learner.peerUrl}`)
+    await learner.start('--initial-cluster-state=existing')
+    await until('the learner has joined', async () => (await learner.post('maintenance/status', {})).isLearner === true)
+    const distant = await tcpProxy({ port: voter.port, latencyMs: LATENCY_MS })
+    t.after(() => distant.close())
+    const open = (endpoints) => openLeases(t, { endpoints }, { ttlMs: 60_000 })
+
+    const listed = open([learner, distant].map(({ port }) => cluster.urlOf(port)))
+    assert.deepEqual(await listed.tryRun('listed', () => 'done'), { ran: true, value: 'done' })
+
+    const balanced = open(await loadBalancer(t, [learner.port, voter.port]))
+    await assert.rejects(balanced.tryAcquire('balanced'), /not supported for learner/)
+    assert.ok(await balanced.tryAcquire('balanced'))
+  })
+})
+
+describe('no member can serve', { concurrency: true }, () => {
+  const LONG_LEASES = { ttlMs: 60_000, renewEveryMs: 500, callTimeoutMs: 1_000 }
+
+  /** Asserts that an outage costs neither a lease nor a login. */
+  async function assertStays(cluster: EtcdCluster, leases: Leases, outage: () => Promise<void>): Promise<void> {
+    const held = await holdLeases(leases)
+    const logins = await cluster.metric(LOGINS)
+    assert.ok(logins > 0)
+    await outage()
+    await until('every lease is renewed', () => Promise.all(held.map((lease) => lease.renew())).then(() => true))
+    await sleep(1_500)
+    assert.equal(await cluster.metric(LOGINS), logins)
+  }
+
+  test('a stall of all disks causes no login', TESTS_A_DEADLINE, async (t) => {
+    const { cluster, members } = await startCluster(t, { syncs: true, auth: true, args: ['--election-timeout=5000'] })
+    const leases = openLeases(t, cluster.options, LONG_LEASES)
+    await assertStays(cluster, leases, async () => {
+      for (const member of members) setSyncMs(member, STALLED)
+      const write = leases.tryRun('write', () => {}).catch(() => {})
+      await sleep(3_500)
+      for (const member of members) setSyncMs(member, 0)
+      await write
+    })
+  })
+
+  test('a long election causes no login behind a single address', TESTS_A_DEADLINE, async (t) => {
+    const network = relayedNetwork(t)
+    const { cluster, members } = await startCluster(t, { network, auth: true })
+    const leases = openLeases(t, { ...cluster.options, endpoints: cluster.urlOf(members[0].port) }, LONG_LEASES)
+    await assertStays(cluster, leases, async () => {
+      network.apply(() => Infinity)
+      await sleep(4_000)
+      network.apply(UNDISTURBED)
+    })
+  })
+})
