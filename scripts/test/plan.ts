@@ -25,7 +25,7 @@ export const isSlow = matcher([
   /^package\/(?:frameworks|install|nextjs|sqlite-driver)\./,
   /^matrix\/mysql-table-/,
   /^(?:matrix\/orms|integration\/postgres\/guides)\./,
-  /^matrix\/(?:pglite|runtimes\/workers)\./,
+  /^matrix\/(?:etcd|pglite|runtimes\/workers)\./,
   /^compat\/quorum-races\./,
   /^integration\/.*\/torture-service\./,
   /^integration\/(?:dynamodb|etcd|fencing|mysql|postgres|quorum|zookeeper)\/cli\./,

@@ -14,8 +14,12 @@ const env = { HOLDFAST_STORE: store }
 describe('etcds://', () => {
   test('run, ls, show, revoke and doctor', async () => {
     const doctor = await exerciseCommands(cli, env)
-    assert.match(doctor, /^etcd at localhost:\d+, version 3\./)
-    assert.match(doctor, /3\.4\.31/, 'the Debian release has known bugs')
+    const status = await cluster.ctl('endpoint', 'status', '-w', 'json')
+    const { version } = JSON.parse(status)[0].Status
+    // This release shows its status only to root.
+    if (version === '3.5.30') return assert.match(doctor, /the version and alarms were not checked/)
+    assert.match(doctor, new RegExp(`^etcd at localhost:\\d+, version ${version}`))
+    assert.match(doctor, /fixed in 3\.(?:4\.42|5\.28)/, 'the Debian release has known bugs')
   })
 
   test('acquire, renew and release', () => exerciseDetachedLease(cli, env))
