@@ -73,7 +73,7 @@ export const isLong = matcher([
 /** These require a steady load to be served, or a process to be ended, by a deadline. They run last, one per core. */
 export const hasDeadlines = matcher([
   /^integration\/.*(?:torture-service|heartbeat-thread|distant-patterns|blocked-calls|hundreds-of-commands)\./,
-  /^integration\/(?:postgres\/pipeline|redis\/stopping-work|all-stores\/silent-failover)\./,
+  /^integration\/(?:etcd\/half-working|postgres\/pipeline|redis\/stopping-work|all-stores\/silent-failover)\./,
   /^integration\/torture\/(?:partitions|swarm|swarm-control)\./,
   /^system\/cli\/(?:loss|watchdog|watchdog-faults|watchdog-notices)\./,
   /^matrix\/runtimes\/run\./,
