@@ -47,6 +47,15 @@ export function sessionState(postgres, mysql, { Cursor, QueryStream }): void {
       })
   })
 
+  test("a MySQL write does not call a parameter's unused getter", async (t) => {
+    const { write } = await poolOfOne(t, mysql)
+    const parameters = Object.defineProperty({ id: 1 }, 'label', { enumerable: true, get: () => assert.fail('called') })
+    const [rows] = await write((client) =>
+      client.query({ sql: 'SELECT :id AS id', namedPlaceholders: true }, parameters),
+    )
+    assert.deepEqual(rows, [{ id: 1 }])
+  })
+
   const LOCK = 'SELECT pg_advisory_lock(7)'
   const DIALECTS = [
     {

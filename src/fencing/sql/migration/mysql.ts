@@ -63,7 +63,7 @@ export function mysql({ table, schema, column, trigger }: MigrationTarget): Migr
   // Triggers that were made for the table's former name would fail every write once the column is gone.
   const stem = `LEFT(trigger_name, ${trigger.length})`
   const formerTriggers = `${tableTriggers}
-  AND trigger_name REGEXP '^${TRIGGER_PREFIX}[0-9a-f]{12}_' AND ${stem} <> '${trigger}'
+  AND trigger_name LIKE '${TRIGGER_PREFIX}%' AND ${stem} <> '${trigger}'
   AND LOCATE(LOWER(${literal(`NEW.${fence} IS NULL`)}), LOWER(action_statement))`
   const checkNotRenamed = executeResult(`SELECT IFNULL(${renamed(`MIN(${stem})`)}, 'DO 0') FROM ${formerTriggers}`)
   // The condition is repeated for a client that continues after an error.
