@@ -17,6 +17,7 @@ import { until } from '../../support/waiting/until.js'
 
 const DEFAULT_TTL_MS = 10_000
 const LATENCY_MS = 60
+const LONG_LEASES = { ttlMs: 60_000, renewEveryMs: 500, callTimeoutMs: 1_000 }
 const LOGINS = 'grpc_server_started_total{grpc_method="Authenticate"'
 
 const setSyncMs = controlDisks()
@@ -27,6 +28,19 @@ async function startCluster(t: TestContext, options: EtcdClusterOptions) {
   t.after(() => cluster.end())
   const leader = await cluster.leader()
   return { cluster, members: [...cluster.members.filter((member) => member !== leader), leader] }
+}
+
+async function startWithLearner(t: TestContext) {
+  const home = temporaryDirectory('etcd')
+  const [voter, learner] = await etcdMembers(home, 2, ['--unsafe-no-fsync', '--strict-reconfig-check=false'])
+  const cluster = new EtcdCluster(home, [voter], undefined)
+  t.after(() => learner.kill().then(() => cluster.end()))
+  await voter.start(`--initial-cluster=m0=${voter.peerUrl}`)
+  await cluster.ready()
+  await cluster.ctl('member', 'add', 'm1', '--learner', `--peer-urls=${learner.peerUrl}`)
+  await learner.start('--initial-cluster-state=existing')
+  await until('the learner has joined', async () => (await learner.post('maintenance/status', {})).isLearner === true)
+  return { cluster, voter, learner }
 }
 
 /** The client tries the endpoints in the given order. */
@@ -70,6 +84,11 @@ async function loadBalancer(t: TestContext, ports: readonly number[]): Promise<s
   return `http://127.0.0.1:${proxy.port}`
 }
 
+/** Makes a proxy hold back every request but keep-alives until the promise has resolved. */
+const stallingDisk = (stall: () => Promise<void> | undefined) => ({
+  pass: async (method: string) => (method === 'LeaseKeepAlive' ? undefined : stall()),
+})
+
 function relayedNetwork(t: TestContext): Network {
   const network = new Network()
   t.after(() => network.close())
@@ -106,15 +125,7 @@ describe('one member cannot serve', { concurrency: true }, () => {
   })
 
   test('a client uses a voting member instead of a learner', async (t) => {
-    const home = temporaryDirectory('etcd')
-    const [voter, learner] = await etcdMembers(home, 2, ['--unsafe-no-fsync', '--strict-reconfig-check=false'])
-    const cluster = new EtcdCluster(home, [voter], undefined)
-    t.after(() => learner.kill().then(() => cluster.end()))
-    await voter.start(`--initial-cluster=m0=${voter.peerUrl}`)
-    await cluster.ready()
-    await cluster.ctl('member', 'add', 'm1', '--learner', `--peer-urls=${learner.peerUrl}`)
-    await learner.start('--initial-cluster-state=existing')
-    await until('the learner has joined', async () => (await learner.post('maintenance/status', {})).isLearner === true)
+    const { cluster, voter, learner } = await startWithLearner(t)
     const distant = await tcpProxy({ port: voter.port, latencyMs: LATENCY_MS })
     t.after(() => distant.close())
     const open = (endpoints) => openLeases(t, { endpoints }, { ttlMs: 60_000 })
@@ -128,9 +139,56 @@ describe('one member cannot serve', { concurrency: true }, () => {
   })
 })
 
-describe('no member can serve', { concurrency: true }, () => {
-  const LONG_LEASES = { ttlMs: 60_000, renewEveryMs: 500, callTimeoutMs: 1_000 }
+describe('the search for a better member does no harm', { concurrency: true }, () => {
+  // A proxy imitates such a member. It still refuses a read without a token, and so seems to serve.
+  test('a client leaves a member that is being defragmented', TESTS_A_DEADLINE, async (t) => {
+    const cluster = await etcdCluster({ auth: true })
+    t.after(() => cluster.end())
+    let isDefragmenting = false
+    const gate = { pass: async (_method, { token }) => token && isDefragmenting && new Promise(() => {}) }
+    const [first, second] = [await grpcProxy(t, cluster.port, {}, gate), await tcpProxy({ port: cluster.port })]
+    t.after(() => second.close())
+    second.refuse()
+    const endpoints = [first.endpoints, cluster.urlOf(second.port)]
+    const leases = openLeases(t, { ...cluster.options, endpoints }, { ttlMs: 60_000, callTimeoutMs: 3_000 })
+    await leases.acquire('key')
+    second.heal()
+    isDefragmenting = true
+    await until('a read succeeds', async () => (await leases.inspect('key')) !== null, DEFAULT_TTL_MS)
+  })
 
+  test('a client does not move to another cluster that it has not checked', TESTS_A_DEADLINE, async (t) => {
+    const [ours, foreign] = await Promise.all([etcdCluster(), etcdCluster()])
+    const toForeign = await tcpProxy({ port: foreign.port })
+    t.after(() => Promise.all([ours.end(), foreign.end(), toForeign.close()]))
+    toForeign.refuse()
+    await openLeases(t, ours.options, LONG_LEASES).acquire('key')
+    let stall: Promise<void> | undefined
+    const toOurs = await grpcProxy(
+      t,
+      ours.port,
+      {},
+      stallingDisk(() => stall),
+    )
+    const leases = openLeases(t, { endpoints: [toOurs.endpoints, foreign.urlOf(toForeign.port)] }, LONG_LEASES)
+    await holdLeases(leases)
+    toForeign.heal()
+    stall = sleep(4_000)
+    await stall
+    await sleep(1_000)
+    assert.equal(await leases.tryAcquire('key'), null)
+  })
+
+  test('a learner of another cluster is reported', async (t) => {
+    const [{ learner }, ours] = await Promise.all([startWithLearner(t), etcdCluster()])
+    t.after(() => ours.end())
+    const leases = openLeases(t, { endpoints: [ours.port, learner.port].map((port) => ours.urlOf(port)) })
+    const isReported = (error) => /belong to different clusters/.test(error.message)
+    await until('the mismatch is reported', () => leases.inspect('key').then(() => false, isReported))
+  })
+})
+
+describe('no member can serve', { concurrency: true }, () => {
   /** Asserts that an outage costs neither a lease nor a login. */
   async function assertStays(cluster: EtcdCluster, leases: Leases, outage: () => Promise<void>): Promise<void> {
     const held = await holdLeases(leases)
@@ -147,7 +205,7 @@ describe('no member can serve', { concurrency: true }, () => {
     const cluster = await etcdCluster({ auth: true })
     t.after(() => cluster.end())
     let stall: Promise<void> | undefined
-    const gate = { pass: async (method: string) => (method === 'LeaseKeepAlive' ? undefined : stall) }
+    const gate = stallingDisk(() => stall)
     const proxies = [await grpcProxy(t, cluster.port, {}, gate), await grpcProxy(t, cluster.port, {}, gate)]
     const endpoints = proxies.map((proxy) => proxy.endpoints)
     const leases = openLeases(t, { ...cluster.options, endpoints }, LONG_LEASES)

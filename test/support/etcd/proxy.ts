@@ -45,7 +45,7 @@ export async function grpcProxy(
       setImmediate(() => stream.resume().close())
     })
     setTimeout(async () => {
-      await gate?.pass(method).catch(({ message }) => {
+      await gate?.pass(method, headers).catch(({ message }) => {
         error = [14, message]
       })
       if (stream.closed || stream.destroyed || upstream.destroyed) return

@@ -96,7 +96,9 @@ test("a webhook's handler stops before another replica starts, if an outage outl
     runExample(code, { leases: replica, event: { id: 'evt_1' }, handle, console: quiet }, 'status')
   const redeliver = () => runUntil(deliver(other, () => steps.push('second starts')))
 
-  const first = settling(deliver(leases, (_, { signal }) => untilAborted(signal).finally(() => steps.push('first stops'))))
+  const first = settling(
+    deliver(leases, (_, { signal }) => untilAborted(signal).finally(() => steps.push('first stops'))),
+  )
   await advance(1_000)
   disconnect()
   assert.equal(await redeliver(), 409)
