@@ -162,8 +162,9 @@ export class ProcessTree {
     const { pid, started, ownGroup } = this.root
     const members = this.members()
     if (started === null || members.length === 0) return
-    // On a terminal, the command begins in holdfast's group, but can move to its own.
-    const groups = [pid, ownGroup ? null : readProcess(process.pid)?.group]
+    // On a terminal, the command begins in holdfast's group. If it moves to its own, Ctrl-C no longer reaches it.
+    const first = ownGroup ? pid : readProcess(process.pid)?.group
+    const groups = sentAt === undefined ? [first, pid] : [first]
     const getsSignal = (member: ProcessInfo) =>
       sentAt === undefined ? maySignal(member) : (member.started - started) * TICK_MS <= sentAt - this.#createdAt
     for (const member of members)

@@ -176,6 +176,26 @@ describe('keys that send signals', withTmux, () => {
     assert.ok(tryKill(Number(/pid (\d+)$/m.exec(shell.screen())[1])))
   })
 
+  test("after Ctrl-C, holdfast does not wait for a process that has left the terminal's foreground group", async () => {
+    const shell = await terminal()
+    writeFileSync(path('daemon'), 'echo pid $$; exec sleep 300')
+    writeFileSync(
+      path('leaving.cjs'),
+      `require('node:child_process').spawn('sh', ['daemon'], { stdio: 'inherit' })
+      setInterval(() => require('node:fs').existsSync('leave') && process.exit(0), 50)`,
+    )
+    shell.line('holdfast run leaving -- timeout 300 "$NODE" leaving.cjs')
+    await shell.sees(/^pid \d+/m)
+    const [pid] = pidsIn(shell.screen())
+    await delay(500)
+    shell.press('C-c')
+    await shell.sees(/\^C/)
+    await delay(500)
+    writeFileSync(path('leave'), '')
+    assert.equal(await shell.prompt(), 0)
+    assert.ok(tryKill(pid))
+  })
+
   test('Ctrl-C breaks out of a shell loop', async () => {
     const shell = await terminal()
     shell.line('while :; do echo round >> rounds; holdfast run loop -- sh -c "echo up >> rounds; exec sleep 60"; done')
