@@ -173,10 +173,18 @@ describe('the graceful shutdown', () => {
     assert.deepEqual([await observer.inspect('worker'), await observer.inspect('other')], [null, null])
   })
 
-  test('does not hide a failure before the shutdown', async (t) => {
-    const given = "const processBatch = () => (report('working'), Promise.reject(new Error('bad batch')));"
-    assert.deepEqual(await startReplica(t, 'failing', given + code).outcome(), [1, 'working'])
-  })
+  const failures = {
+    'work that throws': "Promise.reject(new Error('bad batch'))",
+    'a lost lease': "leases.revoke('worker').then(() => lease.renew())",
+  }
+  for (const [index, [name, failure]] of Object.entries(failures).entries())
+    test(`lets other work go on after ${name}, and does not hide the failure`, async (t) => {
+      const given = `const processBatch = (lease) => (report('working'), ${failure});`
+      const { child, outcome } = startReplica(t, `failing${index}`, `${given}${code}\nreport('other work')`)
+      await child.waitFor('other work')
+      await child.kill('SIGTERM')
+      assert.deepEqual(await outcome(), [1, 'working', 'other work'])
+    })
 })
 
 test('a timer that calls once() survives work that throws, and runs it again', async (t) => {
