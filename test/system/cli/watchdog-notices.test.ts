@@ -28,7 +28,7 @@ for (const isKilled of [false, true])
         command: ['sleep', '100'],
         cgroup: null,
         plan: { graceMs: 20_000, marginMs: 500, lookEveryMs: 5_000 },
-        signals: { stopping: signal, drained: signal, forwardTo: () => ignore },
+        signals: { interrupted: signal, cancelled: signal, stopping: signal, drained: signal, forwardTo: () => ignore },
         report: new Proxy({}, { get: (_, name) => (name === 'started' ? (pid) => pids.push(pid) : ignore) }),
         environment: { ...environment, host: { now: () => environment.host.now() - SKEW_MS } },
         carriers: () => [],
