@@ -5,7 +5,7 @@ const matcher = (patterns: readonly RegExp[]) => (file: string) => patterns.some
 /** `npm test` runs these. With the installation, they must take about two minutes on two slow cores. */
 export const isQuick = matcher([
   /^unit\/(?:cases|core|fencing|memory|runtime|testing|util)\//,
-  /^unit\/repository\/(?!reference\.|tidy\.)/,
+  /^unit\/repository\/(?!recipes\.|reference\.|tidy\.)/,
   /^unit\/jobs\/(?:decisions|failed-slots|history|merging|read-ahead|start-races)\./,
   /^unit\/redis\/(?:cluster|protocol|sentinel-discovery|stalled-replies)\./,
   /^unit\/connect\/(?:store-url|thread|thread-deadlines|tls-spellings)\./,
