@@ -54,6 +54,8 @@ export class ProcessTree {
   #isEmpty = false
   /** The members that TERM or INT has asked to stop, by process ID. */
   readonly #stopping = new Map<number, ProcessInfo>()
+  /** The members that an INT has asked to stop only if it came from the terminal, and the earliest time of that INT. */
+  #presumed: { readonly members: readonly ProcessInfo[]; readonly sentAt: number } | null = null
   /** The result of the latest scan. It is used only once, so that consecutive results come from different scans. */
   #unread: { readonly members: ProcessInfo[]; readonly at: number } | null = null
 
@@ -155,8 +157,9 @@ export class ProcessTree {
 
   /**
    * Records the members of the command's process group that the signal asks to stop. Call this before sending it,
-   * because a handler can start further processes, or ignore the signal from then on. If the terminal has sent the
-   * signal already, `sentAt` is the earliest time at which that can have happened.
+   * because a handler can start further processes, or ignore the signal from then on. If the terminal seems to have
+   * sent the signal already, `sentAt` is the earliest time at which that can have happened. The members then count
+   * only after {@link confirmStop}.
    */
   expectStop(signal: number, sentAt?: number): void {
     const { pid, started, ownGroup } = this.root
@@ -167,9 +170,15 @@ export class ProcessTree {
     const groups = sentAt === undefined ? [first, pid] : [first]
     const getsSignal = (member: ProcessInfo) =>
       sentAt === undefined ? maySignal(member) : (member.started - started) * TICK_MS <= sentAt - this.#createdAt
-    for (const member of members)
-      if (groups.includes(member.group) && getsSignal(member) && reactsTo(member, signal))
-        this.#stopping.set(member.pid, member)
+    const asked = members.filter((each) => groups.includes(each.group) && getsSignal(each) && reactsTo(each, signal))
+    if (sentAt === undefined) for (const member of asked) this.#stopping.set(member.pid, member)
+    else this.#presumed = { members: [...(this.#presumed?.members ?? []), ...asked], sentAt }
+  }
+
+  /** Accepts that the terminal has signalled the members, unless its latest signal was sent before `since`. */
+  confirmStop(since: number): void {
+    if (this.#presumed && this.#presumed.sentAt >= since)
+      for (const member of this.#presumed.members) this.#stopping.set(member.pid, member)
   }
 
   /** Returns the members that {@link expectStop} has recorded, and that are still running. This needs no scan. */

@@ -16,6 +16,8 @@ interface StopScope {
 
 const POLL_MS = 50
 const ANNOUNCE_AFTER_MS = 1_000
+/** A command that exits this soon after an INT is taken to have got it. */
+const REACTION_MS = 1_000
 
 /** Once the command has exited, waits until the processes that got TERM or INT have ended, or termination begins. */
 export async function waitForStopping(
@@ -26,6 +28,9 @@ export async function waitForStopping(
 ): Promise<void> {
   if (deadline.isWatching) await waitForOwnSignal(scope, tree, ended)
   const { clock } = scope.environment
+  // On a terminal, `kill -INT` looks like Ctrl-C, but reaches only holdfast. The command's end tells them apart.
+  const wasInterrupted = ended.exitCode === signalExitCode(constants.signals.SIGINT)
+  tree.confirmStop(wasInterrupted ? Number.NEGATIVE_INFINITY : clock.now() - SIGNAL_LAG_MS - REACTION_MS)
   let announceAt = clock.now() + ANNOUNCE_AFTER_MS
   while (deadline.isWatching) {
     const left = tree.stillStopping()

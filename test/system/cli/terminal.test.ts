@@ -136,22 +136,53 @@ describe('keys that send signals', withTmux, () => {
     }
   })
 
-  test('after Ctrl-C, the key stays held until a program that outlives its launcher has ended', async () => {
+  const launchers = [
+    ['dies of it', '', 130],
+    ['exits at once', "process.on('SIGINT', () => process.exit(3))", 3],
+    ['exits later with 130', "process.on('SIGINT', () => setTimeout(() => process.exit(130), 2000))", 130],
+  ] as const
+  for (const [index, [reaction, handler, code]] of launchers.entries())
+    test(`after Ctrl-C, the key stays held for a program whose launcher ${reaction}`, async () => {
+      const shell = await terminal()
+      for (const name of ['log', 'finish']) rmSync(path(name), { force: true })
+      const slow = slowProgram(cli)
+      writeFileSync(
+        path('launcher.cjs'),
+        `${handler}\nrequire('node:child_process').spawn('sh', ['slow'], { stdio: 'inherit' })`,
+      )
+      shell.line(`holdfast run launched${index} -- "$NODE" launcher.cjs`)
+      await slow.logged('started')
+      // holdfast takes a process that is only just starting for one that a handler has started.
+      await delay(500)
+      shell.press('C-c')
+      await shell.sees(KEEPING)
+      assert.equal((await cli.run(['run', '-n', `launched${index}`, '--', 'true'])).code, 75)
+      shell.press('C-c')
+      await slow.logged('INT', 2)
+      slow.finish()
+      assert.equal(await shell.prompt(), code)
+      assert.deepEqual(slow.log(), ['started', 'INT', 'INT', 'cleaned up'])
+    })
+
+  test('after an INT that reached only holdfast, a command that exits by itself may leave a process', async () => {
     const shell = await terminal()
-    const slow = slowProgram(cli)
-    writeFileSync(path('launcher.cjs'), "require('node:child_process').spawn('sh', ['slow'], { stdio: 'inherit' })")
-    shell.line('holdfast run launched -- "$NODE" launcher.cjs')
-    await slow.logged('started')
-    // holdfast takes a process that is only just starting for one that a handler has started.
+    writeFileSync(path('server.cjs'), "console.log('pid ' + process.pid); setTimeout(() => {}, 300_000)")
+    writeFileSync(
+      path('unaware.cjs'),
+      `require('node:fs').writeFileSync('unaware.log', 'parent ' + process.ppid)
+      require('node:child_process').spawn(process.execPath, ['server.cjs'], { stdio: 'inherit' })
+      setInterval(() => require('node:fs').existsSync('unaware.stop') && process.exit(0), 50)`,
+    )
+    shell.line('holdfast run unaware -- "$NODE" unaware.cjs')
+    await shell.sees(/^pid \d+/m)
+    const [pid] = pidsIn(shell.screen())
     await delay(500)
-    shell.press('C-c')
-    await shell.sees(KEEPING)
-    assert.equal((await cli.run(['run', '-n', 'launched', '--', 'true'])).code, 75)
-    shell.press('C-c')
-    await slow.logged('INT', 2)
-    slow.finish()
-    assert.equal(await shell.prompt(), 130)
-    assert.deepEqual(slow.log(), ['started', 'INT', 'INT', 'cleaned up'])
+    process.kill(holder('unaware.log'), 'SIGINT')
+    await delay(3_000)
+    writeFileSync(path('unaware.stop'), '')
+    assert.equal(await shell.prompt(), 0)
+    await shell.sees(/left processes running/)
+    assert.ok(tryKill(pid))
   })
 
   test("after Ctrl-C, holdfast does not wait for a shell's background process, which ignores it", async () => {
