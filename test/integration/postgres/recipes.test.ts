@@ -65,6 +65,20 @@ describe('a holder that is paused until its lease expires', () => {
     assert.deepEqual([await holder, await balanceOf(7)], ['LeaseLostError', 11])
   })
 
+  test("past its transaction's timeout finds the loss in its signal, and writes nothing", async () => {
+    await reset()
+    const short = edited(edited(addOne, /'10s'/, "'4s'"), /waitMs/, 'ttlMs: 5_000, waitMs')
+    const code = edited(short, /(?=await trx.*update)/, 'pause(lease);')
+    let signal: AbortSignal
+    function pause(lease) {
+      signal = lease.signal
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5_500)
+    }
+    const error = await runExample(code, { leases, knex, checkFence, pause }).catch((thrown) => thrown)
+    assert.match(error.message, /idle-in-transaction timeout|Connection terminated|not queryable|ECONNRESET|EPIPE/)
+    assert.deepEqual([signal.reason?.name, await balanceOf(7)], ['LeaseLostError', 0])
+  })
+
   test('before its transaction writes nothing', async () => {
     await reset()
     const { pause, expire, resumeAfter } = pausePoint()
