@@ -40,15 +40,17 @@ function createWorld({ cron, periodMs, idlePollMs }: Job) {
   const numberOf = (time: number | Date) => Math.floor((+time - FIRST) / periodMs)
   const timeOf = (number: number) => FIRST + number * periodMs
   const ran: number[] = []
+  const finished: number[] = []
   const log: number[] = []
   const alerts: string[] = []
   let [running, overlaps] = [0, 0]
 
-  async function work(number: number) {
+  async function work(number: number, signal?: AbortSignal) {
     ran.push(number)
     if (running++ > 0) overlaps++
-    await sleep(env.clock, WORK_MS)
+    await sleep(env.clock, WORK_MS, { signal })
     running--
+    if (!signal?.aborted) finished.push(number)
   }
 
   function repeat(everyMs: number, call: () => Promise<unknown>) {
@@ -67,7 +69,7 @@ function createWorld({ cron, periodMs, idlePollMs }: Job) {
   }
 
   /** Returns a function that stops the replica, and resolves when its run has ended. */
-  function startReplica(place: Place): () => Promise<unknown> {
+  function startReplica(place: Place, drainMs: number): () => Promise<unknown> {
     if (place.by === 'timer')
       return repeat(periodMs, () => {
         log.push(numberOf(now()))
@@ -81,8 +83,8 @@ function createWorld({ cron, periodMs, idlePollMs }: Job) {
       return () => stop().then(() => leases.close())
     }
     const options = { cron, idlePollMs, onAlert: ({ outcome }) => void alerts.push(outcome) }
-    schedule(leases, place.key, options, (_lease, { plannedAt }) => work(numberOf(plannedAt)))
-    return () => leases.close({ drainMs: MINUTE })
+    schedule(leases, place.key, options, ({ signal }, { plannedAt }) => work(numberOf(plannedAt), signal))
+    return () => leases.close({ drainMs })
   }
 
   async function operate<T>(place: Place, act: (leases) => Promise<T>): Promise<T> {
@@ -94,6 +96,7 @@ function createWorld({ cron, periodMs, idlePollMs }: Job) {
 
   return {
     ran,
+    finished,
     alerts,
     now,
     operate,
@@ -103,8 +106,8 @@ function createWorld({ cron, periodMs, idlePollMs }: Job) {
     current: () => numberOf(now()),
     advance: (ms: number) => env.advance(ms),
     until: (number: number, laterMs = 0) => env.advance(Math.max(timeOf(number) + laterMs - now(), 0)),
-    start(place: Place) {
-      const stops = Array.from({ length: place.by === 'timer' ? 1 : 2 }, () => startReplica(place))
+    start(place: Place, drainMs = MINUTE) {
+      const stops = Array.from({ length: place.by === 'timer' ? 1 : 2 }, () => startReplica(place, drainMs))
       return () => env.runUntil(Promise.all(stops.map((stop) => stop())))
     },
     /** Returns the times that an operator sees to have run, in the history or the other scheduler's log. */
@@ -112,6 +115,12 @@ function createWorld({ cron, periodMs, idlePollMs }: Job) {
       if (place.by === 'timer') return log
       const runs = (await status(place))?.runs ?? []
       return runs.filter((run) => run.slot instanceof Date && run.outcome !== 'missed').map((run) => numberOf(run.slot))
+    },
+    /** Returns the times in the history for which no run has succeeded. */
+    async failed(place: Place): Promise<number[]> {
+      const runs = ((place.store && (await status(place))?.runs) || []).filter((run) => run.slot instanceof Date)
+      const succeeded = runs.filter((run) => run.outcome === 'succeeded').map((run) => numberOf(run.slot))
+      return runs.map((run) => numberOf(run.slot)).filter((number) => !succeeded.includes(number))
     },
     async rerun(place: Place, number: number) {
       if (place.by === 'timer') return await env.runUntil(work(number))
@@ -134,13 +143,14 @@ interface Plan {
   isRolling?: boolean
   isPaused?: boolean
   /** The part of the steps that a control leaves out. */
-  omit?: 'clearing' | 'waiting for the period' | 'pausing'
+  omit?: 'clearing' | 'waiting for the period' | 'pausing' | 'noting failures'
 }
 
 /** Takes the six steps. Returns the times that step 5 found, and a function that stops the new version. */
 async function move(world: World, from: Place, to: Place, { stop, gap, isRolling, isPaused, omit }: Plan) {
   if (!isRolling) await stop()
   const noted = Math.max(...(await world.shown(from)))
+  const failed = omit === 'noting failures' ? [] : await world.failed(from)
   if (to.store && !to.sharesRecords)
     await world.operate(to, async (leases) => {
       if (omit !== 'clearing') await leases.clearHistory(to.key)
@@ -156,7 +166,7 @@ async function move(world: World, from: Place, to: Place, { stop, gap, isRolling
   if (isRolling) await stop()
   const shown = await world.shown(to)
   const found = isPaused ? [] : range(noted + 1, lastBeforeStart).filter((number) => !shown.includes(number))
-  for (const number of found) await world.rerun(to, number)
+  for (const number of [...failed, ...found]) await world.rerun(to, number)
   if (from.store && !from.sharesRecords)
     await world.operate(from, (leases) => leases.resumeJob(from.key).then(() => leases.clearHistory(from.key)))
   return { stop: stopNew, found }
@@ -250,6 +260,23 @@ for (const [name, [from, to]] of Object.entries(MOVES)) {
       await stop()
     })
 }
+
+test('a run that the stop interrupts is finished once after the move, but only if the operator notes it', async () => {
+  for (const name of ['to another store', 'to another key', 'to a store that shares the records'])
+    for (const [omit, expected] of [
+      [undefined, [0, 1]],
+      ['noting failures', [1]],
+    ] as const) {
+      const [from, to] = MOVES[name]
+      const world = createWorld(FREQUENT)
+      const stop = world.start(from, SECOND)
+      await world.until(0, 10 * SECOND)
+      const moved = await move(world, from, to, { stop, omit })
+      await world.until(1, 2 * MINUTE)
+      assert.deepEqual([world.finished, world.overlaps()], [expected, 0], name)
+      await moved.stop()
+    }
+})
 
 test('control: a rolling deploy runs a frequent job twice, with overlapping runs', async () => {
   for (const name of ['from another scheduler', 'to another store', 'to another key']) {
@@ -366,10 +393,10 @@ test('the guide has the six steps that these tests take, in their order', () => 
     .slice(1)
   const patterns = [
     /Stop the job/,
-    /Note the latest/,
+    /Note the latest.*interrupted has failed/s,
     /--clear.*--slot "moved \$\(date\)".*pause/s,
     /Start.*period/s,
-    /Rerun/,
+    /Rerun.*failed and missed times/s,
     /remove it/,
   ]
   assert.equal(steps.length, patterns.length)
