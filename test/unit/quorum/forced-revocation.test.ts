@@ -98,3 +98,26 @@ virtualTest('a late request spares a successor on a member that missed the revok
   await sleep(environment.clock, 4_000)
   await assert.rejects(hold(servers.connect().store, 'third'))
 })
+
+virtualTest('an attempt that counts a revoked vote has an old token, but is the only holder', async (environment) => {
+  const servers = await unevenServers(environment)
+  const [former, next] = [servers.connect(), servers.connect()]
+  await Promise.all([former.store.probe(call), next.store.probe(call)])
+  former.b.delayRequests(120)
+  former.c.delayRequests(100)
+  const attempt = hold(former.store, 'former')
+  await sleep(environment.clock, 1)
+  await next.store.revoke(key, { force: true }, call)
+  next.c.loseRequests('acquire')
+  const between = await hold(next.store, 'next')
+  await next.store.writeRecord(between, { value: 'next', retainMs: 60_000 }, call)
+  await next.store.release(between, call)
+  const held = await attempt
+  await sleep(environment.clock, 200)
+  assert.equal((await former.store.renew(held, call)).kind, 'renewed')
+  assert.ok(held.fence < between.fence, 'this exception to I6 has ended; remove it from the manual')
+  assert.deepEqual((await former.store.readRecord(held, call)).values, ['next'])
+  await assert.rejects(hold(servers.connect().store, 'third'))
+  await former.store.release(held, call)
+  assert.ok((await hold(servers.connect().store, 'last')).fence > between.fence)
+})
