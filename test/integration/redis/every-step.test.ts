@@ -2,7 +2,7 @@
 import { after, describe } from 'node:test'
 import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
 import { failureTests } from '../../support/checks/failure-steps.js'
-import { throughProxies } from '../../support/checks/stepped-store.js'
+import { call, throughProxies } from '../../support/checks/stepped-store.js'
 import { takeoverTests } from '../../support/checks/takeover-steps.js'
 import { IS_SAMPLE } from '../../support/host/sample.js'
 import { openQuorum, volatileServers, waitForAllVotes } from '../../support/redis/quorum.js'
@@ -25,14 +25,39 @@ const single = (options: RedisOptions) =>
     return redisStore(client, { ...BASE, ...options })
   })
 
+const QUORUM = { ...BASE, prefix: 'quorum' }
+const quorum = throughProxies(
+  servers.map(({ port }) => port),
+  (ports) => openQuorum(ports, QUORUM, { memberTimeoutMs: 5_000 }).then(waitForAllVotes),
+)
+const clients = await Promise.all(servers.map(({ port }) => IOREDIS.open({ port })))
+const members = clients.map((client) => redisStore(client, QUORUM))
+after(async () => {
+  await Promise.all(members.map((member) => member.close()))
+  for (const client of clients) IOREDIS.close(client)
+})
+
+const RAISE = `
+if (tonumber(redis.call('GET', KEYS[1])) or 0) < tonumber(ARGV[1]) then redis.call('SET', KEYS[1], ARGV[1]) end`
+
+/**
+ * Removes all of the key's grants, and raises every counter to the highest. An attempt can count a vote that has been
+ * removed. If another vote remained or a counter lagged, it could keep a lease with an old token, depending on the
+ * order of the replies. `test/unit/quorum/forced-revocation.test.ts` covers that exception to I6.
+ */
+async function evict(key) {
+  // The requests that have passed the gate must take effect first.
+  await Promise.all(clients.map((client) => client.ping()))
+  await Promise.all(members.map((member) => member.revoke(key, { force: true }, call)))
+  const counters = await Promise.all(clients.map((client) => client.get('quorum:fence')))
+  await Promise.all(clients.map((client) => client.eval(RAISE, 1, 'quorum:fence', Math.max(...counters.map(Number)))))
+}
+
 const SETUPS = {
   'one server': single({}),
   'plain keys': single({ prefix: 'mapped', plainKey: (key) => `lock:${key}` }),
   'waiting for a replica': single({ waitReplicas: 1 }),
-  'a quorum': throughProxies(
-    servers.map(({ port }) => port),
-    (ports) => openQuorum(ports, { ...BASE, prefix: 'quorum' }, { memberTimeoutMs: 5_000 }).then(waitForAllVotes),
-  ),
+  'a quorum': async (gate, t) => ({ ...(await quorum(gate, t)), evict }),
 }
 /** CI leaves out the operations that are one script, and the options that change only a script's arguments. */
 const SAMPLES = {
