@@ -5,6 +5,7 @@ import { sleep } from '../../../src/runtime/environment.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { faultyStore } from '../../../src/verification/faults/index.js'
+import { plainClaim } from '../../support/core/claims.js'
 import { call, hold, key, unevenServers } from './fixture.js'
 import { virtualTest } from './virtual-test.js'
 
@@ -117,7 +118,8 @@ virtualTest('an attempt that counts a revoked vote has an old token, but is the 
   assert.equal((await former.store.renew(held, call)).kind, 'renewed')
   assert.ok(held.fence < between.fence, 'this exception to I6 has ended; remove it from the manual')
   assert.deepEqual((await former.store.readRecord(held, call)).values, ['next'])
-  await assert.rejects(hold(servers.connect().store, 'third'))
+  const third = await servers.connect().store.acquire(plainClaim('third', { key, ttlMs: 10_000 }), call)
+  assert.equal(third.kind, 'held')
   await former.store.release(held, call)
   assert.ok((await hold(servers.connect().store, 'last')).fence > between.fence)
 })
