@@ -28,8 +28,6 @@ export interface StoreAdapter<Description> {
   readonly parameters?: Readonly<Record<string, Parameter<unknown>>>
   /** Matches URLs that end with a name, in which a trailing space or comma is significant. */
   readonly endsWithName?: RegExp
-  /** Patterns of invalid URLs that may be meant for this store, with what to write instead. */
-  readonly mistakes?: readonly (readonly [RegExp, string])[]
   /** Whether the store has a restart grace period, which `--trust-restart` skips. */
   readonly restartGrace: boolean
   /** Whether `revoke` requires `--force`. */

@@ -70,7 +70,6 @@ function describe({ table, parameters: { region, endpoint } }: DynamodbDescripti
 export const dynamodbAdapter: StoreAdapter<DynamodbDescription> = {
   schemes: { dynamodb: parseDynamodbUrl },
   parameters: PARAMETERS,
-  mistakes: [[/^arn:[\w-]+:dynamodb:/i, 'for DynamoDB write dynamodb://TABLE?region=REGION']],
   restartGrace: false,
   usesDriver: true,
   format: ({ table, parameters }) => `dynamodb://${table}${formatQuery(writeParameters(parameters, PARAMETERS))}`,

@@ -53,13 +53,6 @@ const describe = ({ endpoints }: EtcdDescription): string => `etcd at ${formatHo
 export const etcdAdapter: StoreAdapter<EtcdDescription> = {
   schemes: { etcd: (url) => parseEtcdUrl(url, false), etcds: (url) => parseEtcdUrl(url, true) },
   parameters: PARAMETERS,
-  mistakes: [
-    [/^https?:/i, 'for etcd write etcd:// or etcds://'],
-    [
-      /^etcds?:\/\/(?:.*[@,])?https?:\/\//i,
-      'leave out http:// and https://; write etcd://host, or etcds://host for TLS',
-    ],
-  ],
   restartGrace: false,
   format: formatEtcdUrl,
   describe,

@@ -127,10 +127,6 @@ function describe({ namespace, parameters: { server, kubeconfig, context } }: Ku
 export const kubernetesAdapter: StoreAdapter<KubernetesDescription> = {
   schemes: { kubernetes: parseKubernetesUrl },
   parameters: PARAMETERS,
-  mistakes: [
-    [/^(?:k8s|kube):/i, 'for Kubernetes write kubernetes://'],
-    [/^kubernetes:.*[?&]server=https?(?::|%3A)/i, 'leave out https:// and write server=host:port'],
-  ],
   restartGrace: false,
   format: ({ namespace, parameters }) =>
     `kubernetes://${namespace}${formatQuery(writeParameters(parameters, PARAMETERS))}`,

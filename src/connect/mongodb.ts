@@ -8,10 +8,6 @@ export const mongodbAdapter: StoreAdapter<MongodbDescription> = {
   schemes: { mongodb: (url) => parseMongodbUrl(url, false), 'mongodb+srv': (url) => parseMongodbUrl(url, true) },
   parameters: PARAMETERS,
   endsWithName: /^mongodb.*[?&]holdfast-collection=(?:(?!\?holdfast-collection=)[^&])*$/i,
-  mistakes: [
-    [/^mongo:/i, 'for MongoDB write mongodb://'],
-    [/^mongodb:\/\/(?:[^@/]*@)?%2F[^@]*$/i, "a Unix socket is not supported; write the server's host:port instead"],
-  ],
   restartGrace: false,
   usesDriver: true,
   format: formatMongodbUrl,

@@ -28,7 +28,6 @@ async function open(description: MysqlDescription, trustRestart: boolean, warn: 
 export const mysqlAdapter: StoreAdapter<MysqlDescription> = {
   schemes: { mysql: parseMysqlUrl, mariadb: parseMysqlUrl },
   parameters: SQL_PARAMETERS,
-  mistakes: [[/^(?:mysql:\/\/|(?!sqlite:))[^/]*@tcp\(/i, 'begin with mysql://, remove tcp( and ), and keep the rest']],
   restartGrace: true,
   usesDriver: true,
   forceRevokeOnly: ({ parameters }) => parameters.locks !== 'table',

@@ -48,10 +48,6 @@ async function open(description: PostgresDescription, trustRestart: boolean, war
 export const postgresAdapter: StoreAdapter<PostgresDescription> = {
   schemes: { postgres: parsePostgresUrl, postgresql: parsePostgresUrl },
   parameters: PARAMETERS,
-  mistakes: [
-    [/^(?:pg|pgsql|psql):/i, 'for PostgreSQL write postgres://'],
-    [/^prisma/i, "use the database's direct postgres:// or mysql:// URL"],
-  ],
   restartGrace: true,
   usesDriver: true,
   maxTtl: RESTART_GRACE_MAX_TTL,

@@ -35,21 +35,6 @@ export const redisAdapter: StoreAdapter<AnyRedis> = {
     valkeys: (url) => parseRedisUrl(url, true),
   },
   parameters: PARAMETERS,
-  mistakes: [
-    [/^https?:/i, "for Redis use the service's rediss:// URL"],
-    [/^tls:/i, 'for Redis with TLS write rediss://'],
-    [/^sentinel:/i, 'for Redis Sentinel write redis+sentinel://h1,h2/master'],
-    [
-      /^rediss?[+-]sentinel:[^#]*#[^@]*$/i,
-      'write the master name before the database number and without #, as in /mymaster/0',
-    ],
-    [/^rediss:.*#insecure$/i, 'replace #insecure with the parameter tls-verify=no'],
-    [
-      /^redis:\/\/(?:[^@/]*@)?%2F[^@]*$/i,
-      'for a Unix socket, write its path with plain slashes and its database as a parameter, ' +
-        'as in redis+unix://:password@/run/redis.sock?db=0',
-    ],
-  ],
   restartGrace: true,
   usesDriver: true,
   maxTtl: RESTART_GRACE_MAX_TTL,

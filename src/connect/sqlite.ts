@@ -34,7 +34,6 @@ function parseSqliteUrl(url: string): SqliteDescription {
 export const sqliteAdapter: StoreAdapter<SqliteDescription> = {
   schemes: { sqlite: parseSqliteUrl },
   endsWithName: /^sqlite:/i,
-  mistakes: [[/^file:/i, 'for a lease file, write sqlite:path']],
   restartGrace: false,
   filePath: ({ path }) => path,
   format: ({ path }) => `sqlite:${path.replace(/[\s%?\p{Cc}]/gu, (character) => encodeURIComponent(character))}`,

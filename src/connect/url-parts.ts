@@ -21,8 +21,6 @@ export function invalidUrl(url: string, reason: string, options?: ErrorOptions):
   return new InputError(`invalid store URL ${shorten(redactUrl(url))}: ${shown}`, options)
 }
 
-export const UNEXPANDED = 'it seems to contain a variable that was not expanded; write its value instead'
-
 // An unencoded @ after the hosts is rejected. It suggests a password with an unencoded /, in which case the apparent
 // host is part of the credentials.
 const AUTHORITY = /^[a-z+]+:\/\/(?:([^@/?#]*)@)?([^@/?#]*)(?:\/([^@?#]*))?(?:\?([^@#]*))?$/i
@@ -68,7 +66,6 @@ function parseQuery(url: string, query: string): ReadonlyMap<string, string> {
 function parseAddress(url: string, text: string, defaultPort: number): Address {
   const match = HOST.exec(text)
   const host = match?.[1] ?? match?.[2]
-  if (/^\$|\$[{(]/.test(text)) throw invalidUrl(url, UNEXPANDED)
   if (!match || host === undefined)
     throw invalidUrl(url, 'each address must be host or host:port; separate addresses with commas')
   const port = match[3] === undefined ? defaultPort : Number(match[3])

@@ -83,7 +83,6 @@ export const zookeeperAdapter: StoreAdapter<ZookeeperDescription> = {
   schemes: { zookeeper: parseZookeeperUrl },
   parameters: PARAMETERS,
   endsWithName: /^zookeeper:\/\/[^/?]*\/[^?]*$/i,
-  mistakes: [[/^zk:/i, 'for ZooKeeper write zookeeper://']],
   restartGrace: false,
   longestSessionMs: 40_000,
   maxTtl: {

@@ -103,8 +103,8 @@ export const findAction = (name: string | null): Action | undefined =>
   Object.entries(ACTIONS).find(([each]) => each === name)?.[1]
 
 /**
- * These actions are sent as an older one with a parameter, so that an `authorize()` that denies the older one denies
- * them too. An earlier version would ignore the parameter, but it refuses a request that repeats one.
+ * These actions are sent as a basic one with a parameter, so that an `authorize()` that denies the basic one denies
+ * them too. The parameter is sent twice, because during a deploy the pages and handlers of 0.9.5 use that form.
  */
 const VARIANTS = [
   { name: 'rerun', action: 'trigger', parameter: 'planned-at' },

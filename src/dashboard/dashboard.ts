@@ -27,7 +27,7 @@ export class Dashboard {
   #turn: Promise<unknown> = Promise.resolve()
 
   constructor(leases: Leases, settings: Settings) {
-    check.leases(leases, ['jobs', 'stopJob'])
+    check.leases(leases)
     this.snapshots = new Snapshots(leases, settings)
     this.#leases = leases
     this.#settings = settings

@@ -54,8 +54,8 @@ export async function clearHistory(
   await jobs.archiver.erase(key)
   const wasListed = !isEmpty || hasFreed
   const storedMs = wasListed ? MAX_RETAIN_MS : new HistoryRecord(key, values).retainMs
-  // A job that was paused when it was cleared, or that 0.5.0 or earlier cleared, is still kept for years. Otherwise
-  // only the record of an alert can be, if that was being delivered.
+  // A job that was paused when it was cleared, or whose stored record has the longest retention, is kept for years.
+  // Otherwise only the record of an alert can be, if that was being delivered.
   if (storedMs < MAX_RETAIN_MS) return shortenAlerts(jobs, key, storedMs).then(() => false)
   const keepMs = slots.retainMs || DEFAULT_RETAIN_MS
   const retainUntil = (until: number) => Math.min(Math.ceil(Math.max(until - wallMs, 0)) + keepMs, MAX_RETAIN_MS)

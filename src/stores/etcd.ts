@@ -5,7 +5,6 @@ import { Client } from './etcd/client/client.js'
 import { KeySpace } from './etcd/keys.js'
 import { type EtcdOptions, resolveOptions } from './etcd/options.js'
 import { EtcdStore } from './etcd/store.js'
-import { withBoundMethods } from './shared/bound-methods.js'
 
 export { type EtcdOptions, etcdTraits } from './etcd/options.js'
 
@@ -44,5 +43,5 @@ export { type EtcdOptions, etcdTraits } from './etcd/options.js'
 export function etcdStore(options: AllowUndefined<EtcdOptions>): Store {
   rejectUrl('etcdStore', options)
   const { servers, prefix, environment } = resolveOptions(options)
-  return withBoundMethods(new EtcdStore(new Client(servers, environment), new KeySpace(prefix), environment))
+  return new EtcdStore(new Client(servers, environment), new KeySpace(prefix), environment)
 }

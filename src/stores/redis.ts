@@ -13,7 +13,6 @@ import { plainKeyName } from './redis/plain-key/key.js'
 import { withKeyPrefixWarning } from './redis/plain-key/key-prefix.js'
 import { RedisStore } from './redis/store.js'
 import { Subscriber } from './redis/subscriber.js'
-import { withBoundMethods } from './shared/bound-methods.js'
 
 export type { RedisClientLike } from './redis/drivers/driver.js'
 export { type RedisOptions, redisTraits } from './redis/options.js'
@@ -75,8 +74,5 @@ function createStore(client: RedisClientLike, settings: Settings): Store {
   const keys = new KeySpace(settings.prefix, settings.hashTag ? SINGLE_TAG : undefined)
   const mismatch = new MismatchCheck(source.location, settings)
   const connections = new ConnectionManager(source, settings, keys.counter, mismatch)
-  return withBoundMethods(
-    new RedisStore(source, settings, keys, connections, new Subscriber(source, settings), mismatch),
-    ['renew', 'adopt', 'inspect', 'revoke', 'revokeGrant'],
-  )
+  return new RedisStore(source, settings, keys, connections, new Subscriber(source, settings), mismatch)
 }

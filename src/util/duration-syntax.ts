@@ -6,7 +6,7 @@ const UNITS = [
   ['s', 1_000],
   ['ms', 1],
 ] as const
-/** Weeks are read but never written, because earlier versions must parse the URLs that `run` passes on. */
+/** Weeks are read but never written, because the stored text of an `@every` schedule has none. */
 const INPUT_UNITS = [['w', 604_800_000], ...UNITS] as const
 const LONG_UNITS = [
   ['w', /^weeks?$/],

@@ -3,8 +3,10 @@
  * RangeError. Import the module as a namespace, so that a call reads `check.duration(...)`.
  */
 
+import { LeaseError } from '../errors.js'
 import { forAudience, optionMs, optionName } from './message-style.js'
 import { nearest } from './nearest.js'
+import { PACKAGE_VERSION } from './package-version.js'
 import { quoteInput } from './redact.js'
 import { describeClient } from './wrong-argument.js'
 
@@ -125,9 +127,19 @@ export function store(option: string, value: unknown): void {
   }
 }
 
-/** Requires a `Leases`, recognized by the methods that the caller uses. */
-export function leases(value: unknown, methods: readonly PropertyKey[]): void {
-  if (methods.every((method) => typeof Object(value)[method] === 'function')) return
+/**
+ * Requires a `Leases` of this version, because the entry points that take one use its private members. It may come
+ * from the other build of the package, so `instanceof` cannot be used.
+ */
+export function leases(value: unknown): void {
+  const { tryAcquire, [Symbol.for('holdfast.jobs')]: jobs } = Object(value)
+  if (jobs?.version === PACKAGE_VERSION) return
+  if (typeof tryAcquire === 'function')
+    throw new LeaseError(
+      'ERR_LEASE_UNSUPPORTED',
+      `leases comes from another version of holdfast than this function, which is from ${PACKAGE_VERSION}. ` +
+        'Find the copies with npm ls holdfast, and import both from the same copy',
+    )
   const actual = value instanceof Promise ? 'a promise. Add the missing await, as in await connect(url)' : typeof value
   throw new TypeError(`leases must be the result of createLeases() or connect(), but got ${actual}`)
 }

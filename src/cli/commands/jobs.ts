@@ -129,7 +129,8 @@ const readUnlisted = (leases: Leases, key: string, details: boolean): Promise<Jo
 
 /** The format has no escape sequence for most control characters, so only a terminal gets them escaped. */
 function printMetrics(jobs: readonly JobStatus[], absent: readonly string[]): Promise<boolean> {
-  const missing = absent.map((key) => ({ key, lastSuccessAt: undefined, isOverdue: false, hasFailed: true }))
+  const failed = { lastSuccessAt: undefined, isOverdue: false, isPaused: false, hasFailed: true }
+  const missing = absent.map((key) => ({ key, ...failed }))
   const text = formatTextfile(storedJobGauges([...jobs.map(healthOf), ...missing]))
   return printVerbatim(isatty(1) ? text.split('\n').map(printable).join('\n') : text)
 }

@@ -17,7 +17,7 @@ const DISABLED_JOB = new RegExp(String.raw`^#+[ \t]*(?:${NICKNAME}|(?:[\d*][\d*,
 /** Any of the first three fields, which cannot have names. */
 const FIELD = String.raw`(?=\S*[\d*?L])[\d*?,/#+LW~-]+[ \t]+`
 const ANY_TIMES = String.raw`${NICKNAME}|@every[ \t]+(?:pt?)?\d[\w.]*|(?=[\d*?/+])(?:${FIELD}){3}\S+[ \t]+\S+`
-/** Every other job that a crontab can have. `DISABLED_JOB` must not grow, because it decides keys. */
+/** Every other job that a crontab can have. `DISABLED_JOB` must not grow, because it decides stored keys. */
 const OTHER_DISABLED_JOB = new RegExp(String.raw`^#[# \t]*(?:${ANY_TIMES})[ \t]+\S`, 'i')
 
 export type InvalidSettingAt = InvalidSetting & { readonly line: number }

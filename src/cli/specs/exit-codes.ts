@@ -73,9 +73,7 @@ export const EXIT_CODES: readonly ExitCode[] = [
   {
     code: `${EXIT.no}`,
     commands: ['stop'],
-    meaning:
-      'the job is not running and no trigger was withdrawn, ' +
-      'or its runner is older than 0.5.0 or has not recorded its start',
+    meaning: 'the job is not running and no trigger was withdrawn, or its runner has not recorded its start',
   },
   { code: `${EXIT.no}`, commands: ['leader', 'show'], meaning: 'the key is not held' },
   {

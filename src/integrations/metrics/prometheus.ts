@@ -40,9 +40,9 @@ export function prometheus(
 ): () => void {
   const { keyLabel } = options
   validateArguments(leases, register, keyLabel)
-  const client = loadPromClient(register, jobsOf(leases)?.host.settings.warn)
+  const client = loadPromClient(register, jobsOf(leases).host.settings.warn)
   if (ignoresCollect(client))
-    jobsOf(leases)?.host.settings.warn(
+    jobsOf(leases).host.settings.warn(
       'HOLDFAST_OLD_PROM_CLIENT',
       "prom-client is older than version 13, so holdfast's gauges are never set: npm install prom-client@15",
     )
@@ -61,7 +61,7 @@ export function prometheus(
 }
 
 function validateArguments(leases: unknown, register: unknown, keyLabel: unknown): void {
-  check.leases(leases, ['observe', 'heldKeys'])
+  check.leases(leases)
   if (register !== undefined && !isRegistry(register)) {
     throw new TypeError(`register must be a prom-client Registry, but got ${typeof register}`)
   }

@@ -80,7 +80,7 @@ export function openTelemetry(leases: Leases, options: AllowUndefined<OpenTeleme
 }
 
 function validateArguments(leases: Leases, options: AllowUndefined<OpenTelemetryOptions>): void {
-  check.leases(leases, [SET_TRACER])
+  check.leases(leases)
   check.knownOptions('openTelemetry', options, ['meter', 'tracer', 'keyLabel'])
   const { meter, tracer, keyLabel } = options
   if (meter !== undefined && typeof meter?.createHistogram !== 'function')

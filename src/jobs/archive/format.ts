@@ -18,7 +18,7 @@ type ArchivedRun = readonly [order: number, outcome: number, at: number | null, 
 
 export interface StoredMessage extends Pick<StoredRun, 'fence' | 'startedAt'> {
   readonly text: string
-  /** The first frames. Versions up to 0.5.0 keep the field, but neither write nor show it. */
+  /** The first frames. */
   readonly stack?: string
 }
 

@@ -52,7 +52,7 @@ function hasLostChange(stored: Control, known: Control, wallMs: number): boolean
   const ended = known.pauses.find(({ id }) => id === pause.id)
   if (!ended) return isOlder && pause.from < (known.pauses[MAX_PAUSES - 1]?.from ?? 0)
   if ((pause.repeatedAt ?? 0) > (ended.repeatedAt ?? 0)) return false
-  // A trigger raises the order of the old record, and so does an operator with 0.4.0 who pauses the job again.
+  // A trigger raises the order of the old record.
   return isOlder || (!!ended.resumedAt && pause.by === ended.by && hasNews({ ...stored, pauses: [] }, known))
 }
 

@@ -17,8 +17,8 @@ export interface StopOptions extends OperatorOptions {
   /**
    * Also withdraws the triggers that are waiting. Default `false`, so they run once the key is free.
    *
-   * A withdrawn trigger never runs and causes no alert, unless it has `mayStillRun`. If that is `starting`, call
-   * `stopJob()` again to stop the run. If it is `old-replica`, check the job's history to see whether the run started.
+   * A withdrawn trigger never runs and causes no alert, unless it has `mayStillRun`. A replica had then begun to
+   * start it, so call `stopJob()` again to stop the run.
    */
   readonly cancelTriggers?: boolean | undefined
 }
@@ -31,7 +31,7 @@ export interface StopResult {
    * - `ended`: the run has ended in another way.
    * - `retry-cancelled`: no run was in progress, but a retry was pending.
    * - `not-running`: there was nothing to stop.
-   * - `unsupported`: the runner has version 0.4.0 or older, or has not recorded its start. Nothing was changed.
+   * - `unsupported`: the runner has not recorded its start. Nothing was changed.
    */
   readonly outcome: 'asked' | 'stopped' | 'ended' | 'retry-cancelled' | 'not-running' | 'unsupported'
   readonly run?: JobRun

@@ -6,7 +6,7 @@ import { MAX_SKEW_MS } from './record.js'
 
 /** Two schedules for one key are expected for this long, during a rolling deploy. */
 export const DEPLOY_MS = 3_600_000
-/** An older release makes no promise to write again, so it gets the usual time. */
+/** A stored registration can lack `confirmed`, and so the time of its next write. It then gets the usual time. */
 export const DEFAULT_SILENCE_MS = 1_500_000
 
 export const RETRY_BACKOFF = { baseMs: 2_000, capMs: 60_000 }
@@ -59,7 +59,7 @@ export function deadlineOf(all: readonly Registration[], slots: SlotRecord, wall
   const [newest] = all
   if (!newest) return undefined
   const used = slots.entries().flatMap(({ id }) => (typeof id === 'number' && !isFuture(id, wallMs) ? [id] : []))
-  // An older release is silent between planned times, so its silence proves nothing.
+  // The writer of a stored registration without `confirmed` was silent between planned times. That proves nothing.
   if (!newest.confirmed) return ownDeadline(newest, used)
   const inForce = all.filter((each) => !isReplaced(each, all, wallMs))
   const deadlines = all.flatMap((each) => {

@@ -48,9 +48,9 @@ export interface StoredRun extends Ordered {
   readonly fence?: string
   readonly startedAt?: number
   readonly endedAt?: number
-  /** Set if the process that ran it obeys pauses and triggers, which 0.3.0 does not. */
+  /** Always written, because 0.9.5 otherwise warns that the runner ignores pauses and triggers. */
   readonly controlled?: 1
-  /** Set if that process obeys `stopJob()`, which 0.4.0 does not. */
+  /** Written with the start of a run. Without it, `stopJob()` answers `unsupported`, also in 0.9.5. */
   readonly stoppable?: 1
   readonly stoppedBy?: string
   /** Set if a schedule would retry the run: the most attempts, and the latest start of the next. */
@@ -89,7 +89,7 @@ export interface Registration extends Ordered {
   readonly due: number
   /** The end of the window of the planned time after `next`. */
   readonly laterDue: number
-  /** Absent if an older release wrote the registration last. */
+  /** Absent in a registration that a release before 0.4.0 stored. */
   readonly confirmed?: Confirmation | undefined
 }
 
@@ -100,13 +100,13 @@ export interface Confirmation {
   readonly by: number
   /** Set if the writer sleeps between planned times: the interval of its polls, at most `Number.MAX_SAFE_INTEGER`. */
   readonly idlePollMs?: number | undefined
-  /** The writer's option. It is absent with `maxRunningJobs`, and versions up to 0.5.0 do not store it. */
+  /** The writer's option. It is absent with `maxRunningJobs`, and if a release before 0.6.0 stored this. */
   readonly jitterMs?: number | undefined
   /** Set if `next` or a trigger has waited for a place: that time or the trigger's `at`, and `maxRunningJobs`. */
   readonly queued?: readonly [dueAt: number, limit: number] | undefined
   /** A time whose entry promises a retry, which the writer's expression or options no longer allow. */
   readonly givenUp?: number | undefined
-  /** Set if the writer reads a withdrawal before it starts a trigger, which 0.6.0 does not. */
+  /** Always written, because 0.9.5 otherwise reports that a withdrawn trigger may still run. */
   readonly withdraws?: 1
 }
 

@@ -19,7 +19,7 @@ export interface StoredReplica {
   readonly id: string
   readonly label: string
   readonly version: string
-  /** Set if it reads a withdrawal before it starts a trigger, which 0.6.0 does not. */
+  /** Always written, because 0.9.5 otherwise reports that a withdrawn trigger may still run. */
   readonly withdraws?: 1
   readonly state: 'alive' | 'asleep' | 'stopped'
   readonly startedAt: number

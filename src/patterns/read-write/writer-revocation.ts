@@ -9,7 +9,7 @@ import { parseSlotKey, slotKeys, WRITER_SLOT } from '../shared-keys.js'
 
 /** Some stores revoke one key after another, so that the last of 64 calls would time out. */
 const BATCH = 8
-const NOT_FREED = "a server or the writer's process did not respond, or that process runs an older release"
+const NOT_FREED = "a server or the writer's process did not respond"
 
 export interface Revoker {
   freeKey(): Promise<RevokeOutcome>

@@ -72,7 +72,7 @@ export function toEntry(lease: Lease): CasEntry<Lease> {
 /**
  * Tells whether another program has ever written a Lease. `managedFields` forgets a program once its fields are
  * overwritten, so each write keeps the answer in an annotation. If only holdfast has written, the annotation is the ID
- * of that write. An older release does not update it, so after its write the IDs differ and the answer is `unknown`.
+ * of that write. A stored Lease can lack it, or have that of an earlier write. The answer is then `unknown`.
  */
 export function writersOf(lease: Lease): 'holdfast' | 'others' | 'unknown' {
   const { annotations = {}, managedFields = [], creationTimestamp = '' } = lease.metadata

@@ -102,7 +102,7 @@ export class PostgresAdmin implements Admin {
     return { kind: 'freed', ...(others.length > 0 && { alsoFreed: others.map(placeholderKey) }) }
   }
 
-  /** Only the holder can compare the token. Release 0.3.0 and earlier ones ignore the request. */
+  /** Only the holder can compare the token. */
   async revokeGrant(session: Session, key: Key, fence: bigint): Promise<RevokeOutcome> {
     const lock = lockOf(key)
     const { holderPid: pid } = await session.submit(inspectLock, lock)

@@ -112,7 +112,7 @@ const stampOf = (timeline: number, xid?: string): string =>
 const isRecorded = (timeline: number): string => (timeline === 1 ? 'true' : `f.step = ${stampOf(timeline, 'f.xmin')}`)
 
 /**
- * A row that came with a migration has the time of another server's promotion. Older releases write no stamp, so their
+ * A row that came with a migration has the time of another server's promotion. A stored row can lack the stamp. Its
  * time is kept unless the row precedes the last replayed commit or a later timeline, or was restored with other rows.
  */
 function recordTimeline(table: string, timeline: number, replayedMs: number | null): string {

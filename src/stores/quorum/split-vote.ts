@@ -9,8 +9,8 @@ import type { Votes } from './votes.js'
 /** The retry delay doubles from 1 ms to this, and is then reduced by a random part of up to a half. */
 const MAX_RETRY_DELAY_MS = 64
 /**
- * The age at which a rival's lease counts as lasting. Clients of earlier releases give up after one member
- * timeout, so it is slightly more than that. If the timeout is longer, they are still there to take over.
+ * The age at which a rival's lease counts as lasting. A rival that is still collecting its votes is younger than one
+ * member timeout, so it is slightly more than that.
  */
 const LASTING = { timeouts: 1.1, maxMs: 550 }
 /** A caller whose wait is about to end applies the same rules sooner, so that one such contender can still win. */

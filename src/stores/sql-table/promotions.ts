@@ -16,8 +16,7 @@ export const SKIPPED_TOKENS = 2n ** 26n
 /**
  * A skip grows with the number of promotions, up to this many times `SKIPPED_TOKENS`. That is half of `PROMOTION_US`.
  *
- * The limit protects clients of older releases, which add `PROMOTION_US` to the clock but never skip. A skip can put a
- * counter ahead of the clock by its own size. If that exceeded `PROMOTION_US`, such a client's tokens after the next
- * promotion could be lower than those that the former primary still issues.
+ * A skip can put a counter ahead of the clock by its own size. With this limit, the clock alone overtakes it after the
+ * next promotion. The limit must not change, because stored counters and 0.9.5 have made their skips with it.
  */
 export const MAX_SKIPS = 512n

@@ -13,8 +13,8 @@ const CREATE_TRIGGER = 'CREATE TRIGGER /*!80029 IF NOT EXISTS */ /*M! IF NOT EXI
 
 /**
  * MySQL cannot roll back DDL, and a user who may drop a trigger is not always allowed to create one. So `up` never
- * drops a trigger that protects the table, and leaves that of an earlier release as it is. The triggers' names must
- * not change, so that every release's `down` finds them.
+ * drops a trigger that protects the table, and leaves an installed one as it is. The triggers' names must not change,
+ * so that `down` finds those that any release has installed.
  */
 export function mysql({ table, schema, column, trigger }: MigrationTarget): Migration {
   const name = (identifier: string) => quoteName('mysql', identifier)

@@ -62,7 +62,7 @@ interface ScanStep {
 }
 
 interface Label {
-  /** Older releases raise the row's count without a skip, so this has the count for which the skip was made. */
+  /** A stored row's count can have risen without a skip, so this has the count for which the skip was made. */
   readonly skip: Promotions
   /** An unfinished scan. It is valid only for the count and the server ID in `promotion`. */
   readonly scan: (Scan & { readonly promotion: string }) | undefined

@@ -18,9 +18,9 @@ interface Streak {
 }
 
 /**
- * Shares a busy key without writing reservations, and with older clients, which make none. A process learns of its own
- * releases first, so it could keep a key forever. After a streak of grants it therefore leaves the key free until the
- * pollers of nearby processes have seen it.
+ * Shares a busy key without writing reservations. A process learns of its own releases first, so it could keep a key
+ * forever. After a streak of grants it therefore leaves the key free until the pollers of nearby processes have seen
+ * it.
  */
 export class Streaks {
   readonly #clock: Clock
