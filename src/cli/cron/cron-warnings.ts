@@ -21,7 +21,7 @@ export function checkCrontabShells({ jobs, startupJobs = [] }: JobList, warn: Wa
   for (const shell of new Set(shells)) if (shell) checkShell(shell, 'jobs of the crontab', warn)
 }
 
-/** A dry run also gets the warnings that a schedule would give itself. */
+/** A dry run also gets the warnings that a schedule would give itself, and hints about ambiguous expressions. */
 export function listWarnings({ jobs, warnings }: JobList, wallMs: number, isDryRun = false): LeaseWarning[] {
   const all = [...warnings.map((message) => warning('HOLDFAST_CRONTAB', message)), ...zoneWarning(jobs, wallMs)]
   for (const { cron, timeZone, variables } of isDryRun ? jobs : []) {

@@ -4,17 +4,18 @@ import { warnOfShortTtl } from '../../core/ttl-monitor.js'
 import { onAbort } from '../../util/cancellation.js'
 import type { Registration } from '../history/format.js'
 import { warnOfAbbreviation } from '../run/slot-plan.js'
-import { describeBurst } from './expression.js'
+import { isInterval } from './expression.js'
+import { isFromEventBridge } from './expression-advice.js'
 import type { Schedule } from './schedule.js'
 
 /** `counts` has the number of schedules that the `Leases` instance has for each key. */
-export function warnOfMistakes(schedule: Schedule, counts: Map<string, number>, isCrontab: boolean): void {
+export function warnOfMistakes(schedule: Schedule, counts: Map<string, number>): void {
   const { jobs, calendar } = schedule
   const { warn } = jobs.host.settings
-  const ambiguity = calendar.describeAmbiguity(jobs.clock.wall(), isCrontab)
+  // Other ambiguous expressions are correct in cron or Spring, so only a dry run mentions them.
+  const isMisread = isInterval(calendar.cron) || isFromEventBridge(calendar.cron)
+  const ambiguity = isMisread && calendar.describeAmbiguity(jobs.clock.wall())
   if (ambiguity) warn('HOLDFAST_CRON_AMBIGUOUS', ambiguity, calendar.cron)
-  const burst = describeBurst(calendar.cron)
-  if (burst) warn('HOLDFAST_CRON_AMBIGUOUS', burst, `burst ${calendar.cron}`)
   warnOfAbbreviation(calendar.timeZone, warn)
   const zone = calendar.ignoredHostZone(jobs.clock.wall())
   if (zone)

@@ -209,17 +209,18 @@ isolatedTest('--dry-run prints the settings in effect, and --strict fails on any
   assert.match((await cli.run(['cron', '--file=tab', '--strict'])).stderr, /--strict requires --dry-run/)
 })
 
-isolatedTest('a dry run and a start warn alike of days and zones, and @reboot passes --strict', async (cli) => {
+isolatedTest('a dry run warns of days and zones, a start only of zones, and @reboot passes --strict', async (cli) => {
   const codesIn = (stderr: string) => stderr.match(/(?<=\[HOLDFAST_)(?:CRON|TIME_ZONE)_AMBIGUOUS/g) ?? []
   const run = { env: { TZ: 'UTC' } }
   writeFileSync(join(cli.directory, 'days'), '@reboot true\n# name: days\n0 9 1-7 * 1 true\n')
   writeFileSync(join(cli.directory, 'zone'), 'CRON_TZ=BST\n# name: zone\n0 9 * * * true\n')
-  for (const [args, expected] of [
+  for (const [args, expected, atStart = expected] of [
     [['--file=days'], []],
     [['--file=zone'], ['TIME_ZONE_AMBIGUOUS']],
     [
       ['--time-zone=BST', 'a', '0 9 1-7 * 1', '-c', 'true'],
       ['CRON_AMBIGUOUS', 'TIME_ZONE_AMBIGUOUS'],
+      ['TIME_ZONE_AMBIGUOUS'],
     ],
     [['--time-zone=Europe/Berlin', 'b', '@every 24h', '-c', 'true'], ['CRON_AMBIGUOUS']],
   ]) {
@@ -228,10 +229,7 @@ isolatedTest('a dry run and a start warn alike of days and zones, and @reboot pa
     await replica.waitForOutput(/scheduled "/)
     replica.process.kill('SIGTERM')
     const { stderr } = await replica.ended
-    assert.deepEqual(
-      [dry.code, codesIn(dry.stderr), codesIn(stderr)],
-      [expected.length > 0 ? 1 : 0, expected, expected],
-    )
+    assert.deepEqual([dry.code, codesIn(dry.stderr), codesIn(stderr)], [expected.length > 0 ? 1 : 0, expected, atStart])
     for (const text of [dry.stderr, stderr])
       assert.equal(/note: @reboot runs on each/.test(text), args[0] === '--file=days')
   }
@@ -250,7 +248,6 @@ isolatedTest('the warning of a repeating star leaves --strict and other warnings
     assert.match(dry.stderr, /runs 60 times/)
     assert.deepEqual([dry.code, dry.stderr.match(/warning: /g)?.length], [code, warnings])
   }
-  await cli.start(['cron', '--file=tab']).waitForOutput(/runs 60 times/)
 })
 
 isolatedTest('the advice on &>> appends, and that on &> overwrites', async (cli) => {

@@ -104,7 +104,7 @@ describe('cron', { concurrency: 2 }, () => {
   isolatedTest('warns, even with -q, about the default store and a zone that the host does not use', async (cli) => {
     const store = `--store=sqlite:${cli.db}`
     const cases = [
-      [['a', '0 3 */2 * 1'], 'Europe/London', ['DEFAULT_STORE', 'DEFAULT_TIME_ZONE', 'CRON_AMBIGUOUS']],
+      [['a', '0 3 */2 * 1'], 'Europe/London', ['DEFAULT_STORE', 'DEFAULT_TIME_ZONE']],
       [['b', '0 3 * * *', store], 'UTC', []],
       [['c', '*/5 * * * *', store], 'Europe/Berlin', []],
       [['d', 'CRON_TZ=Asia/Tokyo 0 3 * * *', store], 'Europe/Berlin', []],

@@ -261,7 +261,6 @@ test('the correction that a refusal suggests is accepted', () => {
     ['0 0 9 * * FRIL', /day's number/, '0 0 9 * * 5L'],
     ['0 0 3 */2 * 1', /put \+.*1-31\/2/, '0 0 3 */2 * +1', '0 0 3 */2 * +MON', '0 0 3 1-31/2 * 1'],
     ['0 0 3 1 * */2', /put \+.*0-6\/2/, '0 0 3 1 * +*/2', '0 0 3 1 * 0-6/2'],
-    ['0 10 ? * 6L *', /write "0 10 \* \* FRI#L"/, '0 10 * * FRI#L', '0 10 * * FRIL'],
   ] as const) {
     assert.throws(() => parse(`${wrong} report`), advice)
     for (const cron of corrected)

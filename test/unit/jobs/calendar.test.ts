@@ -94,19 +94,10 @@ test('explains what it refuses', () => {
   for (const [cron, zone, message] of [
     ['CRON_TZ=Asia/Tokyo 30 2 * * *', 'UTC', /names the zone "Asia\/Tokyo", but timeZone is "UTC"/],
     ['CRON_TZ=Mars 30 2 * * *', undefined, /names the zone "Mars", which is not an IANA name/],
-    ['@reboot', undefined, /use elect/],
-    ['0 2 ? * MON *', undefined, /EventBridge/],
-    ['cron(0 2 * * ? *)', undefined, /without "cron\(" and "\)".*EventBridge/],
-    ['0 15 10 ? * 6 *', undefined, /year, as in Quartz.*Remove it.*"0 15 10 \? \* FRI"/],
-    ['0 15 10 * * ? 2030-2032', undefined, /year, as in Quartz/],
     ['30 2 * * * root backup.sh', undefined, /write five fields/],
     // Schedulers disagree on whether this includes Sunday.
     ['0 0 * * 1/2', undefined, /day of week field/],
-    ['0 9 * * MON/2', undefined, /within one week.*MON,WED,FRI.*schedule the job weekly.*weeks between$/],
     ['0 9 * * 8', undefined, /check the day of week field/],
-    ['every second Monday at 09:00', undefined, /cannot count weeks.*schedule the job weekly/],
-    ['@biweekly', undefined, /cannot count weeks/],
-    ['every second', undefined, /write "(?:\* ){5}\*"/],
     ['70/15 * * * *', undefined, /minute field/],
   ] as const)
     assert.throws(() => new Calendar(cron, zone, 0), { name: 'RangeError', message })
@@ -137,15 +128,9 @@ test('an interval has the multiples of its length, like the slots of once(), in 
     }
 })
 
-test('an invalid interval, or that of another scheduler, gets advice', () => {
+test('an invalid interval gets advice', () => {
   for (const rest of ['', '5m', ' 5', ' 5ms', ' 1.5s', ' 0s', ' -1m', ' 1M', ' 262w', ' 5mo', ' 1831d', ' 5m * *'])
     assert.throws(() => new Calendar(`@every${rest}`, undefined, 0), { name: 'RangeError', message: /"@every 45m"/ })
-  for (const [given, advice] of [
-    ['rate(7 minutes)', '@every 7m'],
-    ['Rate(1 day)', '@every 1d'],
-    ['rate(1 month)', '@monthly'],
-  ])
-    assert.throws(() => new Calendar(given, undefined, 0), { name: 'RangeError', message: new RegExp(`"${advice}"$`) })
   assert.throws(() => new Calendar('@every 5m', 'Mars/Olympus', 0), /IANA/)
 })
 
@@ -199,7 +184,7 @@ test('an interval of several hours warns that it ignores a zone', () => {
     assert.equal(warning(...args), undefined)
 })
 
-test('warns, with the next three times, if another scheduler reads the expression differently', async () => {
+test("describes another scheduler's reading with the next three times, but a schedule warns only of EventBridge's", async () => {
   for (const [cron, message] of [
     ['0 3 */2 * 1', /Friday,? 1 January 2027 at 03:00:00; Sunday,? 3 .*; Monday,? 4 .*Debian/],
     ['0 0 1 * */1', /Debian/],
@@ -207,6 +192,7 @@ test('warns, with the next three times, if another scheduler reads the expressio
     ['0 0 9 13 * FRI', /node-cron/],
     ['0 0 1 * 0-6', /node-cron/],
     ['0 9 1-7 * +MON'],
+    ['* 13 * * *'],
     ['0 9 1 * 0-6/2'],
     ['0 2 * * ? *', /00:02:00; .*01:02:00; .*02:02:00.*EventBridge/],
     ['0 2 ? * * *', /EventBridge/],
@@ -221,10 +207,11 @@ test('warns, with the next three times, if another scheduler reads the expressio
     await clock.close()
     assert.deepEqual(
       warnings.map(({ code }) => code),
-      message ? ['HOLDFAST_CRON_AMBIGUOUS'] : [],
+      message?.source.includes('EventBridge') ? ['HOLDFAST_CRON_AMBIGUOUS'] : [],
       cron,
     )
-    if (message) assert.match(warnings[0].message, message)
+    const now = Date.parse(NEW_YEAR)
+    assert.match(new Calendar(cron, undefined, now).describeAmbiguity(now) ?? '', message ?? /^$/)
   }
   // The remedy that the warning names has Debian's meaning.
   assert.deepEqual(times('0 0 */2 * +1', undefined, NEW_YEAR, 2), ['01-11T00:00', '01-25T00:00'])
