@@ -20,8 +20,6 @@ export function setVersion(path: string, text: string, { version, date }: Releas
       return text.replace(/(?<=PACKAGE_VERSION = ')[^']*/, version)
     case 'CHANGELOG.md':
       return text.replace(/^## .*/m, `## ${version} (${date})`)
-    case 'docs/upgrading.md':
-      return text.replace(/(?<=\b[Tt]o )the next release\b/g, version)
     default:
       // A version by itself names a past release, or the one that was measured.
       return text.replace(/(?<=\bholdfast-)\d+\.\d+\.\d+(?=\.tgz\b)/g, version)

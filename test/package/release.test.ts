@@ -18,20 +18,19 @@ const scripts = {
   'test:all': 'echo all checks && eval "$DURING_CHECKS"',
 }
 const PAST = 'Measured with holdfast 0.9.0. Releases up to 0.9.0 differ.\n'
-const filesOf = (version, heading, next) => ({
+const filesOf = (version, heading) => ({
   'package.json': json({ name: 'holdfast', version, scripts }),
   'package-lock.json': json({ version, packages: { '': { version }, 'node_modules/a': { version: '0.9.0' } } }),
   'src/util/package-version.ts': `export const PACKAGE_VERSION = '${version}'\n`,
   'CHANGELOG.md': `# Changelog\n\n## ${heading}\n\n- New.\n\n## 0.9.0 (2020-01-01)\n`,
   'README.md': `npm install holdfast-${version}.tgz\n${PAST}`,
   'docs/guides/a.md': `npm install /path/to/holdfast-${version}.tgz\n${PAST}`,
-  'docs/upgrading.md': `From 0.9.0 to ${next}.\n\n## To ${next}\n`,
   'examples/Dockerfile': `COPY holdfast-${version}.tgz .\n`,
 })
 
 function repository() {
   const cwd = writeFiles(mkdtempSync(join(directory, 'repository-')), {
-    ...filesOf('0.9.0', 'Unreleased', 'the next release'),
+    ...filesOf('0.9.0', 'Unreleased'),
     'docs/api/old.md': '',
     '.gitignore': '*.tgz\n',
   })
@@ -68,7 +67,7 @@ test('a release can be repeated after a failure, after an interruption and after
   assert.deepEqual([failed.status, existsSync(tarball)], [1, false])
 
   // An earlier day's run was killed while it wrote the files.
-  writeFiles(cwd, { 'CHANGELOG.md': filesOf('', '0.10.0 (2020-02-02)', '')['CHANGELOG.md'] })
+  writeFiles(cwd, { 'CHANGELOG.md': filesOf('', '0.10.0 (2020-02-02)')['CHANGELOG.md'] })
   git('restore', 'README.md')
   const { status, stdout, stderr } = release(['0.10.0'])
   assert.equal(status, 0, stderr)
@@ -76,8 +75,7 @@ test('a release can be repeated after a failure, after an interruption and after
   assert.doesNotMatch(stdout, /Only the quick tests/)
   const [, date] = /## 0\.10\.0 \((.*)\)/.exec(read('CHANGELOG.md'))
   assert.ok(date >= began, date)
-  for (const [path, text] of Object.entries(filesOf('0.10.0', `0.10.0 (${date})`, '0.10.0')))
-    assert.equal(read(path), text)
+  for (const [path, text] of Object.entries(filesOf('0.10.0', `0.10.0 (${date})`))) assert.equal(read(path), text)
   assert.equal(execFileSync('tar', ['xzOf', tarball, 'package/docs/api/new.md'], { encoding: 'utf8' }), '0.10.0\n')
   assert.deepEqual([git('rev-list', '--count', 'HEAD'), git('tag')], ['1', ''])
 

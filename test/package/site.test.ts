@@ -19,7 +19,7 @@ import { after, before, describe, test } from 'node:test'
 import { launchBrowser } from '../support/host/browser.js'
 import { ROOT, run } from '../support/host/packaging.js'
 import { IS_SAMPLE } from '../support/host/sample.js'
-import { headingAnchors } from '../support/repository/markdown.js'
+import { anchors } from '../support/repository/markdown.js'
 
 const BASE = '/some/base/'
 const SCRIPT = 'tools/site/site.mjs'
@@ -106,7 +106,7 @@ describe('the site', { skip: IS_SAMPLE && 'the slow tier builds the whole site' 
     for (const path of manual) {
       const html = readFileSync(join(output, 'docs', path.replace(/md$/, 'html')), 'utf8')
       const ids = [...html.matchAll(/<h\d id="([^"]*)"/g)].map(([, id]) => id)
-      assert.deepEqual(ids, [...headingAnchors(readFileSync(join(ROOT, 'docs', path), 'utf8'))], path)
+      assert.deepEqual(ids, [...anchors(readFileSync(join(ROOT, 'docs', path), 'utf8'))], path)
     }
   })
 
@@ -168,14 +168,6 @@ describe('the site', { skip: IS_SAMPLE && 'the slow tier builds the whole site' 
       )
       assert.deepEqual(lines, [1, 2], path)
     }
-  })
-
-  test('scrolls to a renamed heading by its former anchor', async (t) => {
-    const { page } = await open(t, 'docs/guides/ttl-and-shutdown.html#store-outages')
-    await page.waitForFunction(() => {
-      const { top } = document.querySelector('h2[id^="store-outages-"]').getBoundingClientRect()
-      return top > 0 && top < innerHeight / 2
-    })
   })
 
   for (const [query, expected, words = query] of [

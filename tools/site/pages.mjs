@@ -5,8 +5,6 @@ import GithubSlugger from 'github-slugger'
 import MarkdownIt from 'markdown-it'
 import { isExternal, pageOf } from './vitepress/links.mjs'
 
-/** Keeps the links to a renamed heading working. */
-const FORMER_ANCHOR = /^<a id="(.+)">$/
 const PICTURE = /\.(?:png|svg)$/
 const NOT_LISTED = /(?:^|\/)(?:\.|node_modules\/|dist\/)|^(?:docs\/internals|results\/latest)\//
 /** The languages of files, by extension. Other files are shown as plain text. */
@@ -33,7 +31,6 @@ function parse(path, content) {
       if (tag === 'h2') section = text
     }
     for (const [start, child] of children.entries()) {
-      if (child.type === 'html_inline') page.anchors.add(FORMER_ANCHOR.exec(child.content)?.[1])
       const href = child.attrGet('href') ?? child.attrGet('src')
       if (href === null || isExternal(href)) continue
       const [file, anchor] = href.split('#').map(decodeURIComponent)

@@ -1,4 +1,4 @@
-/** When the triggers fire on MySQL and MariaDB, and the changelog's steps for replacing an installed INSERT trigger. */
+/** When the triggers fire on MySQL and MariaDB, and the manual's steps for replacing an installed INSERT trigger. */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -35,9 +35,9 @@ export function mysqlTriggers(database, isMariadb: boolean): void {
 
   // MariaDB has always stored the right default.
   if (isMariadb) return
-  test("the changelog's steps find and replace an old INSERT trigger, and no stale write lands", async (t) => {
+  test('the upgrade steps find and replace an old INSERT trigger, and no stale write lands', async (t) => {
     const { server } = database()
-    const blocks = codeBlocks('CHANGELOG.md', readFileSync(join(ROOT, 'CHANGELOG.md'), 'utf8'))
+    const blocks = codeBlocks('docs/upgrading.md', readFileSync(join(ROOT, 'docs/upgrading.md'), 'utf8'))
     const [findColumns, replace, findRows] = ['DEFAULT_GENERATED', 'DROP TRIGGER holdfast', 'due <=>'].map(
       (text) => blocks.find(({ code }) => code.includes(text)).code,
     )

@@ -39,7 +39,7 @@ export function links(text: string): string[] {
 }
 
 /** Returns the anchors that GitHub generates for the headings. */
-export function headingAnchors(text: string): Set<string> {
+export function anchors(text: string): Set<string> {
   const found = new Set<string>()
   for (const [, heading = ''] of text.replace(FENCE, '').matchAll(/^#{1,6} +(.*?)\s*$/gm)) {
     const plain = heading.replace(/\[([^\]]*)\]\([^)]*\)/g, '$1').toLowerCase()
@@ -50,7 +50,3 @@ export function headingAnchors(text: string): Set<string> {
   }
   return found
 }
-
-/** Returns every anchor of a page, including those that an `<a id>` keeps for a renamed heading. */
-export const anchors = (text: string): Set<string> =>
-  new Set([...headingAnchors(text), ...(withoutCode(text).match(/(?<=<a id=")[^"]+/g) ?? [])])
