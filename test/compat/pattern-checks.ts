@@ -46,7 +46,7 @@ export function patternChecks(open: OpenStore, store?: Feature): void {
   pairTest(open, orders('once'), 'FIRST fails a slot, SECOND retries it', async ({ first, second }) => {
     const options = { slot: 'a', retry: true, ...WAIT }
     const failing = first.once('k', options, async () => {
-      assert.deepEqual(await second.once('k', { slot: 'a' }, () => {}), { ran: false, reason: 'held' })
+      assert.equal((await second.once('k', { slot: 'a' }, () => {})).reason, 'held')
       throw new Error('the work failed')
     })
     await assert.rejects(failing, /the work failed/)

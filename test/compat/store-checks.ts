@@ -30,7 +30,7 @@ async function assertOnce(newer: Leases, older: Leases, { listsNames }: StoreTra
   })
   // Waits for the release to take effect everywhere.
   await newer.run('k', () => {})
-  assert.deepEqual(await newer.once('k', { slot: 'a' }, () => {}), { ran: false, reason: 'done' })
+  assert.deepEqual(await newer.once('k', { slot: 'a' }, () => {}), { ran: false, reason: 'done', outcome: 'succeeded' })
 }
 
 /** A release must treat an adopted lease like any other. */

@@ -30,7 +30,7 @@ describe('cron', { concurrency: 2 }, () => {
     )
     await using leases = await connect(`sqlite:${cli.db}`)
     const again = await leases.once('k', { slot: plannedAt, waitMs: 60_000 }, () => {})
-    assert.deepEqual(again, { ran: false, reason: 'done' })
+    assert.deepEqual(again, { ran: false, reason: 'done', outcome: 'unknown' })
     assert.match((await cli.run(['history', 'k'])).stdout, /^why .* has no recorded end: its process died/m)
     for (const each of fleet) each.process.kill('SIGTERM')
     const results = await Promise.all(fleet.map(({ ended }) => ended))

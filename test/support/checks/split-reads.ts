@@ -38,7 +38,8 @@ export async function assertIgnoresReplica(t: TestContext, setup: SplitSetup): P
     await using leases = createLeases(store, OPTIONS)
     const once = (key: string, slot = name) => leases.once(key, { slot }, work)
     await t.test(`${name}: a slot runs once`, async () => {
-      for (const key of ['done', 'new']) assert.deepEqual(await once(key, 'second'), { ran: false, reason: 'done' })
+      for (const key of ['done', 'new'])
+        assert.deepEqual(await once(key, 'second'), { ran: false, reason: 'done', outcome: 'succeeded' })
       assert.deepEqual([(await once('done')).ran, (await once('done')).ran], [true, false])
     })
     await t.test(`${name}: a start sees a pause and its end`, async () => {

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { test } from 'node:test'
-import { inspect } from 'node:util'
 import { Registry } from 'prom-client'
 import { coreOf } from '../../../src/core/lease.js'
 import { createLeases, StoreError, sleep } from '../../../src/index.js'
@@ -45,14 +44,13 @@ test('the last ten runs are kept, with the last success and the attempts of a sl
   assert.doesNotMatch(JSON.stringify(await other.history('job')), /secret/)
 })
 
-test('a skipped call shows the outcome of the slot, and still equals a result without one', async () => {
+test('a skipped call shows the outcome of the slot, also as JSON and after spreading', async () => {
   await using clock = testLeases()
   const { leases, other, advance, lose } = clock
   await assert.rejects(leases.once('job', { slot: 'a' }, fail))
   const done = await other.once('job', { slot: 'a' }, nothing)
-  assert.deepEqual([done, done.outcome], [{ ran: false, reason: 'done' }, 'failed'])
-  assert.equal(JSON.stringify(done), '{"ran":false,"reason":"done"}')
-  assert.match(inspect(done), /outcome: 'failed'/)
+  for (const result of [done, { ...done }, JSON.parse(JSON.stringify(done))])
+    assert.deepEqual(result, { ran: false, reason: 'done', outcome: 'failed' })
   const losing = leases.once('job', { slot: 'b' }, async () => {
     await advance(0)
     assert.equal((await other.once('job', { slot: 'b' }, nothing)).outcome, 'running')

@@ -81,7 +81,7 @@ test('the start of a trigger that turns out to be withdrawn does not shorten the
   await fleet.env.advance(10 * SECOND)
   await wait(job.stop())
   await fleet.env.advance(20 * DAY)
-  assert.deepEqual([fleet.starts.length, await once()], [0, { ran: false, reason: 'done' }])
+  assert.deepEqual([fleet.starts.length, await once()], [0, { ran: false, reason: 'done', outcome: 'succeeded' }])
   assert.deepEqual(fleet.warnings, [])
 })
 

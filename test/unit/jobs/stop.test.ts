@@ -119,13 +119,13 @@ test('with retry, a named slot of once() runs again after a stop, and a time sta
   const { leases, sleep } = fleet.replica()
   const [again, done] = [
     { ran: true, value: 1 },
-    { ran: false, reason: 'done' },
+    { ran: false, reason: 'done', outcome: 'failed' },
   ]
   for (const [options, work, next] of [
     [{ slot: 'v42', retry: true }, untilAborted, again],
     [{ slot: 'v43' }, untilAborted, done],
     [{ slot: new Date(0), retry: true }, untilAborted, done],
-    [{ slot: 'ignores the stop', retry: true }, () => sleep(8 * SECOND), done],
+    [{ slot: 'ignores the stop', retry: true }, () => sleep(8 * SECOND), { ...done, outcome: 'succeeded' }],
   ]) {
     const result = leases.once('export', options, work)
     const ended = work === untilAborted ? assert.rejects(result, { reason: 'revoked', message: /by ana/ }) : result
@@ -150,7 +150,11 @@ test('a stopped time of once() is recorded at the end of its work if the store r
   await fleet.env.advance(SECOND)
   assert.equal((await stop('export')).outcome, 'ended')
   assert.equal((await wait(result)).ran, true)
-  assert.deepEqual(await wait(leases.once('export', options, () => 1)), { ran: false, reason: 'done' })
+  assert.deepEqual(await wait(leases.once('export', options, () => 1)), {
+    ran: false,
+    reason: 'done',
+    outcome: 'succeeded',
+  })
   assert.deepEqual(fleet.warnings, [])
 })
 

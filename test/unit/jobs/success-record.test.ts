@@ -20,7 +20,8 @@ for (const history of [true, false])
       }
       const options = { ...EVENT, history }
       assert.deepEqual(await f.runUntil(f.leases.once('event', options, work)), { ran: true, value: 7 })
-      assert.deepEqual(await f.runUntil(f.others.once('event', options, mustNotRun)), { ran: false, reason: 'done' })
+      const done = { ran: false, reason: 'done', ...(history && { outcome: 'succeeded' }) }
+      assert.deepEqual(await f.runUntil(f.others.once('event', options, mustNotRun)), done)
       assert.ok(!f.events.some(({ type }) => type === 'lost'))
     })
 

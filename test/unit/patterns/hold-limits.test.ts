@@ -25,7 +25,11 @@ onFixture('the maximum hold of a group counts from its last grant', async ({ lea
 
 onFixture('once() keeps the key only if it ran', async ({ leases, store, others, runUntil }) => {
   await leases.once('k', { slot: 'a' }, () => {})
-  assert.deepEqual(await leases.once('k', { slot: 'a', minHoldMs }, mustNotRun), { ran: false, reason: 'done' })
+  assert.deepEqual(await leases.once('k', { slot: 'a', minHoldMs }, mustNotRun), {
+    ran: false,
+    reason: 'done',
+    outcome: 'succeeded',
+  })
   store.fail('none', 'inspect')
   await assert.rejects(runUntil(leases.once('k', { slot: 'b', minHoldMs }, mustNotRun)), StoreUnavailableError)
   store.heal()

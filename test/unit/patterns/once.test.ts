@@ -9,7 +9,7 @@ import { breakOff, delayReply, pass, refuse } from '../../../src/verification/fa
 import { onFixture } from '../../support/core/fixture.js'
 
 const mustNotRun = () => assert.fail('the work ran')
-const DONE = { ran: false, reason: 'done' }
+const DONE = { ran: false, reason: 'done', outcome: 'succeeded' }
 const HELD = { ran: false, reason: 'held' }
 
 onFixture('three replicas 100 ms apart run each of five ticks once', async ({ env, leases, others, runUntil }) => {
@@ -60,7 +60,10 @@ onFixture('failed work is repeated only with retry', async ({ leases }) => {
       /failed/,
     )
     assert.equal((await leases.once('job', options, () => {})).ran, retry)
-    assert.deepEqual(await leases.once('job', options, mustNotRun), DONE)
+    assert.deepEqual(await leases.once('job', options, mustNotRun), {
+      ...DONE,
+      outcome: retry ? 'succeeded' : 'failed',
+    })
   }
 })
 
@@ -70,7 +73,7 @@ onFixture('with retry, a failure that the CLI calls final uses the slot up', asy
     const run = await beginHeldSlot(leases, lease, planSlot(options, env.clock.wall()))
     await run.end({ error: new Error('background work was terminated'), isFinal: true })
   })
-  assert.deepEqual(await leases.once('job', options, mustNotRun), DONE)
+  assert.deepEqual(await leases.once('job', options, mustNotRun), { ...DONE, outcome: 'failed' })
 })
 
 onFixture('with retry, a holder that lost its lease records nothing', async ({ leases, others, runUntil }) => {
@@ -202,7 +205,7 @@ onFixture('slots far in the future make a due slot an error instead of done', as
     code: 'ERR_LEASE_BAD_RECORD',
     message: new RegExp(`up to ${tomorrow(5).slot.toISOString()}.*--future-slots`),
   })
-  assert.deepEqual(await leases.once('job', tomorrow(0), mustNotRun), DONE)
+  assert.deepEqual(await leases.once('job', tomorrow(0), mustNotRun), { ran: false, reason: 'done' })
 })
 
 onFixture('futureSlots frees only the times that are more than a minute ahead', async ({ leases, env }) => {
