@@ -44,6 +44,7 @@ export const ROUNDS: Record<WorkloadName, (round: Round) => Promise<unknown>> = 
     const election = leases.elect(KEY, { onError: (error) => errors.push(error) }, async (lease) => {
       await use(lease)
       if (election.isLeader && (!lease.held || lease.signal.aborted)) throw new Error('isLeader outlasted the term')
+      await lease.release()
     })
     await sleep(clock, (random.next() * waitMs) / 2)
     await election.resign()

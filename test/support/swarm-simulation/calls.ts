@@ -176,7 +176,7 @@ const PERFORMERS: Record<string, (context: Context) => Promise<Call['result']>> 
   async elect(context) {
     const { world, call, options } = context
     const election = call.client.leases.elect(call.action.keys[0], options, (lease) =>
-      work(world, call, lease, {}, election),
+      work(world, call, lease, {}, election).then(() => void lease.release()),
     )
     stopLater(context, () => election.stop())
     await election.stopped

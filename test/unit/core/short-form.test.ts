@@ -43,6 +43,6 @@ for (const [name, create, expected] of [
 test("a key that resembles PostgreSQL's remedy appears in a warning unchanged", async () => {
   const messages = []
   await using leases = createLeases(memoryStore(), { onWarning: ({ message }) => messages.push(message) })
-  await new Promise((resolve) => leases.elect(SQL, () => void setImmediate(resolve)))
+  await new Promise((resolve) => leases.elect(SQL, () => setImmediate(resolve) && assert.fail('broken')))
   assert.ok(messages[0].includes(SQL), messages[0])
 })

@@ -1,6 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createLeases, type Leader, type Lease, StoreUnavailableError, sleep } from '../../../src/index.js'
+import {
+  createLeases,
+  type Election,
+  type Leader,
+  type Lease,
+  StoreUnavailableError,
+  sleep,
+} from '../../../src/index.js'
 import { type Fixture, fixture, settling } from '../../support/core/fixture.js'
 
 /** Leads until the signal aborts, and then rejects, as `fetch` would. */
@@ -64,16 +71,16 @@ onElection(
 onElection(
   'callbacks that end at once back off, and their errors are reported',
   async ({ leases, advance }) => {
-    const counts = { returned: 0, errors: 0 }
+    const counts = { released: 0, errors: 0 }
     const fail = () => assert.fail('broken')
-    leases.elect('a', () => counts.returned++)
+    leases.elect('a', (lease) => ++counts.released && lease.release())
     leases.elect('b', { onError: () => counts.errors++ }, fail)
     leases.elect('c', fail)
     leases.elect('d', { onError: async () => fail() }, fail)
     await advance(30_000)
     for (const count of Object.values(counts)) assert.ok(count > 5 && count < 20, `${count} terms`)
   },
-  ['HOLDFAST_ELECTION_ERROR', 'HOLDFAST_ELECTION_RETURNED', 'HOLDFAST_ELECTION_ERROR'],
+  ['HOLDFAST_ELECTION_ERROR', 'HOLDFAST_ELECTION_ERROR'],
 )
 
 onElection('B189: a blocked renewal does not delay the end of a term', async ({ leases, store, advance }) => {
@@ -107,6 +114,89 @@ for (const method of ['stop', 'resign'] as const) {
     assert.equal(held.length, method === 'stop' ? 1 : 2)
   })
 }
+
+onElection('a callback that starts a timer and returns leads until its term is ended', async (f) => {
+  const running = new Set<Lease>()
+  let terms = 0
+  const start = (lease: Lease) => {
+    terms++
+    running.add(lease)
+    lease.signal.addEventListener('abort', () => running.delete(lease))
+  }
+  const elections = [f.leases, f.leases, f.others].map((leases) => leases.elect('k', start))
+  const leaders = () => elections.filter(({ isLeader }) => isLeader)
+  const endings = [
+    () => leaders()[0].resign(),
+    () => [...running][0].release(),
+    () => f.others.revoke('k', { force: true }),
+    () => Promise.all(elections.map((election) => election.stop())),
+  ]
+  for (const [index, end] of endings.entries()) {
+    await f.advance(60_000)
+    assert.deepEqual([terms, running.size, leaders().length], [index + 1, 1, 1])
+    assert.ok(f.env.clock.keptAliveBy > 0)
+    await f.runUntil<unknown>(end())
+  }
+  assert.deepEqual([running.size, f.ownerOf('k')], [0, null])
+})
+
+for (const method of ['stop', 'resign'] as const) {
+  onElection(
+    `after ${method}(), the key stays held until a slow callback returns`,
+    async ({ leases, others, env }) => {
+      const log: string[] = []
+      const first = leases.elect('k', async (lease) => {
+        await sleep(env.clock, 120_000)
+        log.push(`returned, held ${lease.held}`)
+      })
+      await env.advance(10)
+      others.elect('k', () => log.push('second'))
+      void first[method]()
+      await env.advance(125_000)
+      assert.deepEqual(log, ['returned, held true', 'second'])
+    },
+    ['HOLDFAST_ELECTION_DRAIN'],
+  )
+}
+
+const WAITS_FOR_ITSELF: Record<string, (election: Election) => Promise<unknown>> = {
+  'stop()': (election) => election.stop(),
+  'resign()': (election) => election.resign(),
+  stopped: (election) => Promise.all([election.stop(), election.stopped]),
+}
+for (const [name, wait] of Object.entries(WAITS_FOR_ITSELF)) {
+  onElection(
+    `a callback that waits for ${name} by way of a timer returns, and holds the key until then`,
+    async ({ leases, env, ownerOf }) => {
+      const held: boolean[] = []
+      const election = leases.elect('k', async (lease) => {
+        await new Promise((resolve) => env.clock.timer(1, () => void wait(election).then(resolve)))
+        held.push(lease.held)
+      })
+      await env.advance(10_100)
+      assert.deepEqual([held, ownerOf('k')], [[true], null])
+    },
+    ['HOLDFAST_ELECTION_DRAIN'],
+  )
+}
+
+onElection(
+  'a callback that never returns keeps the key until the lease is lost, or until close()',
+  async ({ leases, others, env, ownerOf }) => {
+    const terms: Lease[] = []
+    const election = leases.elect('k', (lease) => terms.push(lease) && new Promise(() => {}))
+    for (const end of [() => others.revoke('k', { force: true }), () => leases.close({ drainMs: 5_000 })]) {
+      await env.advance(5_000)
+      await env.runUntil(election.resign())
+      await env.advance(60_000)
+      assert.ok(terms.at(-1)?.held)
+      await env.runUntil<unknown>(end())
+    }
+    await env.runUntil(election.stopped)
+    assert.deepEqual([terms.length, ownerOf('k'), env.clock.keptAliveBy], [2, null, 0])
+  },
+  ['HOLDFAST_ELECTION_DRAIN'],
+)
 
 onElection(
   'drainMs bounds a callback that ignores its signal',

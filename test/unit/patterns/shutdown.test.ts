@@ -46,20 +46,18 @@ onFixture('stopped outlasts a resignation, and follows the signal and close()', 
   assert.equal(stopped[2], 'closed null')
 })
 
-test('a leader that returns or waits for itself gets one warning that names the cause', async () => {
+test('of leaders that return, release or wait for themselves, only one that is held up gets a warning', async () => {
   const warnings: LeaseWarning[] = []
   const f = fixture({ onWarning: (warning) => void warnings.push(warning) })
   f.leases.elect('returns', () => {})
   f.leases.elect('releases', (lease) => void lease.release())
   const resigning = f.leases.elect('resigns', () => resigning.resign())
-  const waiting = f.leases.elect('waits', () => Promise.all([waiting.stop(), waiting.stopped]))
+  const waiting = f.leases.elect('waits', () => waiting.stopped)
+  await f.advance(100)
+  void waiting.stop()
   await f.advance(20_000)
-  assert.deepEqual(
-    warnings.map(({ code }) => code),
-    ['HOLDFAST_ELECTION_RETURNED', 'HOLDFAST_ELECTION_DRAIN'],
-  )
-  assert.match(warnings[0].message, /"returns" returned, which ends its term/)
-  assert.match(warnings[1].message, /waiting for itself/)
+  assert.deepEqual([warnings.map(({ code }) => code), f.ownerOf('waits')], [['HOLDFAST_ELECTION_DRAIN'], null])
+  assert.match(warnings[0].message, /"waits" was still running/)
   await f.end()
 })
 
