@@ -1,11 +1,9 @@
 /** Warnings are printed even with `--quiet`: each one describes a setup that can give wrong results. */
-import { adapterFor } from '../connect/store-url.js'
 import { DEFAULTS } from '../core/options.js'
 import { shellWord } from '../display/shell.js'
 import type { StoreProblem } from '../jobs/store-problems.js'
-import type { LeaseWarning, Store, WarningListener } from '../store.js'
+import type { LeaseWarning, WarningListener } from '../store.js'
 import { say } from './output/output.js'
-import type { Target } from './stores/target.js'
 import { storeUrlHint } from './stores/url-hint.js'
 
 /** These report an event that can happen again, so the library decides how often they appear. */
@@ -90,17 +88,6 @@ function checkNestedNamespace(namespace: string | undefined, warn: WarningListen
       `this call uses the default namespace, but the enclosing holdfast run uses ${JSON.stringify(parent)}. ` +
       `Namespaces are not inherited: pass --namespace=${shellWord(parent)} or --namespace=${DEFAULTS.namespace}.`,
   })
-}
-
-/** Warns if `--namespace` seems to be meant for something of that name on the server. */
-export function checkNamespaceFlag(
-  { members: [member], namespace }: Target,
-  store: Store,
-  warn: WarningListener,
-): void {
-  if (!member || namespace === undefined || namespace === DEFAULTS.namespace) return
-  const warning = adapterFor(member).namespaceWarning?.(member, namespace, store.location ?? '')
-  if (warning) warn(warning)
 }
 
 /** PID 1 inherits every orphaned process, and Node.js can only reap children that it spawned. */

@@ -1,4 +1,4 @@
-import type { LeaseWarning, Store } from '../store.js'
+import type { Store } from '../store.js'
 import { type Address, formatAddress } from '../util/address.js'
 import type { Parameter } from './parameters.js'
 
@@ -40,8 +40,8 @@ export interface StoreAdapter<Description> {
   readonly longestSessionMs?: number
   /** Returns the lease file of a store that has no server. */
   filePath?(description: Description): string
-  /** Warns if the CLI's `--namespace` seems to be meant for the server's own namespaces. `location` is the store's. */
-  namespaceWarning?(description: Description, flag: string, location: string): LeaseWarning | undefined
+  /** What `doctor` says about `--namespace`, if the server has namespaces of its own. */
+  readonly namespaceNote?: string
   /** Builds an equivalent URL. If `mask` is given, it replaces the credentials. */
   format(description: Description, mask?: string): string
   /** Returns the store's location for messages and JSON output, without credentials. */

@@ -144,15 +144,9 @@ export const kubernetesAdapter: StoreAdapter<KubernetesDescription> = {
       tokenFile: options.tokenFile ?? (kubeConfig && kubeconfig && tokenFileOf(kubeConfig, kubeconfig)),
     })
   },
-  namespaceWarning({ namespace, parameters }, given, location) {
-    const isRepeated = location.startsWith(`kubernetes namespace ${given} `)
-    if (!isRepeated && (namespace || !parameters.kubeconfig)) return undefined
-    const message =
-      `unlike in kubectl, --namespace does not select a Kubernetes namespace. It separates keys within ${location}, ` +
-      'so this call does not see or exclude holders without that flag. To select a Kubernetes namespace, leave out ' +
-      'the flag and use kubernetes://NAME as the store URL.'
-    return { name: 'HoldfastWarning', code: 'HOLDFAST_KUBERNETES_NAMESPACE', message }
-  },
+  namespaceNote:
+    'unlike in kubectl, --namespace does not select a Kubernetes namespace. It separates keys within one, so calls ' +
+    'with and without it do not exclude each other. The URL kubernetes://NAME selects a Kubernetes namespace',
   quorumMember(store) {
     throw new InputError(`${describe(store)}: Kubernetes already replicates its Leases and cannot be a quorum member`)
   },

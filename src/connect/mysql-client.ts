@@ -14,7 +14,7 @@ import { type ConnectionSettings, PreferredTls } from './mysql-tls.js'
 import type { MysqlDescription } from './mysql-url.js'
 import { PoolSockets, poolLimits } from './pool.js'
 import { renewableTls } from './renewable-tls.js'
-import { readLoginFile, setTlsHost } from './tls-files.js'
+import { readParameterFile, setTlsHost } from './tls-files.js'
 
 type Callback = (error: unknown, connection?: Connection) => void
 type Connection = MysqlConnectionLike &
@@ -123,7 +123,7 @@ function configure(
       transport.allowPublicKeyRetrieval === undefined && {
         authPlugins: watchedPlugins(mysql, credentials?.password, onExposed),
       }),
-    ...(serverPublicKey && { serverPublicKey: readLoginFile('server-public-key', serverPublicKey, warn) }),
+    ...(serverPublicKey && { serverPublicKey: readParameterFile('server-public-key', serverPublicKey) }),
     ...(disableEval && { disableEval }),
     ...driverOptions,
     ...(ssl && { ssl: sslOptions(transport, warn) }),

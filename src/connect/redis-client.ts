@@ -5,7 +5,7 @@ import type { Warn } from '../util/warnings.js'
 import { bundledDriver, installedDriver } from './drivers.js'
 import type { AnyRedis, ClusterDescription, RedisDescription, SentinelDescription } from './redis-url.js'
 import { tlsOptions } from './renewable-tls.js'
-import { readLoginFile } from './tls-files.js'
+import { readParameterFile } from './tls-files.js'
 
 interface Library {
   readonly name: string
@@ -14,12 +14,7 @@ interface Library {
   readonly minMajorForCluster: number
   /** Each factory takes the driver module's exports and creates a client. */
   readonly client: (library: never, description: RedisDescription, tls: object | null) => RedisClientLike
-  readonly sentinel: (
-    library: never,
-    description: SentinelDescription,
-    tls: object | null,
-    warn: Warn,
-  ) => RedisClientLike
+  readonly sentinel: (library: never, description: SentinelDescription, tls: object | null) => RedisClientLike
   readonly cluster: (library: never, description: ClusterDescription, tls: object | null) => RedisClientLike
 }
 
@@ -46,8 +41,8 @@ const IOREDIS: Library = {
       lazyConnect: true,
     })
   },
-  sentinel: ({ default: Redis }: { readonly default: Ioredis }, description, tls, warn) => {
-    const { username, password } = readSentinelAuth(description, warn)
+  sentinel: ({ default: Redis }: { readonly default: Ioredis }, description, tls) => {
+    const { username, password } = readSentinelAuth(description)
     return new Redis({
       ...KEEP_ALIVE,
       sentinels: description.endpoints.map((endpoint) => ({ ...endpoint, ...familyOption(description) })),
@@ -84,13 +79,13 @@ const NODE_REDIS: Library = {
     const socket = { ...addressOptions(description), ...(tls && { ...tls, tls: true }) }
     return createClient({ socket, ...authOptions(description), database })
   },
-  sentinel: ({ createClient }: NodeRedis, description, tls, warn) => {
+  sentinel: ({ createClient }: NodeRedis, description, tls) => {
     const socket = { ...familyOption(description), ...(tls && { ...tls, tls: true }) }
     return redisSentinel(createClient, {
       name: description.master,
       sentinelRootNodes: description.endpoints,
       nodeClientOptions: { ...authOptions(description), database: description.database, socket },
-      sentinelClientOptions: { ...readSentinelAuth(description, warn), socket },
+      sentinelClientOptions: { ...readSentinelAuth(description), socket },
     })
   },
   cluster: ({ createCluster }: NodeRedis, description, tls) => {
@@ -111,9 +106,9 @@ export function createRedisClient(description: AnyRedis, warn: Warn): RedisClien
       library.name,
       description.kind === 'redis-cluster' ? library.minMajorForCluster : library.minMajor,
     )
-    if (driver) return createDriverClient(library, driver as never, description, tls, warn)
+    if (driver) return createDriverClient(library, driver as never, description, tls)
   }
-  return createDriverClient(IOREDIS, bundledDriver('ioredis') as never, description, tls, warn)
+  return createDriverClient(IOREDIS, bundledDriver('ioredis') as never, description, tls)
 }
 
 function createDriverClient(
@@ -121,10 +116,9 @@ function createDriverClient(
   driver: never,
   description: AnyRedis,
   tls: object | null,
-  warn: Warn,
 ): RedisClientLike {
   if (description.kind === 'redis-cluster') return cluster(driver, description, tls)
-  return description.kind === 'redis' ? client(driver, description, tls) : sentinel(driver, description, tls, warn)
+  return description.kind === 'redis' ? client(driver, description, tls) : sentinel(driver, description, tls)
 }
 
 function addressOptions({ endpoints, parameters }: Pick<RedisDescription, 'endpoints' | 'parameters'>): object {
@@ -143,10 +137,10 @@ function authOptions({ credentials }: Pick<RedisDescription, 'credentials'>): { 
 }
 
 /** Reads the Sentinel credentials. The password comes from a file, because URL parameters appear in messages. */
-function readSentinelAuth({ parameters }: SentinelDescription, warn: Warn): { username?: string; password?: string } {
+function readSentinelAuth({ parameters }: SentinelDescription): { username?: string; password?: string } {
   const { sentinelUser, sentinelPasswordFile: path } = parameters
   if (path === undefined) return {}
-  const password = readLoginFile('sentinel-password-file', path, warn).toString().trim()
+  const password = readParameterFile('sentinel-password-file', path).toString().trim()
   return { ...(sentinelUser !== undefined && { username: sentinelUser }), password }
 }
 

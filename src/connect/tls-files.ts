@@ -1,6 +1,5 @@
 /** TLS and password files that a store URL refers to by path, so that the URL's parameters contain no secrets. */
 import { readFileSync } from 'node:fs'
-import type { Warn } from '../util/warnings.js'
 import { InputError } from './input-error.js'
 import { file, flag, namesOf, type ParameterTable, type Query } from './parameters.js'
 import { invalidUrl } from './url-parts.js'
@@ -58,13 +57,6 @@ export function readParameterFile(name: string, path: string): Buffer {
 
 export const describeFile = (name: string, path: string, problem: string): string =>
   `${path} ${problem}; check the ${name} parameter of the store URL`
-
-/** Reads a file that not every server asks for, so an empty one only causes a warning. */
-export function readLoginFile(name: string, path: string, warn: Warn): Buffer {
-  const contents = readParameterFile(name, path)
-  if (contents.toString().trim() === '') warn('HOLDFAST_EMPTY_FILE', describeFile(name, path, 'is empty'), path)
-  return contents
-}
 
 /**
  * Sets the host that the certificate must match when a driver upgrades `socket` to TLS. For an IP address, mysql2 and

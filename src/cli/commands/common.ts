@@ -6,7 +6,7 @@ import * as check from '../../util/validate.js'
 import { asUsage } from '../exit.js'
 import type { Parsed } from '../parser/args.js'
 import { openStore, type Target } from '../stores/target.js'
-import { checkLineEnding, checkNames, checkNamespaceFlag, describesWait, printWarning } from '../warnings.js'
+import { checkLineEnding, checkNames, describesWait, printWarning } from '../warnings.js'
 
 export function parseKey(parsed: Parsed): string {
   const key = parsed.positionals[0] ?? ''
@@ -34,7 +34,6 @@ export async function withLeases<T>(
   const { namespace } = target
   checkNames(namespace, undefined, printWarning)
   const store = await openStore(target)
-  checkNamespaceFlag(target, store, printWarning)
   // The TTL is irrelevant here, but must not exceed the store's maximum.
   const ttlMs = Math.min(DEFAULTS.ttlMs, store.traits.ttlMaxMs)
   // The longest allowed: the first call includes TLS, the login and finding credentials.

@@ -1,4 +1,5 @@
 import { existsSync } from 'node:fs'
+import { adapterFor } from '../../connect/store-url.js'
 import { CALL_TIMEOUT_MS, defaultLimitMs } from '../../core/check/check.js'
 import { type Examination, probeStore, runTrial, unsafeFindings } from '../../core/check/examine.js'
 import { findingsWithMembers } from '../../core/check/members.js'
@@ -40,7 +41,8 @@ interface Report {
  */
 export async function doctor(parsed: Parsed): Promise<number> {
   const target = resolveTarget(parsed)
-  const report = { target, ...(await examine(target)) }
+  const examined = await examine(target)
+  const report = { target, ...examined, findings: [...examined.findings, ...noteOnNamespace(target)] }
   const { trial } = report
   await print(has(parsed, 'json') ? `${JSON.stringify(toJson(report), null, 2)}\n` : formatReport(report))
   return trial.kind === 'unsafe' ? EXIT.unsafe : trial.kind === 'unavailable' ? EXIT.unavailable : EXIT.ok
@@ -63,6 +65,11 @@ function examine(target: Target): Promise<Omit<Report, 'target'>> {
     const all = { findings: [...(await findingsWithMembers(examination, probe)), ...trial.findings] }
     return { probe, trial: unsafeFindings(all).length > 0 ? { kind: 'unsafe' } : trial, ...all }
   })
+}
+
+function noteOnNamespace({ members: [member], namespace = DEFAULTS.namespace }: Target): Finding[] {
+  const message = member && namespace !== DEFAULTS.namespace && adapterFor(member).namespaceNote
+  return message ? [{ level: 'info', message }] : []
 }
 
 function examinationOf({ namespace = DEFAULTS.namespace }: Target, store: Store): Examination {

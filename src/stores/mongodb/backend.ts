@@ -8,10 +8,10 @@ import { finishWithin } from '../../util/within.js'
 import type { CasRead } from '../cas/backend.js'
 import { CATCH_UP, type LaggingBackend } from '../cas/entries.js'
 import { keyHash, sha256 } from '../shared/key-hash.js'
-import { findProblems, findTtlIndex, indexAdvice, ON_SECONDARY, TTL_INDEX } from './checks.js'
+import { findProblems, findTtlIndex, indexAdvice, TTL_INDEX } from './checks.js'
 import { CollectionGuard } from './collection.js'
 import { Commands } from './commands.js'
-import { type ClusterTime, isOnSecondary, type MongodbDatabase } from './driver.js'
+import type { ClusterTime, MongodbDatabase } from './driver.js'
 import { CODES, codeOf } from './errors.js'
 import { listEntries } from './listing.js'
 import { describeOtherProduct } from './products.js'
@@ -54,7 +54,7 @@ export function mongodbBackend(
     )
   const commands = new Commands(db, location, clock)
   const warnings = new StoreWarnings()
-  const guard = new CollectionGuard(commands, db.databaseName, collection, clock, warnings.warn)
+  const guard = new CollectionGuard(commands, db.databaseName, collection, clock)
   let seen: { readonly time: Timestamp; readonly proof: ClusterTime | undefined } | undefined
   let indexing: Promise<void> | undefined
   let identifying: Promise<void> | undefined
@@ -63,7 +63,6 @@ export function mongodbBackend(
     const reply = await commands.send<Reply<Row>>(...request)
     const time = reply.operationTime
     if (time && (!seen || time.greaterThan(seen.time))) seen = { time, proof: reply.$clusterTime }
-    if (time && isOnSecondary(db)) warnings.warn('HOLDFAST_UNSUPPORTED_SERVER', `${location}: ${ON_SECONDARY}`, 'role')
     return reply
   }
 

@@ -5,7 +5,6 @@ import type { Finding } from '../../store.js'
 import { unlessAborted } from '../../util/cancellation.js'
 import { errorMessage } from '../../util/error-message.js'
 import { isPermanent, markPermanent } from '../../util/permanent-error.js'
-import type { Warn } from '../../util/warnings.js'
 import type { Commands } from './commands.js'
 import { CODES, codeOf } from './errors.js'
 
@@ -69,16 +68,14 @@ export class CollectionGuard {
   readonly #judge: (signal: AbortSignal) => Promise<Finding | undefined>
   readonly #commands: Commands
   readonly #clock: Clock
-  readonly #warn: Warn
   #passedAt: number | undefined
   #hasFailed = false
   #running: Promise<void> | undefined
 
-  constructor(commands: Commands, database: string, collection: string, clock: Clock, warn: Warn) {
+  constructor(commands: Commands, database: string, collection: string, clock: Clock) {
     this.#judge = (signal) => judgeCollection(commands, database, collection, signal)
     this.#commands = commands
     this.#clock = clock
-    this.#warn = warn
   }
 
   /**
@@ -111,7 +108,6 @@ export class CollectionGuard {
         this.#hasFailed = finding?.level === 'unsafe'
         this.#passedAt = this.#hasFailed ? undefined : this.#clock.now()
         if (finding?.level === 'unsafe') throw markPermanent(new StoreUnsafeError(`MongoDB: ${finding.message}`))
-        if (finding) this.#warn('HOLDFAST_COLLECTION_UNCHECKED', `MongoDB: ${finding.message}`)
       })
       .finally(() => {
         this.#running = undefined

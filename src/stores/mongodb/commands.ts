@@ -9,8 +9,8 @@ import { untraced } from '../../runtime/untraced.js'
 import { unlessAborted } from '../../util/cancellation.js'
 import { errorMessage } from '../../util/error-message.js'
 import { isPermanent, markPermanent } from '../../util/permanent-error.js'
-import { type ClusterTime, clientOf, type MongodbDatabase, runCommand } from './driver.js'
-import { CODES, codeOf, nameOf, refusalOf } from './errors.js'
+import { type ClusterTime, clientOf, isOnSecondary, type MongodbDatabase, runCommand } from './driver.js'
+import { CODES, codeOf, nameOf, ON_SECONDARY, refusalOf } from './errors.js'
 
 /** The waves of pings add up to more than the driver's default pool of 100 connections. */
 const SWEEP = { waves: [1, 4, 8, 16, 32, 64], everyMs: 50, timeoutMs: 1_000 }
@@ -51,10 +51,17 @@ export class Commands {
           onRepeat?.()
           continue
         }
-        if (nameOf(error) !== 'MongoTopologyClosedError') throw error
-        throw explained('The driver does not recover from a failed first connection until you call client.connect()')
+        const advice = this.#adviceAfterRetry(error)
+        throw advice ? explained(advice) : error
       }
     }
+  }
+
+  #adviceAfterRetry(error: unknown): string | undefined {
+    if (nameOf(error) === 'MongoTopologyClosedError')
+      return 'The driver does not recover from a failed first connection until you call client.connect()'
+    const isSecondary = CODES.notPrimary.includes(codeOf(error) as number) && isOnSecondary(this.#db)
+    return isSecondary ? `The cause is that ${ON_SECONDARY}` : undefined
   }
 
   /** Runs work that no caller waits for. Its signal aborts after `ms`, or when the store closes. */

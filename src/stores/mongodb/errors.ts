@@ -7,11 +7,16 @@ export const CODES = {
   noCollection: 26,
   indexConflict: [85, 86],
   duplicateKey: 11_000,
+  notPrimary: [10_107, 13_435],
   /** The server does not know a cluster time, or the key that signed it. */
   unknownTime: [20, 72, 204, 205, 211],
   /** The user, the strict Stable API or the provider does not allow a command. Atlas uses 8000. */
   refused: [13, 59, 115, 238, 303, 323, 8_000],
 }
+
+export const ON_SECONDARY =
+  'the client is connected directly to a secondary, which grants no leases and can show outdated holders; ' +
+  'remove directConnection'
 
 export const codeOf = (error: unknown): unknown => (error as { code?: unknown } | undefined)?.code
 export const nameOf = (error: unknown): string => (error instanceof Error ? error.name : '')

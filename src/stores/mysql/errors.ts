@@ -143,6 +143,12 @@ export function describeError(error: unknown): string {
   if (explanation) return text
   if ((error as DriverError | null)?.code === 'HANDSHAKE_NO_SSL_SUPPORT')
     return `${message}; enable TLS on the server, or remove ssl`
+  // OpenSSL uses the same words for the server's public key and the client's private one.
+  if (/DECODER routines/.test(message))
+    return `a key is empty or not PEM; check ${forAudience({
+      library: "the file in the URL's server-public-key or ssl-key, or the driver's serverPublicKey or ssl.key",
+      cli: "the file in the URL's server-public-key or ssl-key",
+    })} (${message})`
   if (/needs the server's RSA public key/.test(message))
     return (
       'authentication failed: the password is wrong, or the server has not cached it and needs a secure connection ' +

@@ -137,7 +137,8 @@ export function describeSentinelFailure(error: unknown): string {
     library: "sentinel-password-file in the URL, or the client's sentinelPassword or sentinelClientOptions",
     cli: 'sentinel-password-file=/path in the URL',
   })
-  return `authentication failed: give the sentinel's own password with ${settings} (${redactedMessage(error)})`
+  const advice = `give the sentinel's own password with ${settings}, and check that the file is not empty`
+  return `authentication failed: ${advice} (${redactedMessage(error)})`
 }
 
 /** The server of a connection, and the prefix of the store's keys and channels. */

@@ -32,6 +32,8 @@ export class CheckContext {
   readonly ttlMs: number
   readonly slackMs: number
   readonly call: CallOptions = { signal: new AbortController().signal }
+  /** A remark for the test runner's output, which is shown if the check passes. */
+  note: string | undefined
   readonly #opened: Store[] = []
   readonly #namespace: string
   #keys = 0

@@ -37,7 +37,8 @@ export interface Harness {
   lostReply?(): Promise<LossyLink>
   /**
    * Whether `inspect` and `list` may show an estimate instead of the holder's token, as a quorum does. An estimate must
-   * set `fenceIsEstimate`, and rise with the grants of a key. If this is omitted, such an estimate causes a warning.
+   * set `fenceIsEstimate`, and rise with the grants of a key. If this is omitted, such an estimate passes, and
+   * `node:test` shows a note about it.
    */
   readonly fenceEstimates?: boolean
   /** Checks to skip, by their names in `checkNames`, each with a reason. An unknown name is an error. */

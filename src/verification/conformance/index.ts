@@ -90,7 +90,11 @@ export async function conformance(harness: Harness): Promise<Registered> {
   const skipped: Skip[] = []
   for (const check of applicable) {
     const name = `${harness.name}: ${check.name}`
-    const run = () => runCheck(check, harness, traits)
+    async function run(): Promise<void> {
+      const note = await runCheck(check, harness, traits)
+      // biome-ignore lint/complexity/noArguments: some runners take a declared parameter for a callback or fixture
+      if (note) arguments[0]?.diagnostic?.(note)
+    }
     const reason = reasons.get(check.name)
     if (reason === undefined) {
       tests.push(check.name)
@@ -109,12 +113,13 @@ export const checkNames: readonly string[] = checks.map((check) => check.name)
 
 const MAX_TTL_FACTOR = 16
 
-/** Runs a check. If it was inconclusive, runs it again with twice the TTL; every other failure is final. */
-async function runCheck(check: Check, harness: Harness, traits: StoreTraits): Promise<void> {
+/** Runs a check and returns its note. An inconclusive check runs again with twice the TTL; other failures are final. */
+async function runCheck(check: Check, harness: Harness, traits: StoreTraits): Promise<string | undefined> {
   for (let ttlFactor = 1; ; ttlFactor *= 2) {
     const context = new CheckContext(harness, traits, ttlFactor)
     try {
-      return await check.run(context)
+      await check.run(context)
+      return context.note
     } catch (error) {
       if (check.invariant && error instanceof AssertionError) prefixMessage(error, `${check.invariant}: `)
       if (!(error instanceof InconclusiveError) || ttlFactor === MAX_TTL_FACTOR) throw error

@@ -1,12 +1,11 @@
 import assert from 'node:assert/strict'
 import type { Holding, Key, Store } from '../../store.js'
 import type { CheckContext, Hold } from './context.js'
-import type { Harness } from './harness.js'
 
 /** The estimates of two grants can come from different members of a quorum, so not each one is higher. */
 const MAX_GRANTS = 10
 
-const warned = new WeakSet<Harness>()
+const ADVICE = 'Set fenceEstimates in the harness: true if the store cannot know the token, and otherwise false.'
 
 /** A way to look at a key: `inspect` or `list`. */
 export interface View {
@@ -22,13 +21,7 @@ export async function assertShownFence(context: CheckContext, view: View, holdin
   assert.ok(holding.fenceIsEstimate === true, mismatch)
   assert.ok(harness.fenceEstimates !== false, `${mismatch}, and the harness allows no estimates`)
   assert.ok(await followsGrants(context, view), `${mismatch}, and this estimate did not rise in ${MAX_GRANTS} grants`)
-  if (harness.fenceEstimates || warned.has(harness)) return
-  warned.add(harness)
-  process.emitWarning(
-    `${harness.name}: ${mismatch}. Set fenceEstimates in the harness: true if the store cannot know the token, ` +
-      'and otherwise false.',
-    { type: 'HoldfastWarning', code: 'HOLDFAST_FENCE_ESTIMATE' },
-  )
+  if (!harness.fenceEstimates) context.note ??= `${mismatch}. ${ADVICE}`
 }
 
 async function followsGrants(context: CheckContext, { store, show }: View): Promise<boolean> {

@@ -68,9 +68,9 @@ for (const [scheme, rest, ca, cert, key, unverified] of [
     if (unverified) assert.match(await warningsOf(`${url}${ca}=${empty}&${unverified}`), /empty is empty/)
   })
 
-test('an empty file that the server may not need causes a warning', async () => {
+test('an empty file that the server may not need is accepted', async () => {
   for (const url of [`mysql://${host}/db?server-public-key`, `redis+sentinel://${host}/main?sentinel-password-file`])
-    assert.match(await warningsOf(`${url}=${empty}`), /empty is empty/)
+    assert.equal(await warningsOf(`${url}=${empty}`), '')
 })
 
 test("the dashboard's password works with and without the space after it", () => {

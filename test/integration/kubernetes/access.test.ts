@@ -284,13 +284,14 @@ describe('the CLI', () => {
     assert.deepEqual(await names(), ['job'])
   })
 
-  test('warns if --namespace repeats the Kubernetes namespace', async () => {
+  test('doctor explains --namespace, and run accepts it without a warning', async () => {
     const { name } = await fixture.namespace()
-    const run = ['run', '--store', server.url(server.port, name), '--ttl=1m', 'job', '--', 'true']
-    const mistaken = await cli.run(run.toSpliced(1, 0, `--namespace=${name}`))
-    assert.match(mistaken.stderr, /does not select a Kubernetes namespace.*\[HOLDFAST_KUBERNETES_NAMESPACE\]/)
-    const intended = await cli.run(run.toSpliced(1, 0, '--namespace=test'))
-    assert.deepEqual([mistaken.code, intended.code, intended.stderr], [0, 0, ''])
+    const store = `--store=${server.url(server.port, name)}`
+    const note = /--namespace does not select a Kubernetes namespace/
+    assert.match((await cli.run(['doctor', store, `--namespace=${name}`])).stdout, note)
+    assert.doesNotMatch((await cli.run(['doctor', store])).stdout, note)
+    const { code, stderr } = await cli.run(['run', store, `--namespace=${name}`, '--ttl=1m', 'job', '--', 'true'])
+    assert.deepEqual([code, stderr], [0, ''])
   })
 
   test("runs the example's command with only the files and variables of a pod", privileged, async () => {

@@ -45,7 +45,7 @@ test('the name of another replica set is refused', async () => {
   }
 })
 
-test('a direct connection to a secondary grants nothing, and the probe says why', async (t) => {
+test('a direct connection to a secondary grants nothing, and the error and the probe say why', async (t) => {
   const primary = await primaryOf(set.members)
   const { port } = set.members.find((member) => member !== primary)
   const client = await MongoClient.connect(`mongodb://127.0.0.1:${port}/app?directConnection=true`)
@@ -54,8 +54,8 @@ test('a direct connection to a secondary grants nothing, and the probe says why'
   const warnings: string[] = []
   await using leases = createLeases(store, { ttlMs: 120_000, onWarning: ({ message }) => warnings.push(message) })
   await leases.inspect('direct')
-  assert.match(warnings.join(), /directly to a secondary/)
-  await assert.rejects(leases.tryAcquire('direct'), /not primary/)
+  assert.deepEqual(warnings, [])
+  await assert.rejects(leases.tryAcquire('direct'), /not primary.*directly to a secondary/)
   const { findings } = await store.probe({ signal: AbortSignal.timeout(20_000) })
   assert.match(findings.map(({ message }) => message).join(), /directly to a secondary/)
 })

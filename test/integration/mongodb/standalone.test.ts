@@ -209,7 +209,7 @@ describe('the collection', () => {
     assert.deepEqual(await commandsOfFirstLease(), ['aggregate', 'findAndModify', 'findAndModify'])
   })
 
-  test('works with a warning if its kind cannot be checked', async () => {
+  test('works if its kind cannot be checked, which only the probe reports', async () => {
     const db = root.db()
     const refusal = Object.assign(new Error('not allowed'), { code: 8_000 })
     const command = (...args: Parameters<typeof db.command>) =>
@@ -218,7 +218,9 @@ describe('the collection', () => {
     const store = mongodbStore({ databaseName: 'app', command }, { collection: 'unchecked' })
     await using leases = createLeases(store, { ttlMs: 120_000, onWarning: ({ code }) => codes.push(code) })
     assert.equal(await leases.run('key', () => 'ran'), 'ran')
-    assert.deepEqual(codes, ['HOLDFAST_COLLECTION_UNCHECKED'])
+    assert.deepEqual(codes, [])
+    const { findings } = await store.probe({ signal: AbortSignal.timeout(20_000) })
+    assert.match(findings.map(({ message }) => message).join(), /whether app\.unchecked is capped.*listCollections/)
   })
 
   test('keeps a held entry under any TTL index, clustered expiry or collation', async (t) => {

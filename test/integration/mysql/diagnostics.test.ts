@@ -34,6 +34,15 @@ test('each remedy for caching_sha2_password and an untrusted certificate logs in
   await run({ serverPublicKey: read('public_key.pem') })
 })
 
+test('a login that needs an empty server-public-key names that parameter', async () => {
+  await server.sql("CREATE USER pinned IDENTIFIED BY 'secret'", 'GRANT ALL ON test.* TO pinned')
+  for (const locks of ['session', 'table']) {
+    const url = `mysql://pinned:secret@127.0.0.1:${server.port}/test?locks=${locks}&server-public-key=/dev/null`
+    await using leases = await connect(url, { ttlMs: 30_000, onWarning() {} })
+    await assert.rejects(leases.tryAcquire('k'), /key is empty or not PEM.*server-public-key/)
+  }
+})
+
 test('a bundled application whose login needs the manifest of mysql2 is told to register it', async () => {
   await server.sql("CREATE USER bundled IDENTIFIED BY 'secret'", 'GRANT ALL ON test.* TO bundled')
   const logIn = async (locks: string) => {

@@ -53,7 +53,11 @@ describe('redis+sentinel://', () => {
     for (const [store, code, message] of [
       [url({ master: 'other' }), 69, /redis sentinel at .*, master "other", database 2 .*unknown master "other"/],
       [url({ more: '' }), 69, /from any sentinel .*authentication failed.*sentinel-password-file.*\(NOAUTH/],
-      [url({ more: '&sentinel-password-file=/dev/null' }), 69, /\/dev\/null is empty.*sentinel-password-file/],
+      [
+        url({ more: '&sentinel-password-file=/dev/null' }),
+        69,
+        /authentication failed.*sentinel-password-file.*not empty/,
+      ],
       [url({ login: ':s3cret@' }), 69, /authentication failed.*\(WRONGPASS .*at the master 127\.0\.0\.1:/],
       [
         url({ more: '&sentinel-password-file=/nowhere/s3cret-not' }),

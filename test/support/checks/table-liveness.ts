@@ -14,6 +14,7 @@ import { openPool } from '../postgres/table.js'
 import type { MariadbServer } from '../servers/mariadb.js'
 import type { PostgresServer } from '../servers/postgres.js'
 import { until } from '../waiting/until.js'
+import { beginFailover } from './silent-failover.js'
 
 export interface TableDatabase {
   readonly port: number
@@ -157,6 +158,18 @@ export function lockedGapTest(database: TableDatabase): void {
 function connectionTests(database: TableDatabase): void {
   for (const isShared of [false, true]) {
     const pool = isShared ? "the application's pool" : 'a URL'
+
+    test(`with ${pool}, the loss of a lease says that the server is not answering`, async (t) => {
+      const { open, warnings } = tableClients(t, database)
+      const { leases, proxy } = await open({ isShared, ttlMs: 6_000 })
+      const { signal } = await leases.acquire('k', WAIT)
+      const end = beginFailover(proxy)
+      await until('the lease is lost', async () => signal.aborted, 30_000)
+      end()
+      assert.match(signal.reason.message, /the server is not answering/)
+      assert.doesNotMatch(warnings.map(({ code }) => code).join(), /POOL_EXHAUSTED/)
+      await leases.run('k', WAIT, () => {})
+    })
 
     test(`${pool}: a lease survives when every connection goes silent for good`, async (t) => {
       const { leases, proxy } = await tableClients(t, database).open({ isShared, roundTripMs: 60 })

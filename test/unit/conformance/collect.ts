@@ -9,6 +9,7 @@ export type Clients = (server: MemoryServer) => () => Store
 export interface SuiteResult extends Registered {
   /** The error message of each failed check, by check name. */
   readonly failed: ReadonlyMap<string, string>
+  readonly notes: readonly string[]
 }
 
 /** Runs the suite on a new memory server, without a test runner. */
@@ -16,7 +17,7 @@ export async function collect(clients: Clients, over: Partial<Harness> = {}): Pr
   const environment = virtualEnvironment(1)
   const server = memoryServer({ environment })
   const connect = clients(server)
-  const runs: [string, () => Promise<void>][] = []
+  const runs: [string, (context: object) => Promise<void>][] = []
   const registered = await conformance({
     name: 'collected',
     test: (name, run) => runs.push([name.slice('collected: '.length), run]),
@@ -29,8 +30,12 @@ export async function collect(clients: Clients, over: Partial<Harness> = {}): Pr
     ...over,
   })
   const failed = new Map<string, string>()
+  const notes: string[] = []
+  const context = { diagnostic: (note: string) => notes.push(note) }
   for (const [name, run] of runs) {
-    await run().catch((error: unknown) => failed.set(name, error instanceof Error ? error.message : String(error)))
+    await run(context).catch((error: unknown) =>
+      failed.set(name, error instanceof Error ? error.message : String(error)),
+    )
   }
-  return { ...registered, failed }
+  return { ...registered, failed, notes }
 }

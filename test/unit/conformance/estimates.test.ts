@@ -7,7 +7,7 @@ import { wrong } from './wrong-stores.js'
 const CHECKS = checkNames.filter((name) => /^expiry: never before|^list: everything/.test(name))
 const skip = checkNames.filter((name) => !CHECKS.includes(name)).map((test) => ({ test, reason: 'shows no token' }))
 
-async function failedChecks(estimate, fenceEstimates) {
+async function runChecks(estimate, fenceEstimates) {
   const show = (holding) => holding && { ...holding, fence: estimate(holding.fence), fenceIsEstimate: true }
   const clients = wrong((right) => ({
     inspect: async (key, call) => show(await right.inspect(key, call)),
@@ -15,24 +15,24 @@ async function failedChecks(estimate, fenceEstimates) {
       for await (const holding of right.list(...args)) yield show(holding)
     },
   }))
-  return [...(await collect(clients, { skip, fenceEstimates })).failed.keys()]
+  const { failed, notes } = await collect(clients, { skip, fenceEstimates })
+  return { failed: [...failed.keys()], notes }
 }
 
 for (const allowed of [undefined, true, false]) {
   test(`a constant token fails with fenceEstimates: ${allowed}`, async () => {
-    assert.equal((await failedChecks(() => 424242n, allowed)).length, 2)
+    assert.equal((await runChecks(() => 424242n, allowed)).failed.length, 2)
   })
 }
 
-for (const [allowed, failed, warnings] of [
-  [true, [], []],
-  [false, CHECKS, []],
-  [undefined, [], ['HOLDFAST_FENCE_ESTIMATE']],
+for (const [allowed, failed, count] of [
+  [true, [], 0],
+  [false, CHECKS, 0],
+  [undefined, [], CHECKS.length],
 ]) {
-  test(`the harness decides about an estimate that follows the grants: ${allowed}`, async (t) => {
-    const codes = []
-    t.mock.method(process, 'emitWarning', (_, { code }) => codes.push(code))
-    assert.deepEqual(await failedChecks((fence) => fence + 1n, allowed), failed)
-    assert.deepEqual(codes, warnings)
+  test(`the harness decides about an estimate that follows the grants: ${allowed}`, async () => {
+    const result = await runChecks((fence) => fence + 1n, allowed)
+    assert.deepEqual([result.failed, result.notes.length], [failed, count])
+    for (const note of result.notes) assert.match(note, /^the store shows the token.*Set fenceEstimates/)
   })
 }

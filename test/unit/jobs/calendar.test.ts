@@ -184,7 +184,7 @@ test('an interval of several hours warns that it ignores a zone', () => {
     assert.equal(warning(...args), undefined)
 })
 
-test("describes another scheduler's reading with the next three times, but a schedule warns only of EventBridge's", async () => {
+test("describes another scheduler's reading, but a schedule warns only of EventBridge's", async () => {
   for (const [cron, message] of [
     ['0 3 */2 * 1', /Friday,? 1 January 2027 at 03:00:00; Sunday,? 3 .*; Monday,? 4 .*Debian/],
     ['0 0 1 * */1', /Debian/],

@@ -47,17 +47,13 @@ export class Renewals {
   }
 
   #timeWait(slowMs: number, stepsLeft: number): void {
-    const next = () => (stepsLeft > 1 ? this.#timeWait(slowMs, stepsLeft - 1) : this.#warnOfCause(slowMs))
+    const next = () => (stepsLeft > 1 ? this.#timeWait(slowMs, stepsLeft - 1) : this.#warnOfPool(slowMs))
     this.#slowTimer = this.#connections.clock.timer(slowMs / SLOW.steps, next, { afterIo: true })
   }
 
-  #warnOfCause(waitedMs: number): void {
-    if (this.#connections.isServerSilent)
-      return this.#warn(
-        'HOLDFAST_SERVER_SILENT',
-        `${this.#backend.location}: a renewal has waited ${formatMs(waitedMs)} because the server is not answering. ` +
-          'A lease that is not renewed in time is lost. If this is not a failover, check the server and the network.',
-      )
+  #warnOfPool(waitedMs: number): void {
+    // That is normal in a failover, and not the pool's fault. If the lease is lost, its error gives the cause.
+    if (this.#connections.isServerSilent) return
     const isExhausted = this.#backend.client.isPoolExhausted()
     if (isExhausted === false) return
     this.#warn(
