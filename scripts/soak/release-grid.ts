@@ -25,15 +25,15 @@ const OPTIONS = {
 } as const
 
 async function startBuilds(against: readonly string[] | undefined, tested: string): Promise<Build[]> {
-  // Importing this module builds the releases, which the list of soaks should not do.
-  const { current, releases } = await import('../../test/compat/versions.js')
-  const known = [...releases('check'), current]
+  // Importing this module builds a release, which the list of soaks should not do.
+  const { current, previous, releasesSince } = await import('../../test/compat/versions.js')
+  const known = [...(against || tested !== 'current' ? releasesSince('0.7.0') : []), current]
   const find = (commit: string) => {
     const version = known.find(({ name }) => commit.startsWith(name))
     if (!version) throw new Error(`unknown build ${commit}. Valid names: ${known.map(({ name }) => name).join(', ')}`)
     return version
   }
-  return [...(against?.map(find) ?? releases().slice(-1)), find(tested)].map((version) => new Build(version))
+  return [...(against?.map(find) ?? [previous]), find(tested)].map((version) => new Build(version))
 }
 
 /** `pg` calls a password function only if the server asks for a password. */

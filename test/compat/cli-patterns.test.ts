@@ -8,7 +8,7 @@ import { freePort } from '../../src/verification/torture/servers/ports.js'
 import { until } from '../support/waiting/until.js'
 import { compare, Recorder, sharingOneStore } from './cli-recorder.js'
 import { fieldFacts, metricFacts } from './snapshot.js'
-import { costlyOrders, current } from './versions.js'
+import { BOTH_ORDERS, current, handovers, releasesSince } from './versions.js'
 
 /** A long period, so that its end is very unlikely to fall within a test. */
 const ONCE = '--once-per 24d'
@@ -38,8 +38,7 @@ async function election(cli: Recorder): Promise<void> {
   follower.process.kill('SIGTERM')
   const [stopped, followed] = await Promise.all([leader.ended, follower.ended])
   cli.facts.push(`leader stopped: ${stopped.code} ${stopped.signal}`)
-  // 81c43c6 dies from a signal that arrives just after a write. A shell reports both endings as 143.
-  cli.facts.push(`follower stopped: ${followed.signal === 'SIGTERM' ? 143 : followed.code}`)
+  cli.facts.push(`follower stopped: ${followed.code} ${followed.signal}`)
   for (const line of follower.stdout().trim().split('\n')) cli.facts.push(...fieldFacts('follow', JSON.parse(line)))
   cli.recordLog()
 }
@@ -183,19 +182,19 @@ async function tortureHistory(cli: Recorder): Promise<void> {
   cli.facts.push(...fieldFacts('history', grant))
 }
 
-compare('exit codes and JSON of acquire, renew and release', /outcome: "released"/, detachedLease, 'detach')
-compare('exit codes, output and metrics of elect and leader', /^one\tFENCE$/m, election, 'elect')
-compare('exit codes and JSON log of --once-per and --limit', /outcome: "done"/, slotsAndPermits, 'once')
-compare('exit codes, JSON and metrics of jobs, history and cron', /^HOLDFAST_PLANNED_AT=0/m, jobs, 'history')
-compare('exit codes, JSON and hooks of pause, trigger and resume', /OUTCOME=failed/, jobControl, 'jobControl')
-compare('the keys of a crontab', /^backup-[\da-f]{8} 0 2 \* \* \* UTC$/m, crontabKeys, 'crontab')
-compare('intervals and skips in a crontab, and --strict', /^poll @every 45m UTC$/m, strictDryRun, 'strictDryRun')
-compare('exit codes, JSON and routes of stop and dashboard', /"stopped".*^holdfast_job/ms, stopAndDashboard, 'stops')
-compare('exit code and JSON of stop --cancel-triggers', /withdrawn: boolean/, withdrawal, 'withdrawals')
-compare('JSON and table names of schema', /^mysql .*holdfast/m, schema, 'schema')
-compare('exit codes and JSON of tune', /pauses.gcMs: number/, tune, 'tune')
-compare('exit code and JSON of torture', /verdict: "pass"/, torture, 'torture')
-compare('the history file of torture', /^history\.f: string$/m, tortureHistory, 'tortureHistory')
+compare('exit codes and JSON of acquire, renew and release', /outcome: "released"/, detachedLease)
+compare('exit codes, output and metrics of elect and leader', /^one\tFENCE$/m, election)
+compare('exit codes and JSON log of --once-per and --limit', /outcome: "done"/, slotsAndPermits)
+compare('exit codes, JSON and metrics of jobs, history and cron', /^HOLDFAST_PLANNED_AT=0/m, jobs)
+compare('exit codes, JSON and hooks of pause, trigger and resume', /OUTCOME=failed/, jobControl)
+compare('the keys of a crontab', /^backup-[\da-f]{8} 0 2 \* \* \* UTC$/m, crontabKeys, releasesSince('0.4.0'))
+compare('intervals and skips in a crontab, and --strict', /^poll @every 45m UTC$/m, strictDryRun)
+compare('exit codes, JSON and routes of stop and dashboard', /"stopped".*^holdfast_job/ms, stopAndDashboard)
+compare('exit code and JSON of stop --cancel-triggers', /withdrawn: boolean/, withdrawal)
+compare('JSON and table names of schema', /^mysql .*holdfast/m, schema)
+compare('exit codes and JSON of tune', /pauses.gcMs: number/, tune)
+compare('exit code and JSON of torture', /verdict: "pass"/, torture)
+compare('the history file of torture', /^history\.f: string$/m, tortureHistory)
 
 const RELEASED_TORTURE_VALUES = {
   launch:
@@ -222,7 +221,7 @@ test('the stores, workloads and faults of torture', async (t) => {
   }
 })
 
-for (const order of costlyOrders('detach')) {
+for (const order of handovers('0.2.0')) {
   test(`${order[0].name} acquires, ${order[1].name} renews and releases`, async (t) => {
     const [first, second] = sharingOneStore(t, order)
     const script = await first.expect(0, 'acquire --namespace n --ttl 10m --lock-delay 1s k')
@@ -232,17 +231,24 @@ for (const order of costlyOrders('detach')) {
     const renewal = JSON.parse(await second.expect(0, 'renew --namespace n --json k', { env }))
     assert.deepEqual([renewal.fence, renewal.ttlMs], [fence, 600_000])
     await second.expect(75, 'acquire --namespace n -n k')
-    await first.expect(0, 'renew --namespace n k', { env })
+    const renewer = order[0].isAtLeast('0.9.5') ? first : second
+    await renewer.expect(0, 'renew --namespace n k', { env })
     await second.expect(0, 'release --namespace n k', { env })
-    await first.expect(76, 'renew --namespace n k', { env })
+    await renewer.expect(76, 'renew --namespace n k', { env })
   })
 }
 
-for (const order of costlyOrders('once')) {
-  test(`${order[0].name} uses up a period and a permit, and ${order[1].name} respects both`, async (t) => {
+for (const order of handovers('0.2.0')) {
+  test(`${order[0].name} uses up a period, and ${order[1].name} respects it`, async (t) => {
     const [first, second] = sharingOneStore(t, order)
     await first.expect(0, `run ${ONCE} k -- true`)
     await second.expect(75, `run ${ONCE} k -- true`)
+  })
+}
+
+for (const order of BOTH_ORDERS) {
+  test(`${order[0].name} and ${order[1].name} share the permits of --limit`, async (t) => {
+    const [first, second] = sharingOneStore(t, order)
     const holders = [await second.hold('--limit', '2'), await first.hold('--limit', '2')]
     await second.expect(75, 'run -n --limit 2 k -- true')
     for (const holder of holders) holder.process.stdin?.end()
@@ -250,7 +256,7 @@ for (const order of costlyOrders('once')) {
   })
 }
 
-for (const order of costlyOrders('readWrite')) {
+for (const order of BOTH_ORDERS) {
   test(`${order[0].name} runs with --read, which admits the readers of ${order[1].name} but no writer`, async (t) => {
     const [first, second] = sharingOneStore(t, order)
     const reader = await first.hold('--read')
@@ -261,7 +267,7 @@ for (const order of costlyOrders('readWrite')) {
   })
 }
 
-for (const order of costlyOrders('elect')) {
+for (const order of BOTH_ORDERS) {
   test(`${order[0].name} is elected, ${order[1].name} reports it and takes over`, async (t) => {
     const [first, second] = sharingOneStore(t, order)
     const incumbent = await first.lead('--label', 'one')

@@ -5,7 +5,7 @@ import { type TestContext, test } from 'node:test'
 import { CliFixture, CODE_CACHE, type Options, type Running } from '../support/cli/fixture.js'
 import { until } from '../support/waiting/until.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
-import { costlyReleases, type Feature, type Order, type Version } from './versions.js'
+import type { Order, Version } from './versions.js'
 
 /** Runs one version in a temporary home directory, and records facts about each command. */
 export class Recorder extends CliFixture {
@@ -77,12 +77,12 @@ export function sharingOneStore(t: TestContext, order: Order): [Recorder, Record
   return [first, second]
 }
 
-/** Runs the script on each version that has the feature, and compares the facts. */
+/** Runs the script on the current version and on each baseline, and compares the facts. */
 export function compare(
   name: string,
   example: RegExp,
   script: (cli: Recorder) => Promise<void>,
-  feature?: Feature,
+  baselines?: Version[],
 ): void {
   test(name, (t) =>
     assertPreserved(
@@ -93,8 +93,7 @@ export function compare(
         await script(cli)
         return cli.facts
       },
-      feature,
-      costlyReleases(feature),
+      baselines,
     ),
   )
 }

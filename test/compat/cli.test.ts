@@ -9,7 +9,7 @@ import { waitForRegistration } from '../support/cli/run-losses.js'
 import { redisServer } from '../support/servers/redis.js'
 import { compare, Recorder, sharingOneStore } from './cli-recorder.js'
 import { metricFacts } from './snapshot.js'
-import { costlyOrders, current } from './versions.js'
+import { BOTH_ORDERS, current } from './versions.js'
 
 compare('commands and flags', /^run -E is --conflict-exit-code$.*^completion$/ms, async (cli) => {
   await cli.expect(0, '--version')
@@ -128,13 +128,14 @@ test('store URL schemes and parameters', async (t) => {
       const host = /kubernetes|dynamodb|srv/.test(scheme) ? 'localhost' : `127.0.0.1:${port}`
       const place = scheme.endsWith('unix') ? join(cli.directory, 'socket') : `${host}${path}`
       // The error for an unknown parameter lists the valid ones. Nothing connects.
-      const { stderr } = await cli.run(['ls', '--store', `${scheme}://${place}?unheard-of=1`])
+      const locks = parameters.startsWith('locks') ? 'locks=session&' : ''
+      const { stderr } = await cli.run(['ls', '--store', `${scheme}://${place}?${locks}unheard-of=1`])
       for (const name of parameters.split(' ')) assert.ok(stderr.split(/[^\w-]+/).includes(name), `${name}: ${stderr}`)
     }
   }
 })
 
-for (const [first, second] of costlyOrders()) {
+for (const [first, second] of BOTH_ORDERS) {
   test(`on the default store, ${second.name} takes over only when the ${first.name} process dies`, async (t) => {
     const [holding, waiting] = sharingOneStore(t, [first, second])
     const holder = await holding.hold('--ttl', '10m')

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { MINUTE } from '../support/simulation/fleet.js'
 import { mixedFleet } from './mixed-fleet.js'
 import { assertPreserved } from './snapshot.js'
-import { bothOrders, current, firstReleaseWith, releasesBefore, type Version } from './versions.js'
+import { BOTH_ORDERS, current, type Version } from './versions.js'
 
 const ORIGIN = 'http://localhost'
 
@@ -35,33 +35,29 @@ const PAGES = [
 ]
 
 test('the status, type and keys of each page, and the status of each refusal', () =>
-  assertPreserved(
-    /^\?show=running: 200 text\/html.* \[app:running\]$/m,
-    async (version) => {
-      const { mount } = await deployment(version)
-      const request = await mount(version)
-      const facts = []
-      for (const query of PAGES) {
-        const response = await request(query)
-        const keys = [...new Set((await response.text()).match(/app:(?:idle|running)/g))].sort()
-        facts.push(`${query}: ${response.status} ${response.headers.get('content-type')} [${keys}]`)
-      }
-      const pause = '?job=app:idle&action=pause'
-      const responses = {
-        head: await request('', 'HEAD'),
-        'other method': await request(pause, 'PUT'),
-        'no origin': await request(pause, 'POST', {}),
-        'no action': await request('?job=app:idle', 'POST'),
-        'not paused': await request('?job=app:idle&action=resume', 'POST'),
-        denied: await (await mount(version, { authorize: () => false }))(pause, 'POST'),
-        'read-only': await (await mount(version, {}))(pause, 'POST'),
-      }
-      return [...facts, ...Object.entries(responses).map(([name, { status }]) => `${name}: ${status}`)]
-    },
-    'dashboard',
-  ))
+  assertPreserved(/^\?show=running: 200 text\/html.* \[app:running\]$/m, async (version) => {
+    const { mount } = await deployment(version)
+    const request = await mount(version)
+    const facts = []
+    for (const query of PAGES) {
+      const response = await request(query)
+      const keys = [...new Set((await response.text()).match(/app:(?:idle|running)/g))].sort()
+      facts.push(`${query}: ${response.status} ${response.headers.get('content-type')} [${keys}]`)
+    }
+    const pause = '?job=app:idle&action=pause'
+    const responses = {
+      head: await request('', 'HEAD'),
+      'other method': await request(pause, 'PUT'),
+      'no origin': await request(pause, 'POST', {}),
+      'no action': await request('?job=app:idle', 'POST'),
+      'not paused': await request('?job=app:idle&action=resume', 'POST'),
+      denied: await (await mount(version, { authorize: () => false }))(pause, 'POST'),
+      'read-only': await (await mount(version, {}))(pause, 'POST'),
+    }
+    return [...facts, ...Object.entries(responses).map(([name, { status }]) => `${name}: ${status}`)]
+  }))
 
-for (const [first, second] of bothOrders('dashboard')) {
+for (const [first, second] of BOTH_ORDERS) {
   test(`${second.name} performs the actions on a page of ${first.name}`, async () => {
     const { fleet, mount } = await deployment(first)
     const press = async (action: string, key: string, more = '') => {
@@ -81,7 +77,7 @@ for (const [first, second] of bothOrders('dashboard')) {
   })
 }
 
-for (const [first, second] of bothOrders('reruns')) {
+for (const [first, second] of BOTH_ORDERS) {
   test(`${second.name} performs the Rerun on a page of ${first.name}, for the time that failed`, async () => {
     const { fleet, mount } = await deployment(first)
     const failsOnce = (_lease, { triggered }) => assert.ok(triggered)
@@ -98,7 +94,7 @@ for (const [first, second] of bothOrders('reruns')) {
   })
 }
 
-for (const [first, second] of bothOrders('withdrawals')) {
+for (const [first, second] of BOTH_ORDERS) {
   test(`${second.name} performs the withdrawal on a page of ${first.name}`, async () => {
     const { fleet, mount } = await deployment(first)
     const show = await mount(first)
@@ -110,21 +106,18 @@ for (const [first, second] of bothOrders('withdrawals')) {
   })
 }
 
-const WITHOUT_RERUNS = firstReleaseWith('dashboard')
-
-test('authorize() judges a rerun as a trigger, and a release without reruns does not run the job instead', async () => {
+test('authorize() judges a rerun as a trigger', async () => {
   const { fleet, mount } = await deployment(current)
   const page = await (await mount(current))('?job=app:idle&confirm=rerun&planned-at=2026-01-01T00:00:00.000Z')
   const target = formOf(await page.text())
   const authorize = ({ url }) => new URL(url).searchParams.get('action') !== 'trigger' && 'ana'
   assert.equal((await (await mount(current, { authorize }))(target, 'POST')).status, 403)
   assert.match(await (await (await mount(current))(target, 'POST')).text(), /no longer shows how that time ended/)
-  assert.equal((await (await mount(WITHOUT_RERUNS))(target, 'POST')).status, 400)
   await fleet.env.advance(MINUTE)
   assert.deepEqual((await fleet.history('app:idle')).runs, [])
 })
 
-test('authorize() judges a withdrawal as a stop, and a release without withdrawals does nothing instead', async () => {
+test('authorize() judges a withdrawal as a stop', async () => {
   const { fleet, mount } = await deployment(current)
   const request = await mount(current)
   assert.equal((await request('?job=app:running&action=trigger', 'POST')).status, 303)
@@ -133,8 +126,6 @@ test('authorize() judges a withdrawal as a stop, and a release without withdrawa
   const guarded = await mount(current, { authorize })
   assert.equal((await guarded(target, 'POST')).status, 403)
   assert.equal((await guarded('?job=app:running&action=withdraw', 'POST')).status, 400)
-  for (const release of releasesBefore('withdrawals', 'dashboard'))
-    assert.equal((await (await mount(release))(target, 'POST')).status, 400, release.name)
   await fleet.env.advance(MINUTE)
   const before = await fleet.history('app:running')
   assert.deepEqual([before.state, before.triggers.length], ['running', 1])

@@ -2,9 +2,10 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import ts from 'typescript-5'
+import { withoutAccepted } from './accepted-breaks.js'
 import { optionalArguments } from './option-types.js'
 import { TypeComparison } from './type-comparison.js'
-import { current, releases, type Version } from './versions.js'
+import { current, previous } from './versions.js'
 
 const SAMPLE = `
 interface Core { look(): void }
@@ -54,12 +55,11 @@ const samplePath = (name: string | number): string => join(current.root, `sample
 const samples = new Map(CONTROLS.map(([from, to], index) => [samplePath(index), SAMPLE.replaceAll(from, to)]))
 samples.set(samplePath('original'), SAMPLE)
 
-const modulesOf = (release: Version) =>
-  release.subpaths.map((subpath) => ({
-    name: `holdfast${subpath.slice(1)}`,
-    before: release.resolve(subpath, 'types'),
-    after: current.resolve(subpath, 'types'),
-  }))
+const modules = previous.subpaths.map((subpath) => ({
+  name: `holdfast${subpath.slice(1)}`,
+  before: previous.resolve(subpath, 'types'),
+  after: current.resolve(subpath, 'types'),
+}))
 const options: ts.CompilerOptions = {
   module: ts.ModuleKind.NodeNext,
   lib: ['lib.esnext.d.ts'],
@@ -70,7 +70,6 @@ const options: ts.CompilerOptions = {
 const host = ts.createCompilerHost(options)
 host.getCurrentDirectory = () => current.root
 host.readFile = (path) => samples.get(path) ?? ts.sys.readFile(path)
-const modules = releases().flatMap(modulesOf)
 const entryPoints = current.subpaths.map((subpath) => current.resolve(subpath, 'types'))
 samples.set(
   samplePath('required'),
@@ -84,27 +83,14 @@ const program = ts.createProgram(files, options, host)
 test('the declarations compile, so no type is compared as an unresolved any', () => {
   const errors = program
     .getSourceFiles()
-    .filter(({ fileName }) => [...releases(), current].some(({ root }) => fileName.startsWith(join(root, 'dist'))))
+    .filter(({ fileName }) => [previous, current].some(({ root }) => fileName.startsWith(join(root, 'dist'))))
     .flatMap((file) => program.getSemanticDiagnostics(file))
   assert.equal(ts.formatDiagnostics(errors, host), '')
 })
 
-/** Only calls that no release has can cause these values. The changelog lists them under 0.4.0. */
-const NEW_VALUES = [
-  'holdfast.createLeases().once().reason: may now be "paused"',
-  'holdfast.createLeases().history().state: may now be "paused"',
-  'holdfast.LeaseErrorCode: may now be "ERR_LEASE_NO_JOB"',
-]
-
-for (const release of releases()) {
-  test(`every declaration of ${release.name} is unchanged or extended compatibly`, () => {
-    const breaks = new TypeComparison(program).breaks(modulesOf(release))
-    assert.deepEqual(
-      breaks.filter((each) => !NEW_VALUES.includes(each)),
-      [],
-    )
-  })
-}
+test('every declaration of the previous release is unchanged, extended compatibly or in accepted-breaks.ts', () => {
+  assert.deepEqual(withoutAccepted(new TypeComparison(program).breaks(modules)), [])
+})
 
 for (const [index, [from, to, expected]] of CONTROLS.entries()) {
   test(`control: changing "${from}" to "${to}" is ${expected ? 'a break' : 'compatible'}`, () => {

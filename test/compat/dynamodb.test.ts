@@ -12,7 +12,6 @@ after(() => {
 })
 
 casChecks({
-  feature: 'dynamodb',
   url: server.url(),
   async open(version, place) {
     const isActive = (table: string) =>

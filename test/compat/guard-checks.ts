@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type * as Fencing from '../../src/fencing/index.js'
-import { bothOrders, current, orderName, releases } from './versions.js'
+import { current, handovers, orderName, releasesSince } from './versions.js'
 
 interface Resource {
   write(lease: Fencing.Fenced, value: string): unknown
@@ -14,7 +14,7 @@ export function guardChecks(
   kind: string,
   open: (fencing: typeof Fencing, name: string) => Promise<Resource> | Resource,
 ): void {
-  for (const [writer, successor] of bothOrders()) {
+  for (const [writer, successor] of handovers()) {
     test(`${kind}: written by ${writer.name}, continued by ${successor.name}`, async () => {
       const name = `${kind}_${orderName([writer, successor])}`.toLowerCase()
       // As large as the fences of a store that derives them from its clock.
@@ -27,8 +27,9 @@ export function guardChecks(
       assert.equal(await second.read(), 'first')
       await second.write(lease(1n), 'same holder')
       await second.write(lease(2n), 'second')
-      await assert.rejects(async () => first.write(lease(1n), 'stale'), firstApi.isStaleFence)
-      assert.equal(await first.read(), 'second')
+      const [last, lastApi] = writer.isAtLeast('0.9.5') ? [first, firstApi] : [second, secondApi]
+      await assert.rejects(async () => last.write(lease(1n), 'stale'), lastApi.isStaleFence)
+      assert.equal(await last.read(), 'second')
     })
   }
 }
@@ -76,7 +77,7 @@ export function sqlGuardChecks({ dialect, sql, run, guarded }: Database): void {
     return { read, write: ({ fence }, value) => sql(`UPDATE ${table} SET value = '${value}', lock_version = ${fence}`) }
   })
 
-  for (const release of releases()) {
+  for (const release of releasesSince()) {
     test(`current undoes a migration of ${release.name}`, async () => {
       const table = `undone_${release.name}`
       const { read } = await openTable(table)

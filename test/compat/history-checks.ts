@@ -3,20 +3,20 @@ import assert from 'node:assert/strict'
 import type { Leases } from '../../src/index.js'
 import { type OpenStore, pairTest, WAIT } from './pair.js'
 import { runSlot } from './pattern-checks.js'
-import { costlyOrders, type Feature } from './versions.js'
+import { BOTH_ORDERS } from './versions.js'
 
 /** In the order of a listing. The history of the last is named after its hash. */
-const JOBS = ['a/b:c', 'na\u00efve "%" \u{1f512}', 'x'.repeat(1_024)] as const
+export const JOBS = ['a/b:c', 'na\u00efve "%" \u{1f512}', 'x'.repeat(1_024)] as const
 
-async function listJobs(leases: Leases, prefix?: string): Promise<string[]> {
+export async function listJobs(leases: Leases, prefix?: string): Promise<string[]> {
   const keys: string[] = []
   for await (const { key } of leases.jobs(prefix)) keys.push(key)
   return keys
 }
 
-export function historyChecks(open: OpenStore, store?: Feature): void {
+export function historyChecks(open: OpenStore): void {
   const title = 'FIRST records runs, SECOND lists, extends and clears the histories'
-  pairTest(open, costlyOrders('history', store), title, async ({ first, second, order }) => {
+  pairTest(open, BOTH_ORDERS, title, async ({ first, second, order }) => {
     for (const key of JOBS) await runSlot(first, key, 'a')
     assert.deepEqual(await listJobs(second), JOBS)
     assert.deepEqual(await listJobs(second, 'na\u00efve "'), [JOBS[1]])
@@ -34,7 +34,7 @@ export function historyChecks(open: OpenStore, store?: Feature): void {
   })
 
   const pausing = 'FIRST pauses a job, and SECOND skips and resumes it'
-  pairTest(open, costlyOrders('jobControl', store), pausing, async ({ first, second }) => {
+  pairTest(open, BOTH_ORDERS, pausing, async ({ first, second }) => {
     for (const key of JOBS) {
       await runSlot(first, key, 'a')
       const pause = await first.pauseJob(key, { reason: JOBS[1] })

@@ -8,7 +8,7 @@ import Database from 'better-sqlite3'
 import { s3Client, s3Server } from '../support/servers/s3.js'
 import { guardChecks } from './guard-checks.js'
 import { assertPreserved } from './snapshot.js'
-import { bothOrders, orderName } from './versions.js'
+import { BOTH_ORDERS, handovers, orderName, releasesSince } from './versions.js'
 
 const s3 = await s3Server()
 const client = s3Client(s3.url)
@@ -38,7 +38,7 @@ guardChecks('objectGuard', ({ objectGuard, s3Objects }, name) => {
   }
 })
 
-for (const [first, second] of bothOrders()) {
+for (const [first, second] of handovers()) {
   test(`objectGuard by owner: claimed through ${first.name}, continued by ${second.name}`, async () => {
     const open = async (version: typeof first) => {
       const { objectGuard, s3Objects } = await version.load('./fencing')
@@ -51,11 +51,14 @@ for (const [first, second] of bothOrders()) {
     await before.advance(former)
     await next.write(former, 'accepted')
     await next.advance(successor)
-    await assert.rejects(before.write(former, 'stale'), { code: /^ERR_LEASE_/ })
-    assert.equal(Buffer.from((await before.read()) ?? []).toString(), 'accepted')
+    const last = first.isAtLeast('0.9.5') ? before : next
+    await assert.rejects(last.write(former, 'stale'), { code: /^ERR_LEASE_/ })
+    assert.equal(Buffer.from((await last.read()) ?? []).toString(), 'accepted')
     await Promise.all([former.release(), successor.release()])
   })
+}
 
+for (const [first, second] of BOTH_ORDERS) {
   test(`httpGuard of ${first.name} serves fencedFetch of ${second.name}`, async (t) => {
     const url = await guardedServer(t, first)
     const { fencedFetch } = await second.load('./fencing')
@@ -65,7 +68,7 @@ for (const [first, second] of bothOrders()) {
   })
 }
 
-for (const [first, second] of bothOrders('fencedReaders')) {
+for (const [first, second] of BOTH_ORDERS) {
   test(`httpGuard of ${first.name} lets a reader of ${second.name} shut out an earlier writer`, async (t) => {
     const url = await guardedServer(t, first, { fencedReads: true })
     const { fencedFetch } = await second.load('./fencing')
@@ -74,8 +77,14 @@ for (const [first, second] of bothOrders('fencedReaders')) {
   })
 }
 
+const RELEASES = releasesSince()
+
 test('fencing tokens and idempotency keys are identical', () =>
-  assertPreserved(/5/, async (version) => {
-    const { fencingToken, idempotencyKey } = await version.load('./fencing')
-    return [fencingToken(lease), idempotencyKey(lease, 'step')]
-  }))
+  assertPreserved(
+    /5/,
+    async (version) => {
+      const { fencingToken, idempotencyKey } = await version.load('./fencing')
+      return [fencingToken(lease), idempotencyKey(lease, 'step')]
+    },
+    RELEASES,
+  ))

@@ -3,11 +3,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { HOUR, MINUTE, SECOND } from '../support/simulation/fleet.js'
 import { mixedFleet } from './mixed-fleet.js'
-import { bothOrders } from './versions.js'
+import { BOTH_ORDERS, handovers } from './versions.js'
 
 const timesOf = (fleet) => fleet.started().map((time) => time.slice(11))
 
-for (const [first, second] of bothOrders('intervals')) {
+for (const [first, second] of BOTH_ORDERS) {
   test(`${second.name} joins an interval of ${first.name}, and catches up on it`, async () => {
     const { fleet, upgrade } = await mixedFleet(first)
     const replicas = []
@@ -29,7 +29,7 @@ for (const [first, second] of bothOrders('intervals')) {
   })
 }
 
-for (const [first, second] of bothOrders('skips')) {
+for (const [first, second] of BOTH_ORDERS) {
   test(`${second.name} neither starts nor reports the times that come during a run of ${first.name}`, async () => {
     const { fleet, upgrade } = await mixedFleet(first)
     const alerts = []
@@ -48,7 +48,7 @@ for (const [first, second] of bothOrders('skips')) {
   })
 }
 
-for (const [first, second] of bothOrders('skips')) {
+for (const [first, second] of BOTH_ORDERS) {
   test(`a time that comes during a rerun on ${first.name} starts afterwards, beside ${second.name}`, async () => {
     const { fleet, upgrade } = await mixedFleet(first)
     const alerts = []
@@ -68,7 +68,7 @@ for (const [first, second] of bothOrders('skips')) {
   })
 }
 
-for (const [first, second] of bothOrders('storedJitter')) {
+for (const [first, second] of handovers('0.6.0')) {
   test(`${second.name} allows for the jitter of ${first.name} before it calls a start late`, async () => {
     const { fleet, upgrade } = await mixedFleet(first)
     const replica = fleet.replica({ hasSteadyWall: false })
@@ -84,7 +84,7 @@ for (const [first, second] of bothOrders('storedJitter')) {
   })
 }
 
-for (const [first, second] of bothOrders('stacks')) {
+for (const [first, second] of BOTH_ORDERS) {
   test(`${second.name} reads the stack that ${first.name} recorded, and keeps it`, async () => {
     const { fleet, upgrade } = await mixedFleet(first)
     const options = { cron: '* * * * *', recordErrors: true, onError() {} }

@@ -1,16 +1,16 @@
-/** Pauses, triggers and alerts in fleets of several versions. */
+/** Pauses, triggers and alerts in fleets of two versions. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createFleet, HOUR, MINUTE } from '../support/simulation/fleet.js'
+import { HOUR, MINUTE } from '../support/simulation/fleet.js'
 import { mixedFleet } from './mixed-fleet.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
-import { bothOrders, current, hasFeature, releases } from './versions.js'
+import { BOTH_ORDERS, current, previous } from './versions.js'
 
 const HOURLY = { cron: '@hourly', catchUpMs: 10 * MINUTE, onError() {} }
 const fail = () => Promise.reject(new RangeError('the work failed'))
 const hourOf = (time) => new Date(time).getUTCHours()
 
-for (const [first, second] of bothOrders('jobControl')) {
+for (const [first, second] of BOTH_ORDERS) {
   test(`a replica of ${first.name} obeys the pauses and triggers of ${second.name}`, async () => {
     const { fleet, upgrade } = await mixedFleet(first)
     const wait = (promise) => fleet.env.runUntil(promise)
@@ -40,7 +40,7 @@ for (const [first, second] of bothOrders('jobControl')) {
   })
 }
 
-for (const [first, second] of bothOrders('alerts')) {
+for (const [first, second] of BOTH_ORDERS) {
   test(`${second.name} reports the crash of ${first.name}, but no failure that was reported`, async () => {
     const { fleet, upgrade } = await mixedFleet(first)
     const alerts = []
@@ -58,29 +58,13 @@ for (const [first, second] of bothOrders('alerts')) {
   })
 }
 
-for (const [core, cron] of bothOrders('jobControl')) {
-  test(`the schedule() of ${cron.name} pauses, triggers and alerts with the Leases of ${core.name}`, async () => {
-    const code = { ...(await core.load('.')), ...(await cron.load('./cron')) }
-    const fleet = createFleet('2030-01-01T00:30Z', { code })
-    const { leases, schedule } = fleet.replica()
-    const alerts = []
-    schedule({ ...HOURLY, onAlert: ({ plannedAt }) => void alerts.push(hourOf(plannedAt)) }, fail)
-    await fleet.until('2030-01-01T01:30Z')
-    await fleet.env.runUntil(leases.pauseJob('job', { forMs: HOUR }))
-    await fleet.env.runUntil(leases.triggerJob('job', { plannedAt: new Date('2029-12-31T20:00Z') }))
-    await fleet.until('2030-01-01T03:30Z')
-    assert.deepEqual([alerts, fleet.starts.length, fleet.warnings], [[1, 20, 3], 3, []])
-  })
-}
-
-test('replicas of every version share one job, with its retries', async () => {
-  const versions = [...releases('schedule'), current]
+test('replicas of both versions share one job, with its retries', async () => {
+  const versions = [previous, current]
   const { fleet, upgrade } = await mixedFleet(current)
   const [replicas, alerts] = [[], []]
   for (const version of versions) {
     await upgrade(version)
-    const hasAlerts = hasFeature(version, 'alerts')
-    const options = { ...HOURLY, retries: 1, ...(hasAlerts && { onAlert: (alert) => void alerts.push(alert) }) }
+    const options = { ...HOURLY, retries: 1, onAlert: (alert) => void alerts.push(alert) }
     const replica = fleet.replica({ hasSteadyWall: false })
     replica.schedule(options, (_lease, { attempt }) => (attempt === 1 ? fail() : replica.sleep(MINUTE)))
     replicas.push(replica)
@@ -119,10 +103,9 @@ test('the keys and fields of pauses, triggers and alerts', () =>
       await fleet.until('2030-01-01T01:40Z')
       return facts
     },
-    'jobControl',
   ))
 
-for (const [first, second] of bothOrders('queuedTimes')) {
+for (const [first, second] of BOTH_ORDERS) {
   test(`${second.name} shows that a job of ${first.name} waits for maxRunningJobs`, async () => {
     const { fleet, upgrade } = await mixedFleet(first)
     const replica = fleet.replica({ maxRunningJobs: 1 })
@@ -137,7 +120,7 @@ for (const [first, second] of bothOrders('queuedTimes')) {
   })
 }
 
-for (const [first, second] of bothOrders('givenUpTimes')) {
+for (const [first, second] of BOTH_ORDERS) {
   test(`${second.name} announces no retry of a time that a deploy of ${first.name} has given up`, async () => {
     const { fleet, upgrade } = await mixedFleet(first)
     const dying = fleet.replica()

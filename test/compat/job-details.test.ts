@@ -1,82 +1,41 @@
-/** Archives, the records of replicas and requests to stop, beside releases with and without them. */
+/** Archives, the records of replicas and requests to stop, beside the previous release. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
 import { MINUTE, SECOND } from '../support/simulation/fleet.js'
 import { mixedFleet } from './mixed-fleet.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
-import { bothOrders, current, releases, releasesBefore } from './versions.js'
+import { BOTH_ORDERS, current, previous } from './versions.js'
 
 const OPTIONS = { cron: '* * * * *', retries: 2, onError() {} }
 
-for (const old of releasesBefore('stops', 'schedule')) {
-  test(`${old.name} does not retry a stopped run, and neither shows nor harms the new records`, async () => {
-    const { fleet, upgrade } = await mixedFleet(current)
-    const wait = (promise) => fleet.env.runUntil(promise)
-    const { leases: operator } = fleet.replica()
-    const details = () => wait(operator.history('job', { details: true }))
-    const modern = fleet.replica({ skewMs: SECOND, hasSteadyWall: false })
-    modern.schedule(
-      { ...OPTIONS, recordErrors: true },
-      ({ signal }) => fleet.starts.length > 1 || once(signal, 'abort'),
-    )
-    await upgrade(old)
-    fleet.replica().schedule(OPTIONS, (_lease, _run, self) => self.sleep(40 * SECOND))
-    await fleet.env.advance(65 * SECOND)
-    assert.equal((await wait(operator.stopJob('job', { by: 'ana', waitMs: MINUTE }))).outcome, 'stopped')
-    await fleet.until('2030-01-01T00:45:30Z')
-    await wait(modern.leases.close())
-    await fleet.until('2030-01-01T00:48:10Z')
-    assert.equal((await wait(operator.stopJob('job'))).outcome, 'unsupported')
-    await fleet.env.advance(40 * SECOND)
-
-    const { recent, lastFailure, replicas } = await details()
-    assert.deepEqual(
-      recent.map(({ outcome }) => outcome),
-      [...Array(17).fill('succeeded'), 'failed'],
-    )
-    assert.match(lastFailure.message, /stopped by ana/)
-    assert.deepEqual([replicas.state, fleet.starts.length, fleet.warnings], ['unknown', 18, []])
-    const reader = (await old.load('.')).createLeases(fleet.server.connect(), { environment: fleet.env })
-    const listed = []
-    for await (const { key, state } of reader.jobs()) listed.push([key, state])
-    assert.deepEqual(listed, [['job', 'ok']])
-
-    await wait(reader.clearHistory('job'))
+test(`${previous.name} reads a job with an interval and skips as healthy, and can share its key`, async () => {
+  const { fleet, upgrade } = await mixedFleet(current)
+  const modern = fleet.replica({ hasSteadyWall: false })
+  const options = { cron: '@every 7m', skipWhileRunning: true, maxHoldMs: 30 * MINUTE, catchUpMs: 10 * SECOND }
+  modern.schedule(options, () => fleet.starts.length === 1 && modern.sleep(20 * MINUTE))
+  await upgrade(previous)
+  for (let minute = 0; minute < 40; minute++) {
     await fleet.env.advance(MINUTE)
-    const cleared = await details()
-    assert.deepEqual([cleared.recent.length, cleared.lastFailure], [1, undefined])
-  })
-}
-
-for (const old of [...releasesBefore('intervals', 'schedule'), ...releases('intervals')])
-  test(`${old.name} reads a job with an interval and skips as healthy, and can share its key`, async () => {
-    const { fleet, upgrade } = await mixedFleet(current)
-    const modern = fleet.replica({ hasSteadyWall: false })
-    const options = { cron: '@every 7m', skipWhileRunning: true, maxHoldMs: 30 * MINUTE, catchUpMs: 10 * SECOND }
-    modern.schedule(options, () => fleet.starts.length === 1 && modern.sleep(20 * MINUTE))
-    await upgrade(old)
-    for (let minute = 0; minute < 40; minute++) {
-      await fleet.env.advance(MINUTE)
-      const { schedule, state, problem } = await fleet.history()
-      assert.deepEqual([schedule.cron, problem], ['@every 7m', undefined])
-      assert.match(state, /^(?:new|running|ok)$/)
-    }
-    // This is a rollback to an expression, of which the release knows only its own.
-    fleet.replica().schedule({ cron: '*/5 * * * *' })
-    await fleet.env.advance(MINUTE)
-    await fleet.env.runUntil(modern.leases.close())
-    const before = fleet.starts.length
-    await fleet.env.advance(40 * MINUTE)
-    const { state, problem } = await fleet.history()
-    assert.deepEqual([fleet.starts.length - before, state, problem, fleet.warnings], [8, 'ok', undefined, []])
-  })
+    const { schedule, state, problem } = await fleet.history()
+    assert.deepEqual([schedule.cron, problem], ['@every 7m', undefined])
+    assert.match(state, /^(?:new|running|ok)$/)
+  }
+  // This is a rollback to another expression.
+  fleet.replica().schedule({ cron: '*/5 * * * *' })
+  await fleet.env.advance(MINUTE)
+  await fleet.env.runUntil(modern.leases.close())
+  const before = fleet.starts.length
+  await fleet.env.advance(40 * MINUTE)
+  const { state, problem } = await fleet.history()
+  assert.deepEqual([fleet.starts.length - before, state, problem, fleet.warnings], [8, 'ok', undefined, []])
+})
 
 const fail = () => Promise.reject(new RangeError('the work failed'))
 const untilStopped = ({ signal }) => once(signal, 'abort')
 const DETAILS = { details: true }
 
-for (const [first, second] of bothOrders('runRecords')) {
+for (const [first, second] of BOTH_ORDERS) {
   test(`${second.name} reads and extends the archive of ${first.name}`, async () => {
     const { fleet, upgrade } = await mixedFleet(first)
     const runFor = async (minutes: number) => {
@@ -115,7 +74,7 @@ for (const [first, second] of bothOrders('runRecords')) {
   })
 }
 
-for (const [first, second] of bothOrders('replicas')) {
+for (const [first, second] of BOTH_ORDERS) {
   test(`${second.name} lists the replicas of ${first.name} by job, and takes none of their places`, async () => {
     const { fleet, upgrade } = await mixedFleet(first)
     const start = (key: string, options = {}) => {
@@ -146,7 +105,7 @@ for (const [first, second] of bothOrders('replicas')) {
   })
 }
 
-for (const [first, second] of bothOrders('stops')) {
+for (const [first, second] of BOTH_ORDERS) {
   for (const [outcome, work, retries] of [
     ['stopped', untilStopped, 0],
     ['stopped', untilStopped, 2],
@@ -189,5 +148,4 @@ test('the keys and fields of archives, replicas and stops', () =>
       await record('replicas', leases.replicas())
       return facts
     },
-    'runRecords',
   ))

@@ -1,66 +1,52 @@
-/** Fleets in which some replicas run a release, and the others the current version. */
+/** Fleets in which some replicas run the previous release, and the others the current version. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createFleet, HOUR, MINUTE } from '../support/simulation/fleet.js'
 import { mixedFleet } from './mixed-fleet.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
-import {
-  costlyOrders,
-  costlyReleases,
-  current,
-  firstReleaseWith,
-  hasFeature,
-  releases,
-  releasesBefore,
-  type Version,
-} from './versions.js'
+import { BOTH_ORDERS, current, handovers, previous, releasesSince } from './versions.js'
 
-for (const release of releases('once')) {
-  test(`${release.name} and schedule() run each time once, and no miss is reported`, async () => {
-    const { createLeases } = await release.load('.')
-    const { schedule } = await current.load('./cron')
-    const fleet = createFleet('2030-01-01T00:30Z', { code: { ...(await current.load('.')), schedule } })
-    const old = createLeases(fleet.server.connect(), { environment: fleet.env })
-    const boot = () => {
-      const replica = fleet.replica()
-      replica.schedule({ cron: '@hourly', catchUpMs: 10 * MINUTE })
-      return replica
-    }
-    let replica = boot()
-    const oldRuns = []
-    for (let hour = 1; hour <= 8; hour++) {
-      const slot = new Date(Date.UTC(2030, 0, 1, hour))
-      // The release comes first in even hours, and is alone in the fifth and sixth.
-      if (hour === 5) void replica.kill()
-      if (hour === 7) replica = boot()
-      await fleet.until(slot.getTime() + (hour % 2 === 0 ? -1_000 : 1_000))
-      await fleet.env.runUntil(old.once('job', { slot }, () => oldRuns.push(hour)))
-      await fleet.until(slot.getTime() + HOUR / 2)
-      assert.equal((await fleet.history()).state, 'ok', `hour ${hour}`)
-    }
-    const newRuns = fleet.starts.map(({ plannedAt }) => new Date(plannedAt).getUTCHours())
-    assert.deepEqual([oldRuns, newRuns, fleet.warnings], [[2, 4, 5, 6, 8], [1, 3, 7], []])
-    const isRecorded = (hour: number) => hasFeature(release, 'history') || !oldRuns.includes(hour)
-    const outcomes = [8, 7, 6, 5, 4, 3, 2, 1].map((hour) => (isRecorded(hour) ? 'succeeded' : 'unrecorded'))
-    assert.deepEqual(await fleet.outcomes(), outcomes)
-  })
-}
+test(`${previous.name} and schedule() run each time once, and no miss is reported`, async () => {
+  const { createLeases } = await previous.load('.')
+  const { schedule } = await current.load('./cron')
+  const fleet = createFleet('2030-01-01T00:30Z', { code: { ...(await current.load('.')), schedule } })
+  const old = createLeases(fleet.server.connect(), { environment: fleet.env })
+  const boot = () => {
+    const replica = fleet.replica()
+    replica.schedule({ cron: '@hourly', catchUpMs: 10 * MINUTE })
+    return replica
+  }
+  let replica = boot()
+  const oldRuns = []
+  for (let hour = 1; hour <= 8; hour++) {
+    const slot = new Date(Date.UTC(2030, 0, 1, hour))
+    // The release comes first in even hours, and is alone in the fifth and sixth.
+    if (hour === 5) void replica.kill()
+    if (hour === 7) replica = boot()
+    await fleet.until(slot.getTime() + (hour % 2 === 0 ? -1_000 : 1_000))
+    await fleet.env.runUntil(old.once('job', { slot }, () => oldRuns.push(hour)))
+    await fleet.until(slot.getTime() + HOUR / 2)
+    assert.equal((await fleet.history()).state, 'ok', `hour ${hour}`)
+  }
+  const newRuns = fleet.starts.map(({ plannedAt }) => new Date(plannedAt).getUTCHours())
+  assert.deepEqual([oldRuns, newRuns, fleet.warnings], [[2, 4, 5, 6, 8], [1, 3, 7], []])
+  assert.deepEqual(await fleet.outcomes(), Array(8).fill('succeeded'))
+})
 
-for (const release of costlyReleases('schedule'))
-  test(`${release.name} monitors a sleeping schedule, and then shares its job`, async () => {
-    const fleet = createFleet('2030-01-01T00:30Z')
-    const old = (await release.load('.')).createLeases(fleet.server.connect(), { environment: fleet.env })
-    const options = { cron: '0 */2 * * *', catchUpMs: 10 * MINUTE }
-    fleet.replica().schedule({ ...options, idlePollMs: Number.POSITIVE_INFINITY })
-    await fleet.until('2030-01-01T03:59Z')
-    const { state, overdueAt } = await old.history('job')
-    assert.deepEqual([state, overdueAt], ['ok', new Date('2030-01-01T04:10Z')])
-    const { schedule } = await release.load('./cron')
-    let oldRuns = 0
-    schedule(old, 'job', options, () => oldRuns++)
-    await fleet.until('2030-01-01T06:30Z')
-    assert.deepEqual([fleet.starts.length + oldRuns, await fleet.outcomes()], [3, Array(3).fill('succeeded')])
-  })
+test(`${previous.name} monitors a sleeping schedule, and then shares its job`, async () => {
+  const fleet = createFleet('2030-01-01T00:30Z')
+  const old = (await previous.load('.')).createLeases(fleet.server.connect(), { environment: fleet.env })
+  const options = { cron: '0 */2 * * *', catchUpMs: 10 * MINUTE }
+  fleet.replica().schedule({ ...options, idlePollMs: Number.POSITIVE_INFINITY })
+  await fleet.until('2030-01-01T03:59Z')
+  const { state, overdueAt } = await old.history('job')
+  assert.deepEqual([state, overdueAt], ['ok', new Date('2030-01-01T04:10Z')])
+  const { schedule } = await previous.load('./cron')
+  let oldRuns = 0
+  schedule(old, 'job', options, () => oldRuns++)
+  await fleet.until('2030-01-01T06:30Z')
+  assert.deepEqual([fleet.starts.length + oldRuns, await fleet.outcomes()], [3, Array(3).fill('succeeded')])
+})
 
 const HOURLY = { cron: '@hourly', timeZone: 'Europe/Berlin', catchUpMs: 10 * MINUTE, retries: 2 }
 const fail = () => Promise.reject(new RangeError('the work failed'))
@@ -78,7 +64,7 @@ async function eventfulNight(fleet: ReturnType<typeof createFleet>): Promise<voi
   await fleet.until('2030-01-01T06:01Z')
 }
 
-for (const [first, second] of costlyOrders('schedule')) {
+for (const [first, second] of BOTH_ORDERS) {
   test(`${first.name} and ${second.name} share a schedule, and run each time once`, async () => {
     const { fleet, upgrade } = await mixedFleet(first)
     const ahead = fleet.replica({ skewMs: 1_000 })
@@ -94,7 +80,9 @@ for (const [first, second] of costlyOrders('schedule')) {
     )
     assert.deepEqual([await fleet.outcomes(), fleet.warnings], [Array(4).fill('succeeded'), []])
   })
+}
 
+for (const [first, second] of handovers('0.3.0')) {
   test(`${first.name} registers a schedule, and ${second.name} catches up on it`, async () => {
     const { fleet, upgrade } = await mixedFleet(first)
     const replica = fleet.replica()
@@ -135,32 +123,30 @@ for (const [first, second] of costlyOrders('schedule')) {
   })
 }
 
-for (const release of releases('schedule')) {
-  test(`${release.name} and the current version rewrite each other's records, and raise only true alarms`, async () => {
-    const { fleet, upgrade } = await mixedFleet(release)
-    const options = { cron: '@hourly', catchUpMs: 10 * MINUTE, onError() {} }
-    const work = (_lease, { plannedAt }, self) => (plannedAt.getUTCHours() === 5 ? fail() : self.sleep(MINUTE))
-    const old = fleet.replica({ hasSteadyWall: false, skewMs: 1_000 })
-    old.schedule(options, work)
-    await upgrade(current)
-    fleet.replica({ hasSteadyWall: false }).schedule(options, work)
-    const oldMonitor = (await release.load('.')).createLeases(fleet.server.connect(), { environment: fleet.env })
-    for (let hour = 1; hour <= 8; hour++) {
-      await fleet.until(Date.UTC(2030, 0, 1, hour, 0, 30))
-      assert.equal((await fleet.history()).problem, [5, 6].includes(hour) ? 'failed' : undefined, `hour ${hour}`)
-      await fleet.until(Date.UTC(2030, 0, 1, hour, 40))
-      const [theirs, ours] = [await fleet.env.runUntil(oldMonitor.history('job')), await fleet.history()]
-      const { problem, confirmedAt, ...shared } = ours
-      const expected = hasFeature(release, 'jobControl') ? ours : shared
-      assert.deepEqual([theirs, problem], [expected, hour === 5 ? 'failed' : undefined])
-      assert.ok(fleet.now() - confirmedAt < 13 * MINUTE)
-      // The replica whose clock is ahead runs the next time.
-      old.clock.stepWall(hour % 2 === 1 ? -2_000 : 2_000)
-    }
-    const runners = fleet.starts.map(({ replica }) => replica.at(-1)).join('')
-    assert.deepEqual([runners, fleet.warnings], ['12121212', []])
-  })
+test(`${previous.name} and the current version rewrite each other's records, and raise only true alarms`, async () => {
+  const { fleet, upgrade } = await mixedFleet(previous)
+  const options = { cron: '@hourly', catchUpMs: 10 * MINUTE, onError() {} }
+  const work = (_lease, { plannedAt }, self) => (plannedAt.getUTCHours() === 5 ? fail() : self.sleep(MINUTE))
+  const old = fleet.replica({ hasSteadyWall: false, skewMs: 1_000 })
+  old.schedule(options, work)
+  await upgrade(current)
+  fleet.replica({ hasSteadyWall: false }).schedule(options, work)
+  const oldMonitor = (await previous.load('.')).createLeases(fleet.server.connect(), { environment: fleet.env })
+  for (let hour = 1; hour <= 8; hour++) {
+    await fleet.until(Date.UTC(2030, 0, 1, hour, 0, 30))
+    assert.equal((await fleet.history()).problem, [5, 6].includes(hour) ? 'failed' : undefined, `hour ${hour}`)
+    await fleet.until(Date.UTC(2030, 0, 1, hour, 40))
+    const [theirs, ours] = [await fleet.env.runUntil(oldMonitor.history('job')), await fleet.history()]
+    assert.deepEqual([theirs, ours.problem], [ours, hour === 5 ? 'failed' : undefined])
+    assert.ok(fleet.now() - ours.confirmedAt < 13 * MINUTE)
+    // The replica whose clock is ahead runs the next time.
+    old.clock.stepWall(hour % 2 === 1 ? -2_000 : 2_000)
+  }
+  const runners = fleet.starts.map(({ replica }) => replica.at(-1)).join('')
+  assert.deepEqual([runners, fleet.warnings], ['12121212', []])
+})
 
+for (const release of releasesSince('0.3.0')) {
   test(`after ${release.name} changed the schedule, the earlier one raises no alarm`, async () => {
     const { fleet, upgrade } = await mixedFleet(release)
     const first = fleet.replica()
@@ -174,107 +160,20 @@ for (const release of releases('schedule')) {
   })
 }
 
-for (const release of releasesBefore('jobControl', 'schedule')) {
-  test(`${release.name} keeps the pauses and triggers that it ignores, and the operator is warned of it`, async () => {
-    const { fleet, upgrade } = await mixedFleet(release)
-    const options = { cron: '@hourly', catchUpMs: 3 * HOUR }
-    const wait = <T>(promise: Promise<T>) => fleet.env.runUntil(promise)
-    // Its clock is ahead, so it takes every planned time.
-    const old = fleet.replica({ hasSteadyWall: false, skewMs: 1_000, label: 'old' })
-    const oldJob = old.schedule(options)
-    await upgrade(current)
-    const { leases: operator } = fleet.replica({ label: 'operator' })
-    await fleet.until('2030-01-01T01:45Z')
-    const pause = await wait(operator.pauseJob('job', { reason: 'upgrade' }))
-    assert.deepEqual(fleet.warnings, ['HOLDFAST_OLD_REPLICA'])
-    assert.match(fleet.messages[0], /\(old\)/)
-    const { outcome, ...trigger } = await wait(operator.triggerJob('job', { plannedAt: new Date('2030-01-01T01:00Z') }))
-
-    // The release rewrites the slots and the history while both are waiting.
-    await fleet.until('2030-01-01T02:10Z')
-    const waiting = await fleet.history()
-    assert.deepEqual([outcome, waiting.pause, waiting.triggers], ['pending', pause, [trigger]])
-    fleet.replica({ hasSteadyWall: false }).schedule(options)
-    await fleet.until('2030-01-01T02:20Z')
-    await wait(operator.triggerJob('job', { plannedAt: new Date('2030-01-01T03:00Z'), waitMs: MINUTE }))
-    await fleet.until('2030-01-01T03:05Z')
-    const theirs = await wait(old.leases.history('job'))
-    assert.deepEqual([theirs.state, theirs.runs.map((run) => run.outcome)], ['ok', Array(5).fill('succeeded')])
-    const ours = await fleet.history()
-    assert.deepEqual([ours.pause, ours.triggers, ours.runs.length], [pause, undefined, 5])
-
-    // A replica that starts later must not take either trigger again, now that the release has rewritten their slots.
-    fleet.replica({ hasSteadyWall: false }).schedule(options)
-    await wait(oldJob.stop())
-    await fleet.until('2030-01-01T04:30Z')
-    assert.equal(await wait(operator.resumeJob('job')), true)
-    await fleet.until('2030-01-01T05:30Z')
-    assert.deepEqual(
-      fleet.starts.map(
-        ({ plannedAt, replica }) => `${new Date(plannedAt).getUTCHours()} ${replica === old.name ? 'old' : 'new'}`,
-      ),
-      ['1 old', '2 old', '1 new', '3 new', '3 old', '5 new'],
-    )
-    const { state, runs } = await fleet.history()
-    assert.deepEqual(
-      [state, runs.map(({ slot, trigger }) => `${new Date(slot).getUTCHours()} ${trigger?.by ?? '-'}`)],
-      ['ok', ['5 -', '3 -', '3 operator', '1 operator', '2 -', '1 -']],
-    )
-    fleet.warnings.length = 0
-    await wait(fleet.replica().leases.pauseJob('job'))
-    assert.deepEqual(fleet.warnings, [])
-  })
-}
-
 test('the fields of a stored history, of its status and of job events', () =>
-  assertPreserved(
-    /^stored.runs\[\].previous: number$.*^stored.plan.overdueAfterMs: number$/ms,
-    async (version) => {
-      const { fleet } = await mixedFleet(version)
-      const facts: string[] = []
-      fleet.intercept = ({ method, name, args }) => {
-        if (!name.endsWith('#holdfast-history')) return
-        if (method === 'acquire') facts.push(`${name} is locked as ${args[0].label}`)
-        if (method === 'writeRecord') facts.push(...fieldFacts('stored', JSON.parse(args[1].value)))
-      }
-      await eventfulNight(fleet)
-      const { leases } = fleet.replica()
-      const options = { everyMs: 24 * HOUR, timeZone: 'Asia/Tokyo', overdueAfterMs: 25 * HOUR }
-      await fleet.env.runUntil(leases.once('daily', options, () => {}))
-      await fleet.env.runUntil(leases.once('x'.repeat(1_024), { slot: 'n'.repeat(100) }, () => {}))
-      for (const key of ['job', 'daily']) facts.push(...fieldFacts(key, await fleet.history(key)))
-      return [...facts, ...fieldFacts('events', fleet.events)]
-    },
-    'history',
-  ))
-
-for (const release of [firstReleaseWith('schedule'), ...releases('jobControl')]) {
-  const fleetOf = async (leases: Version, cron: Version) =>
-    createFleet('2030-01-01T00:30Z', { code: { ...(await leases.load('.')), ...(await cron.load('./cron')) } })
-
-  if (hasFeature(release, 'jobControl')) {
-    test(`schedule() runs, retries and records misses with the Leases of a copy of ${release.name}`, async () => {
-      const fleet = await fleetOf(release, current)
-      await eventfulNight(fleet)
-      assert.deepEqual(await fleet.outcomes(), ['unknown', 'missed', 'succeeded', 'failed', 'succeeded'])
-    })
-  } else {
-    test(`schedule() refuses the Leases of a copy of ${release.name}, and says what to do`, async () => {
-      const replica = (await fleetOf(release, current)).replica()
-      assert.throws(() => replica.schedule(HOURLY), { code: 'ERR_LEASE_UNSUPPORTED', message: /older copy.*npm ls/ })
-    })
-  }
-
-  test(`the schedule() of a copy of ${release.name} runs, retries and records misses with current Leases`, async () => {
-    const fleet = await fleetOf(current, release)
+  assertPreserved(/^stored.runs\[\].previous: number$.*^stored.plan.overdueAfterMs: number$/ms, async (version) => {
+    const { fleet } = await mixedFleet(version)
+    const facts: string[] = []
+    fleet.intercept = ({ method, name, args }) => {
+      if (!name.endsWith('#holdfast-history')) return
+      if (method === 'acquire') facts.push(`${name} is locked as ${args[0].label}`)
+      if (method === 'writeRecord') facts.push(...fieldFacts('stored', JSON.parse(args[1].value)))
+    }
     await eventfulNight(fleet)
-    assert.deepEqual(await fleet.outcomes(), ['unknown', 'missed', 'succeeded', 'failed', 'succeeded'])
-    fleet.replica().schedule({ ...HOURLY, retries: 0 })
-    await fleet.until('2030-01-01T07:30Z')
-    assert.equal((await fleet.history()).state, 'ok')
-    fleet.intercept = ({ method, name }) => method === 'acquire' && name === 'job' && Promise.reject(new Error('no'))
-    await fleet.until('2030-01-01T08:30Z')
-    const [{ outcome, error }] = (await fleet.history()).runs
-    assert.deepEqual([outcome, error], ['missed', 'StoreUnavailableError ERR_LEASE_UNAVAILABLE'])
-  })
-}
+    const { leases } = fleet.replica()
+    const options = { everyMs: 24 * HOUR, timeZone: 'Asia/Tokyo', overdueAfterMs: 25 * HOUR }
+    await fleet.env.runUntil(leases.once('daily', options, () => {}))
+    await fleet.env.runUntil(leases.once('x'.repeat(1_024), { slot: 'n'.repeat(100) }, () => {}))
+    for (const key of ['job', 'daily']) facts.push(...fieldFacts(key, await fleet.history(key)))
+    return [...facts, ...fieldFacts('events', fleet.events)]
+  }))

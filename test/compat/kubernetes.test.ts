@@ -3,13 +3,12 @@ import { test } from 'node:test'
 import { kubernetesFixture, PATIENT } from '../support/kubernetes/fixture.js'
 import { until } from '../support/waiting/until.js'
 import { casChecks } from './cas-checks.js'
-import { current, firstReleaseWith, releases } from './versions.js'
+import { current, previous, releasesSince } from './versions.js'
 
 const fixture = await kubernetesFixture()
 const { server } = fixture
 
 casChecks({
-  feature: 'kubernetes',
   url: server.url(),
   async open(version, place) {
     if (place) await server.request('POST', '/api/v1/namespaces', JSON.stringify({ metadata: { name: place } }))
@@ -24,7 +23,7 @@ casChecks({
   },
 })
 
-for (const release of new Set([firstReleaseWith('kubernetes'), ...releases('kubernetes')]))
+for (const release of releasesSince('0.3.0'))
   test(`pruning Leases that ${release.name} has written keeps exclusion and the order of tokens`, async (t) => {
     const { options, names } = await fixture.namespace()
     async function open(version, more = {}) {
@@ -40,16 +39,19 @@ for (const release of new Set([firstReleaseWith('kubernetes'), ...releases('kube
     const fence = await oldInPast.run('once', (lease) => lease.fence)
     for (const key of ['mixed', 'held']) await newInPast.run(key, () => {})
     await oldInPast.run('mixed', () => {})
-    await using held = await old.acquire('held')
+    const token = await old.run('held', (lease) => lease.detach())
+    await Promise.all([old, oldInPast].map((each) => each.close()))
 
     await pruning.run('new', () => {})
     // 0.3.0 does not mark a plain name as its own when it rewrites a Lease.
-    const kept = release === firstReleaseWith('kubernetes') ? ['held', 'mixed', 'new', 'twice'] : ['held', 'new']
+    const kept = release.isAtLeast('0.4.0') ? ['held', 'new'] : ['held', 'mixed', 'new', 'twice']
     await until('the Leases are pruned', async () => (await names()).length <= kept.length)
     assert.deepEqual(await names(), kept)
     assert.equal(await pruning.tryAcquire('held'), null)
+    const successor = await open(release === previous ? previous : current)
+    await using held = await successor.adopt(token)
     await held.renew()
-    await using again = await old.acquire('once')
+    await using again = await successor.acquire('once')
     assert.ok(again.fence > fence)
     assert.equal(await pruning.tryAcquire('once'), null)
   })

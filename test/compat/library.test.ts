@@ -99,7 +99,6 @@ test('the result, warnings and error codes of check()', () =>
       }
       return facts
     },
-    'check',
   ))
 
 test('metric names, types, labels and buckets', () =>

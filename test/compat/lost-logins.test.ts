@@ -13,10 +13,10 @@ import { IS_SAMPLE } from '../support/host/sample.js'
 import { loginGate } from '../support/network/login-gate.js'
 import { mariadbServer } from '../support/servers/mariadb.js'
 import { postgresServer } from '../support/servers/postgres.js'
-import { current, firstReleaseWith } from './versions.js'
+import { current, releaseOf } from './versions.js'
 
-const faulty = firstReleaseWith('spareLogins')
-const [earlier, control, fixed] = [firstReleaseWith('idleLogout'), faulty, current].map((each) => new Build(each))
+const faulty = releaseOf('0.9.1')
+const [earlier, control, fixed] = [releaseOf('0.9.0'), faulty, current].map((each) => new Build(each))
 const [postgres, mariadb] = await Promise.all([postgresServer(), mariadbServer()])
 after(() => Promise.all([earlier, control, fixed, postgres, mariadb].map((each) => each.end())))
 

@@ -9,7 +9,6 @@ const client = await new MongoClient(server.url()).connect()
 after(() => client.close().finally(() => server.end()))
 
 casChecks({
-  feature: 'mongodb',
   url: server.url(),
   open: async (version, place) => (await version.load('./mongodb')).mongodbStore(client.db(place)),
   async dump(place) {

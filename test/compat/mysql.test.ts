@@ -7,7 +7,7 @@ import { sqlGuardChecks } from './guard-checks.js'
 import { type OpenStore, pairTest, WAIT } from './pair.js'
 import { storeChecks } from './store-checks.js'
 import { tableChecks } from './table-checks.js'
-import { bothOrders, current, type Order, orderName, releasesBefore } from './versions.js'
+import { BOTH_ORDERS, current, orderName, releasesSince, type Version } from './versions.js'
 
 // Each release has its own databases, whose pools stay open until the end.
 const server = await mariadbServer(['max-connections=1000'])
@@ -36,12 +36,11 @@ describe('named locks', () => {
     const config = { ...server.config, database: await createDatabase(`session_${site}`) }
     return (await version.load('./mysql')).mysqlStore(() => createConnection(config), options)
   }
-  // Only later versions mark the connections of passing readers.
-  pairTest(open, bothOrders('readWrite'), 'FIRST and SECOND both read and write under load', ({ first, second }) =>
+  pairTest(open, BOTH_ORDERS, 'FIRST and SECOND both read and write under load', ({ first, second }) =>
     checkReadWrite([first, second]),
   )
   storeChecks(open, {
-    url: (site) => urlOf(`session_${site}`),
+    url: (site) => `${urlOf(`session_${site}`)}&locks=session`,
     countWaiters: async () =>
       (await server.sql("SELECT id FROM information_schema.processlist WHERE state = 'User lock'")).length,
   })
@@ -52,23 +51,20 @@ const promote = () => server.sql('SET GLOBAL server_id = @@global.server_id + 1'
 const fenceFloor = BigInt(Date.now() + 57 * 3_600_000) * 1_000n
 const skipsOf = (leases, key: string) => leases.run(key, WAIT, ({ fence }) => (fence - fenceFloor) / 2n ** 26n)
 
-/** Returns a client of each version, on a new table whose tokens are far ahead of the clock. */
-async function aheadOfTheClock(t, order: Order) {
-  const pool = poolFor(await createDatabase(`ahead_${orderName(order)}`))
-  return Promise.all(
-    order.map(async (version) => {
-      const store = (await version.load('./mysql')).mysqlTableStore(pool, options)
-      const leases = (await version.load('.')).createLeases(store, { fenceFloor, ttlMs: 60_000, onWarning() {} })
-      t.after(() => leases.close().finally(() => store.close()))
-      return leases
-    }),
-  )
+/** Returns a client on a table whose tokens are far ahead of the clock. */
+async function aheadOfTheClock(t, version: Version, site: string) {
+  const store = (await version.load('./mysql')).mysqlTableStore(poolFor(await createDatabase(site)), options)
+  const leases = (await version.load('.')).createLeases(store, { fenceFloor, ttlMs: 60_000, onWarning() {} })
+  t.after(() => leases.close().finally(() => store.close()))
+  return leases
 }
 
 describe('the table store', () => {
-  for (const order of bothOrders('tokenSkips'))
+  for (const order of BOTH_ORDERS)
     test(`${order[1].name} continues from the skip that ${order[0].name} made at a promotion`, async (t) => {
-      const [first, second] = await aheadOfTheClock(t, order)
+      const [first, second] = await Promise.all(
+        order.map((each) => aheadOfTheClock(t, each, `ahead_${orderName(order)}`)),
+      )
       assert.equal(await skipsOf(second, 'k'), 0n)
       for (const promotions of [1n, 2n]) {
         await promote()
@@ -81,18 +77,17 @@ describe('the table store', () => {
       }
     })
 
-  for (const release of releasesBefore('tokenSkips', 'promotions'))
-    test(`tokens that are far ahead skip, although ${release.name} records each promotion first`, async (t) => {
-      const [old, latest] = await aheadOfTheClock(t, [release, current])
-      const survivor = await old.acquire('held', WAIT)
-      for (const promotions of [1n, 2n]) {
-        await promote()
-        assert.equal(await skipsOf(old, 'k'), promotions - 1n)
-        assert.deepEqual([await skipsOf(latest, 'k'), await skipsOf(old, 'k')], [promotions, promotions])
-        await survivor.renew()
-      }
-      assert.equal(await survivor.release(), 'released')
-      assert.equal(await skipsOf(latest, 'held'), 2n)
+  for (const release of releasesSince('0.4.0'))
+    test(`tokens that are far ahead skip once for a promotion that ${release.name} has recorded`, async (t) => {
+      const old = await aheadOfTheClock(t, release, `skipped_${release.name}`)
+      const token = await old.run('held', WAIT, (lease) => lease.detach())
+      await promote()
+      assert.equal(await skipsOf(old, 'k'), release.isAtLeast('0.7.0') ? 1n : 0n)
+      await old.close()
+      const latest = await aheadOfTheClock(t, current, `skipped_${release.name}`)
+      assert.deepEqual([await skipsOf(latest, 'new'), await skipsOf(latest, 'k')], [1n, 1n])
+      assert.equal(await (await latest.adopt(token)).release(), 'released')
+      assert.equal(await skipsOf(latest, 'held'), 1n)
     })
 
   tableChecks({

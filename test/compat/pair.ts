@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Leases, Store } from '../../src/index.js'
-import { type Order, orderName, type Version } from './versions.js'
+import type { Leases, Store, StoreTraits } from '../../src/index.js'
+import { current, type Order, orderName, type Version } from './versions.js'
 
 /** `site` is an SQL identifier for the order. With a database for each site, each version gets to create the tables. */
 export type OpenStore = (version: Version, site: string) => Promise<Store>
@@ -15,20 +15,27 @@ export const KEYS = ['k', 'K', 'a/b:c', '{tag}%2F', '..', 'na\u00efve \u{1f512}'
 /** Long enough for a busy machine, and shorter than the TTL, so that a wait cannot succeed through an expiry. */
 export const WAIT = { waitMs: 25_000 }
 
+const newNamespace = () => `compat:/{%} \u00e9 ${randomUUID()}`
+
+export async function openClient(
+  t: TestContext,
+  open: OpenStore,
+  version: Version,
+  site: string,
+  namespace = newNamespace(),
+) {
+  const { createLeases } = await version.load('.')
+  const store = await open(version, site)
+  const leases = createLeases(store, { namespace, label: version.name, ttlMs: Math.min(30_000, store.traits.ttlMaxMs) })
+  const close = () => leases.close().finally(() => store.close())
+  t.after(close)
+  await store.probe({ signal: t.signal })
+  return { leases, traits: store.traits, namespace, close }
+}
+
 export async function openPair(t: TestContext, open: OpenStore, order: Order) {
-  const namespace = `compat:/{%} \u00e9 ${randomUUID()}`
-  const client = async (version: Version) => {
-    const { createLeases } = await version.load('.')
-    const store = await open(version, orderName(order))
-    const leases = createLeases(store, {
-      namespace,
-      label: version.name,
-      ttlMs: Math.min(30_000, store.traits.ttlMaxMs),
-    })
-    t.after(() => leases.close().finally(() => store.close()))
-    await store.probe({ signal: t.signal })
-    return { leases, traits: store.traits }
-  }
+  const namespace = newNamespace()
+  const client = (version: Version) => openClient(t, open, version, orderName(order), namespace)
   const [a, b] = [await client(order[0]), await client(order[1])]
   return {
     first: a.leases,
@@ -44,11 +51,37 @@ export type Pair = Awaited<ReturnType<typeof openPair>>
 
 /** Defines a test for each order. In `title`, FIRST and SECOND stand for the names of the versions. */
 export function pairTest(open: OpenStore, orders: readonly Order[], title: string, run: (pair: Pair) => Promise<void>) {
-  assert.ok(orders.length > 0, `No release is selected for "${title}"`)
   for (const order of orders) {
     const name = title.replaceAll('FIRST', order[0].name).replaceAll('SECOND', order[1].name)
     test(name, async (t) => run(await openPair(t, open, order)))
   }
+}
+
+interface Upgrade {
+  readonly t: TestContext
+  readonly release: Version
+  /** The release's client, with its store's traits and its namespace. */
+  readonly old: Leases
+  readonly traits: StoreTraits
+  readonly namespace: string
+  /** Closes `old`, and returns a client of the current version. */
+  upgrade(): Promise<Leases>
+}
+
+/** Defines a test for each release, which writes and stops. In `title`, OLD stands for its name. */
+export function upgradeTest(
+  open: OpenStore,
+  releases: readonly Version[],
+  title: string,
+  run: (upgrade: Upgrade) => Promise<void>,
+) {
+  for (const release of releases)
+    test(title.replaceAll('OLD', release.name), async (t) => {
+      const site = orderName([release, current])
+      const { leases: old, traits, namespace, close } = await openClient(t, open, release, site)
+      const upgrade = () => close().then(async () => (await openClient(t, open, current, site, namespace)).leases)
+      await run({ t, release, old, traits, namespace, upgrade })
+    })
 }
 
 export async function assertExclusion(first: Leases, second: Leases): Promise<void> {

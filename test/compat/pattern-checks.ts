@@ -5,7 +5,7 @@ import type { Lease, Leases } from '../../src/index.js'
 import { checkSeveralPermits } from '../support/checks/shared-lease-checks.js'
 import { until } from '../support/waiting/until.js'
 import { KEYS, type OpenStore, pairTest, WAIT } from './pair.js'
-import { costlyOrders, current, type Feature } from './versions.js'
+import { BOTH_ORDERS, current, previous } from './versions.js'
 
 const YEAR_MS = 365 * 86_400_000
 
@@ -25,10 +25,8 @@ export async function refusal(leases: Leases): Promise<void> {
   await until('an attempt is refused', async () => isRefused).finally(unsubscribe)
 }
 
-export function patternChecks(open: OpenStore, store?: Feature): void {
-  const orders = (feature: Feature) => costlyOrders(feature, store)
-
-  pairTest(open, orders('once'), 'FIRST records slots, SECOND skips them and adds its own', async (pair) => {
+export function patternChecks(open: OpenStore): void {
+  pairTest(open, BOTH_ORDERS, 'FIRST records slots, SECOND skips them and adds its own', async (pair) => {
     const { first, second } = pair
     for (const key of KEYS) {
       assert.deepEqual([await runSlot(first, key, key), await runSlot(second, key, key)], ['ran', 'done'], key)
@@ -43,7 +41,7 @@ export function patternChecks(open: OpenStore, store?: Feature): void {
     for (const slot of [...earlier, ...later]) assert.equal(await runSlot(first, 'slots', slot), 'done')
   })
 
-  pairTest(open, orders('once'), 'FIRST fails a slot, SECOND retries it', async ({ first, second }) => {
+  pairTest(open, BOTH_ORDERS, 'FIRST fails a slot, SECOND retries it', async ({ first, second }) => {
     const options = { slot: 'a', retry: true, ...WAIT }
     const failing = first.once('k', options, async () => {
       assert.equal((await second.once('k', { slot: 'a' }, () => {})).reason, 'held')
@@ -54,7 +52,7 @@ export function patternChecks(open: OpenStore, store?: Feature): void {
     assert.equal(await runSlot(first, 'k', 'a'), 'done')
   })
 
-  pairTest(open, orders('semaphore'), 'FIRST holds permits, SECOND gets only the rest', async (pair) => {
+  pairTest(open, BOTH_ORDERS, 'FIRST holds permits, SECOND gets only the rest', async (pair) => {
     // The permits of a key that is longer than 1,000 bytes are named after its hash.
     const limits = { k: 10, ['\u00e9'.repeat(500)]: 2, ['\u00e9'.repeat(501)]: 2 }
     for (const [key, limit] of Object.entries(limits)) {
@@ -72,7 +70,7 @@ export function patternChecks(open: OpenStore, store?: Feature): void {
     }
   })
 
-  const releasedFirst = orders('semaphore').filter(([, second]) => second === current)
+  const releasedFirst = [[previous, current]] as const
   pairTest(open, releasedFirst, 'FIRST takes single permits, SECOND takes 3 of 5 and is not starved', async (pair) => {
     await checkSeveralPermits([pair.second, await pair.connect(current)], pair.first)
   })
@@ -86,7 +84,7 @@ export function patternChecks(open: OpenStore, store?: Feature): void {
     await write.run(WAIT, async (lease) => assert.ok(lease.fence > fence && !(await pair.first.tryAcquire('k'))))
   })
 
-  pairTest(open, orders('runAll'), 'FIRST takes a group of keys, SECOND cannot deadlock it', async (pair) => {
+  pairTest(open, BOTH_ORDERS, 'FIRST takes a group of keys, SECOND cannot deadlock it', async (pair) => {
     // These are in the order of their UTF-16 code units. A locale reverses the first group, and UTF-8 the second.
     for (const [low, high] of [
       ['B', 'a'],
@@ -107,7 +105,7 @@ export function patternChecks(open: OpenStore, store?: Feature): void {
     }
   })
 
-  pairTest(open, orders('detach'), 'FIRST detaches, SECOND adopts and passes the lease back', async (pair) => {
+  pairTest(open, BOTH_ORDERS, 'FIRST detaches, SECOND adopts and passes the lease back', async (pair) => {
     const { first, second, traits } = pair
     if (!traits.detachable) {
       const refusal = { code: 'ERR_LEASE_UNSUPPORTED' }
@@ -129,7 +127,7 @@ export function patternChecks(open: OpenStore, store?: Feature): void {
     await second.run(key, WAIT, ({ fence }) => assert.ok(fence > original.fence))
   })
 
-  pairTest(open, orders('elect'), 'FIRST leads, SECOND sees it and takes over', async (pair) => {
+  pairTest(open, BOTH_ORDERS, 'FIRST leads, SECOND sees it and takes over', async (pair) => {
     const terms: Lease[] = []
     const overlaps: boolean[] = []
     const lead = (lease: Lease) => {

@@ -3,17 +3,16 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Redis } from 'ioredis'
 import { until } from '../support/waiting/until.js'
-import { assertTurns, pairTest, WAIT } from './pair.js'
-import { bothOrders, orderName, type Version } from './versions.js'
+import { assertTurns, pairTest, upgradeTest, WAIT } from './pair.js'
+import { BOTH_ORDERS, orderName, releasesSince, type Version } from './versions.js'
 
 const plainKey = (key: string, namespace: string) => `locks:${namespace}:${key}`
 
 export function plainKeyChecks(client: Redis, url: string): void {
-  const orders = bothOrders('plainKeys')
   const open = async (version: Version) =>
     (await version.load('./redis')).redisStore(client, { trustRestart: true, plainKey })
 
-  pairTest(open, orders, 'SECOND adopts, renews and deletes the plain key of FIRST', async (pair) => {
+  pairTest(open, BOTH_ORDERS, 'SECOND adopts, renews and deletes the plain key of FIRST', async (pair) => {
     const { first, second, namespace } = pair
     const lease = await second.adopt(await first.run('k', (held) => held.detach()))
     await lease.renew()
@@ -24,14 +23,29 @@ export function plainKeyChecks(client: Redis, url: string): void {
     await assertTurns([first, second])
   })
 
-  pairTest(open, orders, 'SECOND replaces a plain key that FIRST has left behind', async (pair) => {
+  pairTest(open, BOTH_ORDERS, 'SECOND replaces a plain key that FIRST has left behind', async (pair) => {
     const name = plainKey('k', pair.namespace)
     const left = await pair.first.run('k', () => client.get(name))
     await client.set(name, left)
     assert.notEqual(await pair.second.run('k', { waitMs: 0 }, () => client.get(name)), left)
   })
 
-  for (const order of orders) {
+  upgradeTest(open, releasesSince('0.5.0'), 'current takes over the plain keys of OLD', async (pair) => {
+    const [detached, left] = ['detached', 'left'].map((key) => plainKey(key, pair.namespace))
+    const token = await pair.old.run('detached', (lease) => lease.detach())
+    const value = await pair.old.run('left', () => client.get(left))
+    await client.set(left, value)
+    const leases = await pair.upgrade()
+    const lease = await leases.adopt(token)
+    await lease.renew()
+    assert.deepEqual(
+      [await client.exists(detached), await lease.release(), await client.exists(detached)],
+      [1, 'released', 0],
+    )
+    assert.notEqual(await leases.run('left', { waitMs: 0 }, () => client.get(left)), value)
+  })
+
+  for (const order of BOTH_ORDERS) {
     test(`${order[1].name} warns if ${order[0].name} has another plain-key in its URL`, async (t) => {
       const prefix = orderName(order)
       const warnings = []

@@ -48,7 +48,8 @@ const openSession: OpenStore = async (version, site) => {
   return (await version.load('./postgres')).postgresStore(() => server.client(config), { trustRestart: true })
 }
 
-describe('advisory locks', () => storeChecks(openSession, { url: (site) => urlOf(`session_${site}`) }))
+describe('advisory locks', () =>
+  storeChecks(openSession, { url: (site) => `${urlOf(`session_${site}`)}&locks=session` }))
 
 describe('the table store', () => {
   const options = { trustRestart: true }
@@ -80,7 +81,7 @@ if (!IS_SAMPLE)
         }
         return (await version.load('./postgres')).postgresTableStore(pool, options)
       },
-      { feature: 'tables' },
+      { since: '0.2.0' },
     ))
 
 describe('advisory locks on a promoted server', () => promotionChecks(openSession, promote))

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { sleep } from '../../src/index.js'
 import { connect, Link, SimulatedServer, virtualEnvironment } from '../../src/verification/simulation/index.js'
-import { current, hasFeature, releases } from './versions.js'
+import { current, previous } from './versions.js'
 
 /** Set `RACE_SEEDS` for a longer search after changing the rules for split votes. */
 const SEEDS = Number(process.env.RACE_SEEDS ?? 1)
@@ -11,24 +11,17 @@ const load = async (version) => ({
   ...(await version.load('.')),
   ...(await version.load('./quorum')),
   name: version.name,
-  version,
 })
-const latest = await load(current)
-
-/**
- * While a member is down, releases before 0.3.0 can select another arbiter than later ones, and two of their own
- * clients can both give up a split vote. Simulated servers have no queues, so `redis.test.ts` covers steady load then.
- */
-const hasOwnArbiter = (release, { fault }) => fault !== undefined && !hasFeature(release.version, 'history')
+const [release, latest] = [await load(previous), await load(current)]
 
 /** Connects one or two clients of each version, and then lets a member fail. */
-async function deploy(environment, release, setting) {
+async function deploy(environment, setting) {
   const { size, fault, roundTripMs } = setting
   const { clock, random } = environment
   const servers = [...'abcde'.slice(0, size)].map(
     (name) => new SimulatedServer(name, environment.machine(name), { memory: 'kept', silenceMs: 0 }),
   )
-  const further = hasOwnArbiter(release, setting) ? [latest] : [release, latest]
+  const further = [release, latest]
   const versions = [release, latest, ...further.filter(() => random.chance(0.5))]
   const clients = versions.map(({ name, createLeases, quorumStore }, index) => {
     const machine = environment.machine(`client ${index}`)
@@ -61,13 +54,13 @@ async function race({ clock, random }, clients, seed) {
   }
 }
 
-/** Every client asks for one key until all have had it three times or, if `isLimited`, until it has itself. */
-async function work({ clock }, clients, seed, isLimited) {
+/** Every client asks for one key until all have had it three times. */
+async function work({ clock }, clients, seed) {
   const turns = clients.map(() => 0)
   const endsAt = clock.now() + 60_000
   let [holder, highest] = [null, 0n]
   const loops = clients.map(async ({ name, leases }, index) => {
-    while ((isLimited ? turns[index] : Math.min(...turns)) < 3) {
+    while (Math.min(...turns) < 3) {
       assert.ok(clock.now() < endsAt, `turns of ${clients.map(({ name }) => name)}: ${turns}`)
       await leases.run(`work ${seed}`, { waitMs: 60_000 }, async ({ fence }) => {
         assert.equal(holder, null, `${name} overlaps ${holder}`)
@@ -86,25 +79,21 @@ const SETTINGS = [3, 5].flatMap((size) =>
   [undefined, 'crash', 'hang'].flatMap((fault) => [2, 60].map((roundTripMs) => ({ size, fault, roundTripMs }))),
 )
 
-for (const release of await Promise.all(releases().map(load))) {
-  for (const [promise, scenario] of [
-    ['a race has one winner', race],
-    ['all clients take turns, with rising tokens', work],
-  ]) {
-    test(`${release.name} and current: ${promise}`, async () => {
-      const failures = []
-      for (const [index, setting] of SETTINGS.entries()) {
-        for (let seed = index * 10_000; seed < index * 10_000 + SEEDS; seed++) {
-          const environment = virtualEnvironment(seed)
-          const run = deploy(environment, release, setting).then((clients) =>
-            scenario(environment, clients, seed, hasOwnArbiter(release, setting)),
-          )
-          await environment.runUntil(run).catch((error) => {
-            failures.push(`seed ${seed}, ${JSON.stringify(setting)}: ${error.message.split('\n')[0]}`)
-          })
-        }
+for (const [promise, scenario] of [
+  ['a race has one winner', race],
+  ['all clients take turns, with rising tokens', work],
+]) {
+  test(`${release.name} and current: ${promise}`, async () => {
+    const failures = []
+    for (const [index, setting] of SETTINGS.entries()) {
+      for (let seed = index * 10_000; seed < index * 10_000 + SEEDS; seed++) {
+        const environment = virtualEnvironment(seed)
+        const run = deploy(environment, setting).then((clients) => scenario(environment, clients, seed))
+        await environment.runUntil(run).catch((error) => {
+          failures.push(`seed ${seed}, ${JSON.stringify(setting)}: ${error.message.split('\n')[0]}`)
+        })
       }
-      assert.deepEqual(failures, [])
-    })
-  }
+    }
+    assert.deepEqual(failures, [])
+  })
 }

@@ -11,7 +11,7 @@ import { assertExclusion, assertTurns, openPair, pairTest, WAIT } from './pair.j
 import { plainKeyChecks } from './plain-key-checks.js'
 import { assertPreserved } from './snapshot.js'
 import { storeChecks } from './store-checks.js'
-import { bothOrders, costlyOrders, costlyReleases, current, releases, type Version } from './versions.js'
+import { BOTH_ORDERS, current, previous, releasesSince, type Version } from './versions.js'
 
 const [server, sentinels, cluster, members] = await Promise.all([
   redisServer(),
@@ -63,12 +63,12 @@ describe('one Redis server', () => {
   })
 
   const control = 'control: FIRST and SECOND fail the exclusion check if they use different key names'
-  pairTest(prefixed, bothOrders().slice(-1), control, ({ first, second }) =>
+  pairTest(prefixed, BOTH_ORDERS.slice(-1), control, ({ first, second }) =>
     assert.rejects(assertExclusion(first, second), /both versions hold/),
   )
 })
 
-for (const release of releases()) {
+for (const release of releasesSince()) {
   test(`after a restart, current trusts the persistence marker of ${release.name}`, async (t) => {
     const durable = await redisServer({ args: ['--appendonly', 'yes', '--appendfsync', 'always'] })
     t.after(() => durable.end())
@@ -106,7 +106,7 @@ describe('a quorum of Redis servers', () => {
   const openQuorum = quorumOf(members)
   storeChecks(openQuorum, { url: () => members.map(urlOf) })
 
-  pairTest(openQuorum, costlyOrders(), 'a race between FIRST and SECOND has one winner', async ({ first, second }) => {
+  pairTest(openQuorum, BOTH_ORDERS, 'a race between FIRST and SECOND has one winner', async ({ first, second }) => {
     for (let round = 0; round < 10; round++) {
       const results = await Promise.all([first, second].map((leases) => leases.tryAcquire(`race ${round}`)))
       const winners = results.filter((lease) => lease !== null)
@@ -115,15 +115,13 @@ describe('a quorum of Redis servers', () => {
     }
   })
 
-  for (const release of costlyReleases()) {
-    test(`${release.name} and current take turns while a member is down`, async (t) => {
-      const [failing] = await volatileServers(1)
-      t.after(() => failing.end())
-      const { first, second } = await openPair(t, quorumOf([failing, ...members.slice(1)]), [release, current])
-      await failing.kill()
-      for (const leases of [first, second]) await leases.run('warm-up', WAIT, () => {})
-      // Releases before 0.3.0 then select another arbiter for about half of the keys.
-      await Promise.all([...'abcdef'].map((key) => assertTurns([first, second], key)))
-    })
-  }
+  test(`${previous.name} and current take turns while a member is down`, async (t) => {
+    const [failing] = await volatileServers(1)
+    t.after(() => failing.end())
+    const { first, second } = await openPair(t, quorumOf([failing, ...members.slice(1)]), [previous, current])
+    await failing.kill()
+    for (const leases of [first, second]) await leases.run('warm-up', WAIT, () => {})
+    // The arbiter depends on the key.
+    await Promise.all([...'abcdef'].map((key) => assertTurns([first, second], key)))
+  })
 })

@@ -1,100 +1,48 @@
-/** Read-write leases and groups of permits consist of ordinary leases, so one store stands for all. */
+/** Two versions in one process. They work together through a store, but refuse each other's `Leases`. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { checkReadWrite, checkSeveralPermits } from '../support/checks/shared-lease-checks.js'
-import { until } from '../support/waiting/until.js'
-import { type OpenStore, pairTest, WAIT } from './pair.js'
-import { refusal } from './pattern-checks.js'
-import { assertPreserved } from './snapshot.js'
-import { bothOrders, current } from './versions.js'
+import { Registry } from 'prom-client'
+import { mixedFleet } from './mixed-fleet.js'
+import { BOTH_ORDERS, current, previous, type Version } from './versions.js'
 
-const server = (await current.load('./memory')).memoryServer()
-const open: OpenStore = async () => server.connect()
+const REFUSAL = { code: 'ERR_LEASE_UNSUPPORTED', message: /npm ls holdfast/ }
 
-/** The slots and the collector of a key that is longer than 980 bytes are named after its hash. */
-const KEYS = ['k', '\u00e9'.repeat(490), `${'\u00e9'.repeat(490)}x`]
+const leasesOf = async (version: Version) =>
+  (await version.load('.')).createLeases((await version.load('./memory')).memoryStore())
 
-pairTest(open, bothOrders('readWrite'), 'FIRST reads, SECOND reads too and then waits to write', async (pair) => {
-  for (const key of KEYS) {
-    const [first, second] = [pair.first.readWrite(key), pair.second.readWrite(key)]
-    const reader = await first.read.acquire()
-    await second.read.run({ waitMs: 0 }, () => {})
-    assert.equal(await second.write.tryAcquire(), null, 'a writer overlaps a reader')
+const USES = [
+  ['./cron', 'schedule', 'job', { cron: '@hourly' }, () => {}],
+  ['./dashboard', 'nodeDashboard'],
+  ['./dashboard', 'fetchDashboard'],
+  ['./metrics', 'prometheus', new Registry()],
+  ['./node-cron', 'runCoordinator'],
+  ['./opentelemetry', 'openTelemetry'],
+] as const
 
-    const refused = refusal(pair.second)
-    const waiting = second.write.acquire(WAIT)
-    await refused
-    const latecomer = await pair.connect(pair.order[0])
-    assert.equal(await latecomer.readWrite(key).read.tryAcquire(), null, 'a reader overtakes a waiting writer')
-    await reader.release()
+for (const [subpath, name, ...args] of USES)
+  test(`${name}() refuses a Leases of the previous release`, async () => {
+    await using leases = await leasesOf(previous)
+    const use = (await current.load(subpath))[name]
+    assert.throws(() => use(leases, ...args), REFUSAL)
+  })
 
-    const writer = await waiting
-    assert.deepEqual([await first.read.tryAcquire(), await first.write.tryAcquire()], [null, null])
-    await writer.release()
-    await first.write.run(WAIT, ({ fence }) => assert.ok(fence > writer.fence))
-  }
+test("the previous release's schedule() refuses a current Leases", async () => {
+  await using leases = await leasesOf(current)
+  const { schedule } = await previous.load('./cron')
+  assert.throws(() => schedule(leases, 'job', { cron: '@hourly' }, () => {}), REFUSAL)
 })
 
-pairTest(open, bothOrders('readWrite'), 'FIRST and SECOND both read and write under load', ({ first, second }) =>
-  checkReadWrite([first, second]),
-)
-
-pairTest(
-  open,
-  bothOrders('fencedReaders'),
-  'a fenced reader of SECOND ranks between writers of FIRST',
-  async (pair) => {
-    for (const key of KEYS) {
-      const [first, second] = [pair.first, pair.second].map((leases) => leases.readWrite(key, { fencedReads: true }))
-      const earlier = await first.write.run(({ fence }) => fence)
-      const readers = await Promise.all([second.read.tryAcquire(), first.read.tryAcquire()])
-      assert.ok(readers.every(Boolean), 'one reader refuses another')
-      assert.equal(await first.write.tryAcquire(), null, 'a writer overlaps a reader')
-      await Promise.all(readers.map((reader) => reader.release()))
-      const later = await first.write.run(WAIT, ({ fence }) => fence)
-      for (const { readFence } of readers) assert.ok(earlier < readFence && readFence < later)
+for (const order of BOTH_ORDERS)
+  test(`${order[0].name} and ${order[1].name} each run their own jobs in one process`, async () => {
+    const { fleet, upgrade } = await mixedFleet(order[0])
+    const replicas = []
+    for (const version of order) {
+      await upgrade(version)
+      replicas.push(fleet.replica())
+      replicas.at(-1).schedule({ cron: '@hourly', onError() {} }, () => assert.ok(version === order[0]), version.name)
     }
-  },
-)
-
-pairTest(open, bothOrders('severalPermits'), 'FIRST and SECOND take 3 of 5 permits in turn', async (pair) =>
-  checkSeveralPermits([pair.first, pair.second], await pair.connect(pair.order[0])),
-)
-
-test('the keys and labels of readers, writers and collectors', (t) =>
-  assertPreserved(
-    /^k as holdfast-reader$.*^k#holdfast-collector as caller$/ms,
-    async (version) => {
-      const facts: string[] = []
-      const own = (await version.load('./memory')).memoryServer()
-      const { createLeases } = await version.load('.')
-      const connect = () => {
-        const store = own.connect()
-        const acquire = store.acquire.bind(store)
-        store.acquire = (claim, call) => {
-          // A reader and a caller of single permits choose their slot at random.
-          if (claim.label !== 'caller' || !/#holdfast-(?:readers|permit)/.test(claim.key.name))
-            facts.push(`${claim.key.name} as ${claim.label}`)
-          return acquire(claim, call)
-        }
-        const leases = createLeases(store, { label: 'caller' })
-        t.after(() => leases.close())
-        return leases
-      }
-      const [holder, waiter] = [connect(), connect()]
-      const waitBehind = async (held: { release(): Promise<unknown> }, wait: () => Promise<unknown>, label: RegExp) => {
-        const start = facts.length
-        const waiting = wait()
-        await until('the caller waits', async () => facts.slice(start).some((fact) => label.test(fact)))
-        await Promise.all([held.release(), waiting])
-      }
-      for (const key of KEYS) {
-        const read = () => waiter.readWrite(key).read.run(WAIT, () => {})
-        await waitBehind(await holder.readWrite(key).write.acquire(), read, / as (?!caller)/)
-        const collect = () => waiter.semaphore(key, { limit: 2 }).runMany(2, WAIT, () => {})
-        await waitBehind(await holder.acquire(key), collect, /#/)
-      }
-      return facts
-    },
-    'readWrite',
-  ))
+    await fleet.until('2030-01-01T02:30Z')
+    const outcomes = await Promise.all(order.map(({ name }) => fleet.outcomes(name)))
+    assert.deepEqual(outcomes, [Array(2).fill('succeeded'), Array(2).fill('failed')])
+    assert.deepEqual(fleet.warnings, [])
+  })

@@ -14,9 +14,9 @@ import { mariadbServer } from '../support/servers/mariadb.js'
 import { pgbouncer } from '../support/servers/pgbouncer.js'
 import { postgresServer } from '../support/servers/postgres.js'
 import { until } from '../support/waiting/until.js'
-import { current, firstReleaseWith } from './versions.js'
+import { current, releaseOf } from './versions.js'
 
-const VERSIONS = [firstReleaseWith('idleLogout'), current]
+const VERSIONS = [releaseOf('0.9.0'), current]
 const { certFile, keyFile } = certificateFor(cliFixture().directory, '127.0.0.1')
 const [postgres, mariadb] = await Promise.all([
   postgresServer(),

@@ -1,23 +1,20 @@
 /** A snapshot is a list of facts about one version. The current version may add facts, but must not lose any. */
 import assert from 'node:assert/strict'
-import { current, type Feature, releases, type Version } from './versions.js'
+import { withoutAccepted } from './accepted-breaks.js'
+import { current, previous, type Version } from './versions.js'
 
-/** Takes the snapshot of each version that has the feature. `example` must match a fact, to show that it works. */
+/** Compares the snapshot with that of each baseline. `example` must match a fact, to show that the snapshot works. */
 export async function assertPreserved(
   example: RegExp,
   snapshot: (version: Version) => Promise<string[]>,
-  feature?: Feature,
-  baselines = releases(feature),
+  baselines = [previous],
 ): Promise<void> {
-  assert.ok(baselines.length > 0, 'No release is selected')
   const [after = [], ...before] = await Promise.all([current, ...baselines].map((version) => snapshot(version)))
-  const missing = before.flatMap((facts, index) => {
-    assert.match([...new Set(facts)].join('\n'), example)
-    return [...new Set(facts)]
-      .filter((fact) => !after.includes(fact))
-      .map((fact) => `${baselines[index]?.name}: ${fact}`)
-  })
-  assert.deepEqual({ missing }, { missing: [] })
+  for (const [index, facts] of before.map((each) => [...new Set(each)]).entries()) {
+    assert.match(facts.join('\n'), example)
+    const [release, missing] = [baselines[index].name, withoutAccepted(facts.filter((fact) => !after.includes(fact)))]
+    assert.deepEqual({ release, missing }, { release, missing: [] })
+  }
 }
 
 /** Fields whose values programs compare with constants. */

@@ -6,7 +6,7 @@ import { after, test } from 'node:test'
 import Database from 'better-sqlite3'
 import { guardChecks, sqlGuardChecks } from './guard-checks.js'
 import { storeChecks } from './store-checks.js'
-import { bothOrders, orderName, type Version } from './versions.js'
+import { handovers, orderName, type Version } from './versions.js'
 
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-compat-'))
 const database = new Database(join(directory, 'application.db'))
@@ -28,7 +28,7 @@ function readFormat(file: string): unknown[] {
   return [...pragmas, ...schema]
 }
 
-for (const [creator, successor] of bothOrders()) {
+for (const [creator, successor] of handovers()) {
   test(`a lease file closed by ${creator.name} opens unchanged in ${successor.name}`, async () => {
     const file = `closed_${orderName([creator, successor])}`
     const first = (await creator.load('.')).createLeases(await open(creator, file))

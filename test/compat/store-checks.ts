@@ -1,4 +1,4 @@
-/** What must hold while a release and the current version use one store, as during a rolling upgrade. */
+/** What must hold while the previous release and the current version use one store, as during a rolling upgrade. */
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { test } from 'node:test'
@@ -8,11 +8,12 @@ import { until } from '../support/waiting/until.js'
 import { historyChecks } from './history-checks.js'
 import { assertExclusion, assertTurns, listKeys, type OpenStore, openPair, type Pair, pairTest } from './pair.js'
 import { patternChecks } from './pattern-checks.js'
-import { costlyOrders, current, type Feature, orderName } from './versions.js'
+import { storedDataChecks } from './stored-data-checks.js'
+import { BOTH_ORDERS, current, orderName, previous, type ReleaseNumber } from './versions.js'
 
 export interface StoreCheckOptions {
-  /** Leaves out the releases that do not have the store. */
-  readonly feature?: Feature
+  /** The first release that has the store. */
+  readonly since?: ReleaseNumber
   /** False for a store on which a client that always has another waiter can keep the key. */
   readonly takesTurns?: boolean
   /** The store's URL, for `connect()`. */
@@ -53,9 +54,9 @@ async function assertAdoption(newer: Leases, older: Leases): Promise<void> {
 
 export function storeChecks(
   open: OpenStore,
-  { feature, url, countWaiters, takesTurns = true }: StoreCheckOptions = {},
+  { since, url, countWaiters, takesTurns = true }: StoreCheckOptions = {},
 ): void {
-  const newerFirst = costlyOrders(feature).filter(([first]) => first === current)
+  const newerFirst = [[current, previous]] as const
   // This comes first, so that the other checks run on a server where both features have been used.
   pairTest(open, newerFirst, 'SECOND keeps working where FIRST uses once and adopt', async (pair) => {
     await assertOnce(pair.first, pair.second, pair.traits)
@@ -68,7 +69,7 @@ export function storeChecks(
     )
   }
 
-  for (const order of costlyOrders(feature)) {
+  for (const order of BOTH_ORDERS) {
     const check = (name: string, run: (pair: Pair) => Promise<void>) =>
       pairTest(open, [order], `FIRST holds, SECOND ${name}`, run)
 
@@ -102,8 +103,6 @@ export function storeChecks(
 
     check('inspects and lists the lease', ({ first, second, traits }) =>
       first.run('a/b:c', async ({ key, fence }) => {
-        // On MySQL, 99f2e19 can miss a new lease until its connection has run another statement.
-        if (order[1].name === '99f2e19') await first.inspect(key)
         const holding = await second.inspect(key)
         assert.equal(holding?.state, 'held')
         // MySQL shows other clients neither the name, the fence nor the label.
@@ -153,21 +152,18 @@ export function storeChecks(
     })
   }
 
-  pairTest(
-    open,
-    costlyOrders('check', feature),
-    'FIRST holds, and both versions check the store at once',
-    ({ first, second }) =>
-      first.run('k', async (lease) => {
-        for (const { readyInMs } of await Promise.all([first.check(), second.check()])) assert.equal(readyInMs, 0)
-        await lease.renew()
-      }),
+  pairTest(open, BOTH_ORDERS, 'FIRST holds, and both versions check the store at once', ({ first, second }) =>
+    first.run('k', async (lease) => {
+      for (const { readyInMs } of await Promise.all([first.check(), second.check()])) assert.equal(readyInMs, 0)
+      await lease.renew()
+    }),
   )
 
-  patternChecks(open, feature)
-  historyChecks(open, feature)
+  patternChecks(open)
+  historyChecks(open)
+  storedDataChecks(open, since, url)
 
-  for (const order of url ? costlyOrders('connect', feature) : []) {
+  for (const order of url ? BOTH_ORDERS : []) {
     test(`${order[0].name} opens the store itself, ${order[1].name} finds it by its URL`, async (t) => {
       const { first, namespace } = await openPair(t, open, order)
       const second = await (await order[1].load('./connect')).connect(url?.(orderName(order)), { namespace })

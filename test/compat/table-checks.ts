@@ -3,15 +3,26 @@ import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Store } from '../../src/index.js'
+import type { Leases, Store } from '../../src/index.js'
+import type { Claim } from '../../src/store.js'
 import { tcpProxy } from '../../src/verification/faults/index.js'
-import { plainClaim } from '../support/core/claims.js'
+import { hold, plainClaim } from '../support/core/claims.js'
 import { until } from '../support/waiting/until.js'
-import { assertExclusion, assertTurns, listKeys, type OpenStore, openPair, pairTest, WAIT } from './pair.js'
+import {
+  assertExclusion,
+  assertTurns,
+  listKeys,
+  type OpenStore,
+  openClient,
+  openPair,
+  pairTest,
+  upgradeTest,
+  WAIT,
+} from './pair.js'
 import { runSlot } from './pattern-checks.js'
 import { promotionChecks } from './promotion-checks.js'
 import { storeChecks } from './store-checks.js'
-import { costlyOrders, current, orderName, releases, releasesBefore } from './versions.js'
+import { BOTH_ORDERS, current, orderName, previous, releasesSince, type Version } from './versions.js'
 
 interface Tables {
   readonly open: OpenStore
@@ -25,10 +36,18 @@ interface Tables {
   promote(): Promise<unknown>
 }
 
-export function tableChecks({ open, port, url, openRestricted, countRows, promote }: Tables): void {
-  storeChecks(open, { feature: 'tables', url })
+/** Its fence is far ahead of the server's clock, so only stored state can keep later ones above it. */
+const expiringClaim = (fence: bigint): Claim =>
+  plainClaim(randomUUID(), {
+    key: { namespace: 'default', name: randomUUID() },
+    ttlMs: 100,
+    fenceFloor: fence + 10n ** 12n,
+  })
 
-  for (const order of costlyOrders('tables')) {
+export function tableChecks({ open, port, url, openRestricted, countRows, promote }: Tables): void {
+  storeChecks(open, { since: '0.2.0', url })
+
+  for (const order of BOTH_ORDERS) {
     test(`${order[0].name} holds, ${order[1].name} waits from 60 ms away, gives up, then gets a turn`, async (t) => {
       const { first, namespace } = await openPair(t, open, order)
       const proxy = await tcpProxy({ port })
@@ -54,7 +73,7 @@ export function tableChecks({ open, port, url, openRestricted, countRows, promot
     })
   }
 
-  pairTest(open, costlyOrders('tables'), 'SECOND takes a key that FIRST has leased many times', async (pair) => {
+  pairTest(open, BOTH_ORDERS, 'SECOND takes a key that FIRST has leased many times', async (pair) => {
     const { first, second } = pair
     for (let fence = 0n, round = 0; round < 2; round++) {
       for (const leases of [...Array.from({ length: 6 }, () => first), second]) {
@@ -68,7 +87,20 @@ export function tableChecks({ open, port, url, openRestricted, countRows, promot
     }
   })
 
-  pairTest(open, costlyOrders('tables'), 'SECOND prunes only what FIRST no longer needs', async (pair) => {
+  async function grantOnce(version: Version, site: string, claim: Claim): Promise<bigint> {
+    const store = await open(version, site)
+    return (await hold(store, claim).finally(() => store.close())).fence
+  }
+
+  const untilPruned = (site: string, { key }: Claim, connect: () => Promise<Leases>) =>
+    until('the expired row is pruned', async () => {
+      // A store prunes leases and records after its first write.
+      const pruning = await connect()
+      await runSlot(pruning, 'other', randomUUID()).finally(() => pruning.close())
+      return (await countRows(site, key.name)) === 0
+    })
+
+  pairTest(open, BOTH_ORDERS, 'SECOND prunes only what FIRST no longer needs', async (pair) => {
     const { first, order } = pair
     const held = await first.acquire('held')
     const revoked = await first.acquire('revoked', { heartbeat: false })
@@ -76,60 +108,54 @@ export function tableChecks({ open, port, url, openRestricted, countRows, promot
     await first.run('kept', { minHoldMs: 60_000 }, () => {})
     await runSlot(first, 'recorded', 'a')
 
-    // The fence is far ahead of the server's clock, so only stored state can keep later ones above it.
-    const [name, fenceFloor] = [randomUUID(), held.fence + 10n ** 12n]
     const site = orderName(order)
-    const store = await open(order[0], site)
-    const claim = plainClaim(randomUUID(), { key: { namespace: 'default', name }, ttlMs: 100, fenceFloor })
-    const call = { signal: new AbortController().signal }
-    const expired = await store.acquire(claim, call).finally(() => store.close())
-    assert.ok(expired.kind === 'granted')
-
-    await until('the expired row is pruned', async () => {
-      // A store prunes leases and records after its first write.
-      const pruning = await pair.connect(order[1])
-      await runSlot(pruning, 'other', randomUUID()).finally(() => pruning.close())
-      return (await countRows(site, name)) === 0
-    })
+    const claim = expiringClaim(held.fence)
+    const expired = await grantOnce(order[0], site, claim)
+    await untilPruned(site, claim, () => pair.connect(order[1]))
 
     await held.renew()
     assert.deepEqual(await listKeys(first), ['held', 'kept', 'revoked'])
     assert.equal(await runSlot(first, 'recorded', 'a'), 'done')
-    const successor = await open(order[0], site)
-    const next = await successor.acquire({ ...claim, fenceFloor: 0n }, call).finally(() => successor.close())
-    assert.ok(next.kind === 'granted' && next.fence > expired.fence, 'pruning lost the fence')
+    assert.ok((await grantOnce(order[0], site, { ...claim, fenceFloor: 0n })) > expired, 'pruning lost the fence')
     await Promise.all([held.release(), revoked.release()])
   })
 
-  for (const release of releases('tables')) {
+  upgradeTest(open, releasesSince('0.2.0'), 'current prunes only what is obsolete of the rows of OLD', async (pair) => {
+    const { old, release, upgrade } = pair
+    const token = await old.run('held', (lease) => lease.detach())
+    await old.run('kept', { minHoldMs: 60_000 }, () => {})
+    await runSlot(old, 'recorded', 'a')
+    const site = orderName([release, current])
+    const claim = expiringClaim(await old.run('free', ({ fence }) => fence))
+    const expired = await grantOnce(release, site, claim)
+
+    const leases = await upgrade()
+    await untilPruned(site, claim, async () => (await openClient(pair.t, open, current, site)).leases)
+    assert.deepEqual([await listKeys(leases), await runSlot(leases, 'recorded', 'a')], [['held', 'kept'], 'done'])
+    assert.ok((await grantOnce(current, site, { ...claim, fenceFloor: 0n })) > expired, 'pruning lost the fence')
+    await (await leases.adopt(token)).release()
+  })
+
+  for (const release of releasesSince('0.2.0')) {
     test(`current uses the tables of ${release.name} without the right to create or alter any`, async (t) => {
       const site = `restricted_${release.name}`
-      const openAs: OpenStore = (version) => (version === current ? openRestricted(site) : open(version, site))
-      const { first, connect } = await openPair(t, openAs, [release, release])
-      await runSlot(first, 'k', 'a')
-      const second = await connect(current)
-      await assertExclusion(second, first)
-      await assertTurns([first, second])
-      assert.deepEqual([await runSlot(second, 'k', 'a'), await runSlot(second, 'k', 'b')], ['done', 'ran'])
+      const old = await openClient(t, open, release, site)
+      await runSlot(old.leases, 'k', 'a')
+      await old.close()
+      const store = await openRestricted(site)
+      const { leases } = await openClient(t, async () => store, current, site, old.namespace)
+      assert.deepEqual([await runSlot(leases, 'k', 'a'), await runSlot(leases, 'k', 'b')], ['done', 'ran'])
+      const { leases: other } = await openClient(
+        t,
+        open,
+        release === previous ? previous : current,
+        site,
+        old.namespace,
+      )
+      await assertExclusion(leases, other)
+      await assertTurns([leases, other])
     })
   }
-
-  const early = releasesBefore('promotions', 'tables')
-  test('after a promotion, which the early releases ignore, all versions share one sequence', async (t) => {
-    const openHere: OpenStore = (version) => open(version, 'promoted')
-    const before = await openPair(t, openHere, [current, current])
-    const fence = await before.first.run('k', (lease) => lease.fence)
-    await promote()
-    for (const release of [...early, ...releases('promotions')]) {
-      const { first, second } = await openPair(t, openHere, [current, release])
-      await first.run('k', (lease) => assert.ok(lease.fence > fence + 2n ** 36n))
-      await assertExclusion(first, second)
-      await assertExclusion(second, first)
-      await assertTurns([first, second])
-    }
-    // The releases have pruned the tables meanwhile.
-    await before.first.run('new', WAIT, (lease) => assert.ok(lease.fence > fence + 2n ** 36n))
-  })
 
   promotionChecks(open, promote)
 }

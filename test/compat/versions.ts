@@ -6,53 +6,32 @@ import { pathToFileURL } from 'node:url'
 import { IS_SAMPLE } from '../support/host/sample.js'
 import { buildRelease, ROOT } from './build-release.js'
 
-/** Oldest first. A check that names a feature applies to the release that introduced it, and to all later ones. */
-const RELEASES = [
-  { commit: '99f2e19c9e6b8d95af061aad2368695c2ba1222d', introduced: ['leases'] },
-  {
-    commit: '81c43c61ca8056e9b7fdcd52b1c873a61337c830',
-    introduced: [
-      'tables',
-      'once',
-      'semaphore',
-      'runAll',
-      'detach',
-      'elect',
-      'connect',
-      'integrations',
-      'tune',
-      'torture',
-    ],
-  },
-  {
-    commit: 'a59c0fdb8bd4c80d9fe92e3f0b8f9f45f148b2fb',
-    introduced: ['history', 'schedule', 'readWrite', 'severalPermits', 'cas', 'kubernetes', 'mongodb', 'dynamodb'],
-  },
-  {
-    commit: '5a912d36c24ca9a9e35730050229b46872d6e05e',
-    introduced: ['jobControl', 'alerts', 'crontab', 'fencedReaders', 'promotions'],
-  },
-  {
-    commit: '0e28a0b8e1593322bcb968106aeb75d45b4cb4a1',
-    introduced: ['runRecords', 'replicas', 'stops', 'plainKeys', 'dashboard', 'schema'],
-  },
-  {
-    commit: '9f88d8d3bf3123cbd29aa9e800e5a82e6c5abe55',
-    introduced: ['intervals', 'skips', 'reruns', 'storedJitter', 'stacks', 'strictDryRun'],
-  },
-  {
-    commit: 'fd3303c42f352d38c15dade085ad8f5f945964d1',
-    introduced: ['check', 'withdrawals', 'queuedTimes', 'givenUpTimes', 'tokenSkips', 'tortureHistory'],
-  },
-  { commit: 'a92f87b650b99d57041e3fab74952efa8369a401', introduced: ['failureGauge'] },
-  { commit: 'a15138013edd89493a6b2d493bac307eb8bf1b8b', introduced: ['idleLogout'] },
-  { commit: '21b67020116942df71c3b8b22e4ce45eba1cc047', introduced: ['spareLogins'] },
-  { commit: 'afea62359bd7cff3db0c51d101e2a206979ac465', introduced: ['switchovers'] },
-  { commit: '89c398f8582db931a04e6a924b11a0dbe84f546e', introduced: ['guardViews'] },
-  { commit: 'a1edb82baf3b72a2cb1d25c40b1321b3a8ad5d69', introduced: ['spareEtcdLeases'] },
-] as const
+/** Oldest first. */
+const COMMITS = {
+  '0.1.0': '99f2e19c9e6b8d95af061aad2368695c2ba1222d',
+  '0.2.0': '81c43c61ca8056e9b7fdcd52b1c873a61337c830',
+  '0.3.0': 'a59c0fdb8bd4c80d9fe92e3f0b8f9f45f148b2fb',
+  '0.4.0': '5a912d36c24ca9a9e35730050229b46872d6e05e',
+  '0.5.0': '0e28a0b8e1593322bcb968106aeb75d45b4cb4a1',
+  '0.6.0': '9f88d8d3bf3123cbd29aa9e800e5a82e6c5abe55',
+  '0.7.0': 'fd3303c42f352d38c15dade085ad8f5f945964d1',
+  '0.8.0': 'a92f87b650b99d57041e3fab74952efa8369a401',
+  '0.9.0': 'a15138013edd89493a6b2d493bac307eb8bf1b8b',
+  '0.9.1': '21b67020116942df71c3b8b22e4ce45eba1cc047',
+  '0.9.2': 'afea62359bd7cff3db0c51d101e2a206979ac465',
+  '0.9.3': '89c398f8582db931a04e6a924b11a0dbe84f546e',
+  '0.9.4': 'a1edb82baf3b72a2cb1d25c40b1321b3a8ad5d69',
+  '0.9.5': 'd3b16492c0183afae3b7985dfd95f41ea7e8d6be',
+} as const
 
-export type Feature = (typeof RELEASES)[number]['introduced'][number]
+export type ReleaseNumber = keyof typeof COMMITS
+
+const NUMBERS = Object.keys(COMMITS) as ReleaseNumber[]
+
+function positionOf(number: ReleaseNumber): number {
+  if (!NUMBERS.includes(number)) throw new Error(`There is no release ${number}`)
+  return NUMBERS.indexOf(number)
+}
 
 interface EntryPoints {
   '.': typeof import('../../src/index.js')
@@ -84,17 +63,24 @@ interface EntryPoints {
 type ExportTarget = string | { readonly [condition: string]: ExportTarget }
 
 export class Version {
+  /** The short commit, or `current`. */
   readonly name: string
   readonly root: string
   readonly cli: string
+  readonly #position: number
   readonly #exports: Readonly<Record<string, ExportTarget>>
 
-  constructor(name: string, root: string) {
+  constructor(name: string, root: string, position: number) {
     const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
     this.name = name
     this.root = root
     this.cli = join(root, manifest.bin.holdfast)
+    this.#position = position
     this.#exports = manifest.exports
+  }
+
+  isAtLeast(number: ReleaseNumber): boolean {
+    return this.#position >= positionOf(number)
   }
 
   get subpaths(): string[] {
@@ -113,71 +99,40 @@ export class Version {
   }
 }
 
-export const current = new Version('current', ROOT)
+export const current = new Version('current', ROOT, NUMBERS.length)
 
 const built: Version[] = []
 
-/** Builds a release on first use. That blocks the process, so select a particular release outside any test. */
-function releaseAt(index: number): Version {
-  const { commit } = RELEASES[index]
-  built[index] ??= new Version(commit.slice(0, 7), buildRelease(commit))
-  return built[index]
+/** Builds the release on first use. That blocks the process, so call this and the functions below outside any test. */
+export function releaseOf(number: ReleaseNumber): Version {
+  const position = positionOf(number)
+  built[position] ??= new Version(COMMITS[number].slice(0, 7), buildRelease(COMMITS[number]), position)
+  return built[position]
 }
 
-const EVERY = [...RELEASES.keys()]
-/** CI compares with the oldest and the newest release, so that a further release does not make it longer. */
-const COMPARED = IS_SAMPLE ? [0, RELEASES.length - 1] : EVERY
-for (const index of COMPARED) releaseAt(index)
+/** The latest release. It is the only one that runs beside the current version, and whose API is compared. */
+export const previous = releaseOf(NUMBERS[NUMBERS.length - 1])
 
-function introductionOf(feature: Feature = 'leases'): number {
-  const index = RELEASES.findIndex(({ introduced }) => introduced.some((each) => each === feature))
-  if (index < 0) throw new Error(`No release introduced "${feature}"`)
-  return index
-}
-
-function select(indexes: readonly number[]): Version[] {
-  if (indexes.length === 0) throw new Error('No release is selected, so the check would test nothing')
-  return indexes.map(releaseAt)
-}
-
-export const hasFeature = (version: Version, feature: Feature): boolean =>
-  version === current || built.indexOf(version) >= introductionOf(feature)
-
-/** Returns the releases under comparison that have all the features, oldest first. */
-export const releases = (...features: (Feature | undefined)[]): Version[] =>
-  select(COMPARED.filter((index) => features.every((feature) => index >= introductionOf(feature))))
-
-/** Returns every release that has `feature`, but not yet `later`, also in CI. */
-export const releasesBefore = (later: Feature, feature?: Feature): Version[] =>
-  select(EVERY.slice(introductionOf(feature), introductionOf(later)))
-
-/** Returns the release that introduced the feature, also in CI. */
-export const firstReleaseWith = (feature: Feature): Version => releaseAt(introductionOf(feature))
-
-/** Lets `pick` choose among all releases that have the feature, so that a seed draws the same one in CI too. */
-export const drawRelease = (feature: Feature, pick: (indexes: number[]) => number): Version =>
-  releaseAt(pick(EVERY.slice(introductionOf(feature))))
+/** Returns that release and all later ones, for checks of stored data. CI takes only the first and the last. */
+export const releasesSince = (first: ReleaseNumber = '0.1.0'): Version[] =>
+  NUMBERS.slice(positionOf(first))
+    .filter((_, index, all) => !IS_SAMPLE || index === 0 || index === all.length - 1)
+    .map(releaseOf)
 
 /** The version that acts first, and the one that follows it. */
 export type Order = readonly [Version, Version]
 
-const withCurrent = (release: Version): Order[] => [
-  [release, current],
-  [current, release],
+/** For checks in which both versions are running. */
+export const BOTH_ORDERS: readonly Order[] = [
+  [previous, current],
+  [current, previous],
 ]
 
-/** Pairs the current version with each release that has the feature. */
-export const bothOrders = (feature?: Feature): Order[] => releases(feature).flatMap(withCurrent)
-
-/**
- * Like {@link releases}, for the checks that start processes or are repeated on every store. CI limits them to the
- * latest release, and the slow tier runs them on all.
- */
-export const costlyReleases = (...features: (Feature | undefined)[]): Version[] =>
-  releases(...features).slice(IS_SAMPLE ? -1 : 0)
-
-export const costlyOrders = (...features: (Feature | undefined)[]): Order[] =>
-  costlyReleases(...features).flatMap(withCurrent)
+/** For checks in which one version stops before the other starts: each upgrade, and the rollback to `previous`. */
+export const handovers = (first?: ReleaseNumber): Order[] => [
+  ...releasesSince(first).map((release): Order => [release, current]),
+  [current, previous],
+]
 
 /** Returns a name that is valid in paths and as an SQL identifier. */
 export const orderName = ([first, second]: Order): string => `from_${first.name}_to_${second.name}`

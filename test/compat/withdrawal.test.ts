@@ -6,7 +6,7 @@ import { OPERATOR_API } from '../../src/jobs/operator-api.js'
 import { MINUTE, SECOND } from '../support/simulation/fleet.js'
 import { mixedFleet } from './mixed-fleet.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
-import { bothOrders, current, hasFeature, releases, releasesBefore, type Version } from './versions.js'
+import { BOTH_ORDERS, current, previous, type Version } from './versions.js'
 
 const HOURLY = { cron: '@hourly', catchUpMs: MINUTE, onError() {} }
 const TIME = new Date('2030-01-01T01:00Z')
@@ -76,18 +76,7 @@ async function raceAtEachStep(versions: Version[], operator = current): Promise<
   return [...new Set(fates)]
 }
 
-const OLD = releasesBefore('withdrawals', 'jobControl')
-
-for (const versions of [[current], [current, current], ...OLD.flatMap((old) => [[old], [old, current]])]) {
-  const names = versions.map(({ name }) => name).join(' and ')
-  test(`a time runs once after a withdrawal at any step of a start, and a rerun, on ${names}`, async () => {
-    // An old version does not announce a start, and it may be the other replica that wins.
-    const seen = (await raceAtEachStep(versions)).filter((fate) => versions[0] === current || fate !== 'starting')
-    assert.deepEqual(seen, versions[0] === current ? ['withdrawn', 'starting', 'started'] : ['old-replica', 'started'])
-  })
-}
-
-for (const [operator, runner] of bothOrders('withdrawals')) {
+for (const [operator, runner] of [...BOTH_ORDERS, [current, current]]) {
   for (const versions of [[runner], [runner, operator]]) {
     const names = versions.map(({ name }) => name).join(' and ')
     test(`a withdrawal by ${operator.name} is final, or sees the start, at any step on ${names}`, async () => {
@@ -113,54 +102,23 @@ test('the stored fields of a withdrawal and of a start, and the result of stopJo
       await fleet.env.advance(MINUTE)
       return facts
     },
-    'withdrawals',
   ))
 
-for (const old of [...OLD, ...releases('withdrawals')]) {
-  test(`a withdrawal outlasts the writes of ${old.name}, which neither runs it nor lists it as missed`, async () => {
-    const { fleet, upgrade, add, replicas, alerts, wait, trigger, cancel } = await setUp([current])
-    await wait(replicas[0].job.stop())
-    await trigger()
-    assert.deepEqual(Object.keys(await cancel()), ['id', 'by', 'plannedAt', 'expiresAt', 'withdrawn'])
-    await add(old)
-    const { leases } = replicas[1]
-    await wait(leases.pauseJob('job'))
-    await wait(leases.resumeJob('job'))
-    await wait(leases.triggerJob('job', { plannedAt: new Date('2029-12-31T20:00Z'), waitMs: MINUTE }))
-    await add(current)
-    await fleet.env.advance(5 * MINUTE)
-    assert.deepEqual([fleet.started(), alerts], [['2029-12-31T20:00'], []])
-    for (const reader of [current, old]) {
-      await upgrade(reader)
-      assert.deepEqual(await fleet.outcomes(), ['succeeded', 'failed'])
-    }
-  })
-}
-
-for (const old of OLD) {
-  test(`${old.name} drops a trigger once it has read the withdrawal, and its rewrite keeps the doubt`, async () => {
-    const { fleet, replicas, leases, wait, trigger, cancel, rerun } = await setUp([old])
-    const lease = await wait(leases.acquire('job'))
-    await trigger()
-    await fleet.env.advance(6 * SECOND)
-    assert.equal((await cancel()).mayStillRun, 'old-replica')
-    await wait(replicas[0].leases.pauseJob('job'))
-    await fleet.env.advance(6 * SECOND)
-    await wait(lease.release())
-    assert.equal(await rerun(), 'queued')
-    await fleet.env.advance(2 * MINUTE)
-    assert.deepEqual([fleet.starts, await rerun()], [[], undefined])
-  })
-
-  test(`a withdrawal is final again once ${old.name} has been replaced`, async () => {
-    const { fleet, add, replicas, leases, wait, trigger, cancel } = await setUp([old])
-    await wait(replicas[0].job.stop())
-    await add(current)
-    // What an earlier version has written could be from 0.4.0, which does not report that it has stopped.
-    await fleet.env.advance(hasFeature(old, 'storedJitter') ? 5 * SECOND : 61 * MINUTE)
-    await wait(leases.acquire('job'))
-    await trigger()
-    const { withdrawn, mayStillRun } = await cancel()
-    assert.deepEqual([withdrawn, mayStillRun], [true, undefined])
-  })
-}
+test(`a withdrawal outlasts the writes of ${previous.name}, which neither runs it nor lists it as missed`, async () => {
+  const { fleet, upgrade, add, replicas, alerts, wait, trigger, cancel } = await setUp([current])
+  await wait(replicas[0].job.stop())
+  await trigger()
+  assert.deepEqual(Object.keys(await cancel()), ['id', 'by', 'plannedAt', 'expiresAt', 'withdrawn'])
+  await add(previous)
+  const { leases } = replicas[1]
+  await wait(leases.pauseJob('job'))
+  await wait(leases.resumeJob('job'))
+  await wait(leases.triggerJob('job', { plannedAt: new Date('2029-12-31T20:00Z'), waitMs: MINUTE }))
+  await add(current)
+  await fleet.env.advance(5 * MINUTE)
+  assert.deepEqual([fleet.started(), alerts], [['2029-12-31T20:00'], []])
+  for (const reader of [current, previous]) {
+    await upgrade(reader)
+    assert.deepEqual(await fleet.outcomes(), ['succeeded', 'failed'])
+  }
+})

@@ -2,14 +2,13 @@
 import assert from 'node:assert/strict'
 import { describe } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { buildRelease } from '../../compat/build-release.js'
+import { previous } from '../../compat/versions.js'
 import { type CliFixture, isolatedTest } from '../../support/cli/fixture.js'
 import { until } from '../../support/waiting/until.js'
 import { BUN, DENO, LIMITED_DENO, NODE, Project, type Runtime } from './project.js'
 
 const current = new Project()
-/** 0.3.0, the last release that took `process.hrtime` for the host's clock on every runtime. */
-const released = new Project(buildRelease('a59c0fdb8bd4c80d9fe92e3f0b8f9f45f148b2fb'))
+const released = new Project(previous.root)
 
 const TTL_MS = 4_000
 
@@ -45,22 +44,25 @@ async function contender(cli: CliFixture, project: Project, runtime: Runtime) {
 
 describe('SQLite', { concurrency: 3 }, () => {
   for (const runtime of [BUN, DENO, LIMITED_DENO]) {
-    isolatedTest(`${runtime.name}: processes of any age, Node.js and 0.3.0 exclude each other`, async (cli) => {
-      const old = await contender(cli, current, runtime)
-      await sleep(TTL_MS + 500)
-      const all = Object.entries({
-        old,
-        young: await contender(cli, current, runtime),
-        node: await contender(cli, current, NODE),
-        releasedNode: await contender(cli, released, NODE),
-      })
-      for (const [name, each] of all) assert.ok(await each.take(name))
-      for (const end = performance.now() + 1.5 * TTL_MS; performance.now() < end; await sleep(300)) {
-        for (const [holder] of all)
-          for (const [name, each] of all) assert.equal(await each.take(holder), false, `${name} took from ${holder}`)
-      }
-      for (const [name, each] of all) assert.ok(await each.holdsAll(), name)
-    })
+    isolatedTest(
+      `${runtime.name}: processes of any age, Node.js and the previous release exclude each other`,
+      async (cli) => {
+        const old = await contender(cli, current, runtime)
+        await sleep(TTL_MS + 500)
+        const all = Object.entries({
+          old,
+          young: await contender(cli, current, runtime),
+          node: await contender(cli, current, NODE),
+          releasedNode: await contender(cli, released, NODE),
+        })
+        for (const [name, each] of all) assert.ok(await each.take(name))
+        for (const end = performance.now() + 1.5 * TTL_MS; performance.now() < end; await sleep(300)) {
+          for (const [holder] of all)
+            for (const [name, each] of all) assert.equal(await each.take(holder), false, `${name} took from ${holder}`)
+        }
+        for (const [name, each] of all) assert.ok(await each.holdsAll(), name)
+      },
+    )
 
     isolatedTest(`${runtime.name}: an abandoned lease lasts its TTL, and then ends for a new process`, async (cli) => {
       const holder = await contender(cli, current, runtime)
@@ -88,20 +90,23 @@ describe('SQLite', { concurrency: 3 }, () => {
       assert.ok(await third.take('k', options))
     })
 
-    isolatedTest(`${runtime.name}: a process of 0.3.0 and current processes exclude each other`, async (cli) => {
-      const old = await contender(cli, released, runtime)
-      const others = [await contender(cli, current, NODE), await contender(cli, current, runtime)]
-      assert.ok(await old.take('old'))
-      for (const [index, each] of others.entries()) assert.ok(await each.take(`current ${index}`))
-      for (const end = performance.now() + 1.5 * TTL_MS; performance.now() < end; await sleep(300)) {
-        for (const [index, each] of others.entries()) {
-          assert.equal(await each.take('old'), false)
-          assert.equal(await old.take(`current ${index}`), false)
+    isolatedTest(
+      `${runtime.name}: a process of the previous release and current processes exclude each other`,
+      async (cli) => {
+        const old = await contender(cli, released, runtime)
+        const others = [await contender(cli, current, NODE), await contender(cli, current, runtime)]
+        assert.ok(await old.take('old'))
+        for (const [index, each] of others.entries()) assert.ok(await each.take(`current ${index}`))
+        for (const end = performance.now() + 1.5 * TTL_MS; performance.now() < end; await sleep(300)) {
+          for (const [index, each] of others.entries()) {
+            assert.equal(await each.take('old'), false)
+            assert.equal(await old.take(`current ${index}`), false)
+          }
         }
-      }
-      assert.ok(await old.holdsAll())
-      assert.ok(await old.take('expiring', { heartbeat: false, ttlMs: 500 }))
-      await until('the lease expires', async () => (await others[0]?.take('expiring')) === true)
-    })
+        assert.ok(await old.holdsAll())
+        assert.ok(await old.take('expiring', { heartbeat: false, ttlMs: 500 }))
+        await until('the lease expires', async () => (await others[0]?.take('expiring')) === true)
+      },
+    )
   }
 })

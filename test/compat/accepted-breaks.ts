@@ -1,0 +1,8 @@
+/**
+ * Deliberate differences from the previous release, each with its reason. The key is the line that the failing
+ * comparison prints. A break that affects a documented use also needs an upgrade step in the changelog.
+ */
+const ACCEPTED_BREAKS: Readonly<Record<string, string>> = {}
+
+export const withoutAccepted = (breaks: readonly string[]): string[] =>
+  breaks.filter((line) => !Object.hasOwn(ACCEPTED_BREAKS, line))
