@@ -2,7 +2,10 @@
  * Deliberate differences from the previous release, each with its reason. The key is the line that the failing
  * comparison prints. A break that affects a documented use also needs an upgrade step in the changelog.
  */
-const ACCEPTED_BREAKS: Readonly<Record<string, string>> = {}
+const ACCEPTED_BREAKS: Readonly<Record<string, string>> = {
+  'holdfast.createLeases().history().triggers.mayStillRun: no longer includes "old-replica"':
+    'Only a replica older than 0.7.0 caused this value, and none runs beside the current version.',
+}
 
 export const withoutAccepted = (breaks: readonly string[]): string[] =>
   breaks.filter((line) => !Object.hasOwn(ACCEPTED_BREAKS, line))

@@ -8,7 +8,7 @@ import { freePort } from '../../src/verification/torture/servers/ports.js'
 import { until } from '../support/waiting/until.js'
 import { compare, Recorder, sharingOneStore } from './cli-recorder.js'
 import { fieldFacts, metricFacts } from './snapshot.js'
-import { BOTH_ORDERS, current, handovers, releasesSince } from './versions.js'
+import { BOTH_ORDERS, current, handovers, previous, releasesSince } from './versions.js'
 
 /** A long period, so that its end is very unlikely to fall within a test. */
 const ONCE = '--once-per 24d'
@@ -231,7 +231,7 @@ for (const order of handovers('0.2.0')) {
     const renewal = JSON.parse(await second.expect(0, 'renew --namespace n --json k', { env }))
     assert.deepEqual([renewal.fence, renewal.ttlMs], [fence, 600_000])
     await second.expect(75, 'acquire --namespace n -n k')
-    const renewer = order[0].isAtLeast('0.9.5') ? first : second
+    const renewer = [previous, current].includes(order[0]) ? first : second
     await renewer.expect(0, 'renew --namespace n k', { env })
     await second.expect(0, 'release --namespace n k', { env })
     await renewer.expect(76, 'renew --namespace n k', { env })

@@ -127,7 +127,12 @@ test('the clock and the controls of testLeases', (t) =>
     const slot = await other.once('k', { slot: new Date('2030-01-01T00:00:00Z') }, () => {})
     const lease = await leases.acquire('k')
     await advance(60_000)
-    const facts = [JSON.stringify(slot), `label: ${(await other.inspect('k'))?.label}`, `held: ${lease.held}`]
+    const facts = [
+      ...fieldFacts('slot', slot),
+      `ran: ${slot.ran}`,
+      `label: ${(await other.inspect('k'))?.label}`,
+      `held: ${lease.held}`,
+    ]
     disconnect()
     await advance(60_000)
     return [...facts, `after a disconnection: ${lease.signal.reason?.reason}`]

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type * as Fencing from '../../src/fencing/index.js'
-import { current, handovers, orderName, releasesSince } from './versions.js'
+import { current, handovers, orderName, previous, releasesSince } from './versions.js'
 
 interface Resource {
   write(lease: Fencing.Fenced, value: string): unknown
@@ -27,7 +27,7 @@ export function guardChecks(
       assert.equal(await second.read(), 'first')
       await second.write(lease(1n), 'same holder')
       await second.write(lease(2n), 'second')
-      const [last, lastApi] = writer.isAtLeast('0.9.5') ? [first, firstApi] : [second, secondApi]
+      const [last, lastApi] = [previous, current].includes(writer) ? [first, firstApi] : [second, secondApi]
       await assert.rejects(async () => last.write(lease(1n), 'stale'), lastApi.isStaleFence)
       assert.equal(await last.read(), 'second')
     })

@@ -8,7 +8,7 @@ import Database from 'better-sqlite3'
 import { s3Client, s3Server } from '../support/servers/s3.js'
 import { guardChecks } from './guard-checks.js'
 import { assertPreserved } from './snapshot.js'
-import { BOTH_ORDERS, handovers, orderName, releasesSince } from './versions.js'
+import { BOTH_ORDERS, current, handovers, orderName, previous, releasesSince } from './versions.js'
 
 const s3 = await s3Server()
 const client = s3Client(s3.url)
@@ -51,7 +51,7 @@ for (const [first, second] of handovers()) {
     await before.advance(former)
     await next.write(former, 'accepted')
     await next.advance(successor)
-    const last = first.isAtLeast('0.9.5') ? before : next
+    const last = [previous, current].includes(first) ? before : next
     await assert.rejects(last.write(former, 'stale'), { code: /^ERR_LEASE_/ })
     assert.equal(Buffer.from((await last.read()) ?? []).toString(), 'accepted')
     await Promise.all([former.release(), successor.release()])

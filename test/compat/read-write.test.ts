@@ -68,9 +68,9 @@ upgradeTest(
   releasesSince('0.3.0'),
   'current respects the readers, writers and permits that OLD left',
   async (pair) => {
-    for (const key of KEYS) await pair.old.readWrite(key).read.acquire()
-    await pair.old.readWrite('written').write.acquire()
-    await pair.old.semaphore('permits', { limit: 5 }).acquireMany(3)
+    for (const key of KEYS) await pair.old.readWrite(key).read.run(() => {})
+    await pair.old.readWrite('written').write.run(() => {})
+    await pair.old.semaphore('permits', { limit: 5 }).runMany(3, () => {})
     const leases = await pair.upgrade()
     for (const key of KEYS) {
       await leases.readWrite(key).read.run({ waitMs: 0 }, () => {})
@@ -80,6 +80,7 @@ upgradeTest(
     const semaphore = leases.semaphore('permits', { limit: 5 })
     const permits = [await semaphore.tryAcquire(), await semaphore.tryAcquire(), await semaphore.tryAcquire()]
     assert.deepEqual(permits.map(Boolean), [true, true, false])
+    await Promise.all(permits.map((permit) => permit?.release()))
   },
 )
 
