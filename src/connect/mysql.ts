@@ -1,9 +1,10 @@
 import type { Store } from '../store.js'
+import { poolsWithoutKind } from '../stores/sql-table/client.js'
 import type { Warn } from '../util/warnings.js'
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
 import { withCleanup, withWarnings } from './extend-store.js'
 import { formatMysqlUrl, type MysqlDescription, parseMysqlUrl } from './mysql-url.js'
-import { describeLockKind, SQL_PARAMETERS } from './sql-parameters.js'
+import { assertMemberNamesKind, describeLockKind, isKindAssumed, lockKindOf, SQL_PARAMETERS } from './sql-parameters.js'
 import { formatHosts } from './url-parts.js'
 
 function describe(store: MysqlDescription): string {
@@ -16,12 +17,13 @@ async function open(description: MysqlDescription, trustRestart: boolean, warn: 
   const { createConnect, createPool } = await import('./mysql-client.js')
   const { locks, ...parameters } = description.parameters
   const options = { location: describe(description), ...parameters, ...(trustRestart && { trustRestart }) }
-  if (locks !== 'table') {
+  if (lockKindOf(description.parameters) === 'session') {
     const { connect, close } = createConnect(description, warn)
     return withCleanup(mysqlStore(connect, options), close)
   }
   const { maxConnections, ...tableOptions } = options
   const { pool, close } = createPool(description, warn)
+  if (isKindAssumed(description.parameters)) poolsWithoutKind.add(pool)
   return withCleanup(mysqlTableStore(pool, tableOptions), close)
 }
 
@@ -30,19 +32,21 @@ export const mysqlAdapter: StoreAdapter<MysqlDescription> = {
   parameters: SQL_PARAMETERS,
   restartGrace: true,
   usesDriver: true,
-  forceRevokeOnly: ({ parameters }) => parameters.locks !== 'table',
+  forceRevokeOnly: ({ parameters }) => lockKindOf(parameters) === 'session',
   maxTtl: RESTART_GRACE_MAX_TTL,
   format: formatMysqlUrl,
   describe,
   describeLockKind,
-  async migration({ credentials, parameters: { locks = 'session' } }) {
+  async migration({ credentials, parameters }) {
     const { mysqlMigration } = await import('../stores/mysql/migration.js')
     const user = credentials?.username
-    return { role: user && `${user}@%`, statements: (roles) => mysqlMigration({ locks, roles }) }
+    const kind = { locks: lockKindOf(parameters), isAssumed: isKindAssumed(parameters) }
+    return { role: user && `${user}@%`, statements: (roles) => mysqlMigration({ ...kind, roles }) }
   },
   open: (description, { trustRestart }) => withWarnings((warn) => open(description, trustRestart, warn)),
-  quorumMember: (store) => ({
-    serverId: store.transport.socket || serverId(store.kind, store.endpoints),
-    name: describe({ ...store, database: '' }),
-  }),
+  quorumMember(store) {
+    const name = describe({ ...store, database: '' })
+    assertMemberNamesKind(name, store.parameters)
+    return { serverId: store.transport.socket || serverId(store.kind, store.endpoints), name }
+  },
 }

@@ -1,4 +1,4 @@
-/** What the connection pools behind `locks=table` have in common. */
+/** What the connection pools of the table stores have in common. */
 import type { Socket } from 'node:net'
 import { systemEnvironment } from '../runtime/environment.js'
 import * as check from '../util/validate.js'

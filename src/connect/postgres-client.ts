@@ -10,6 +10,7 @@ import { PoolSockets, poolLimits } from './pool.js'
 import { TLS_FILES } from './postgres-tls.js'
 import { driverParameters, type PostgresDescription } from './postgres-url.js'
 import { renewableTls } from './renewable-tls.js'
+import { lockKindOf } from './sql-parameters.js'
 import { readParameterFile, setTlsHost } from './tls-files.js'
 import { invalidUrl } from './url-parts.js'
 
@@ -30,7 +31,7 @@ function loadPg(description: PostgresDescription): Pg {
   const query = driverParameters(description)
   // Older versions silently ignore these parameters, and before 8.7 an idle pool keeps the process alive.
   const needsRecent = ['channel_binding', 'uselibpqcompat'].some((name) => query.has(name))
-  const minMinor = needsRecent ? 23 : description.parameters.locks === 'table' ? 7 : 0
+  const minMinor = needsRecent ? 23 : lockKindOf(description.parameters) === 'table' ? 7 : 0
   return (installedDriver('pg', 8, minMinor) ?? bundledDriver('pg')) as Pg
 }
 

@@ -1,4 +1,5 @@
 import type { Store } from '../store.js'
+import { poolsWithoutKind } from '../stores/sql-table/client.js'
 import { type Address, formatAddress } from '../util/address.js'
 import type { Warn } from '../util/warnings.js'
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
@@ -11,7 +12,7 @@ import {
   type PostgresDescription,
   parsePostgresUrl,
 } from './postgres-url.js'
-import { describeLockKind } from './sql-parameters.js'
+import { assertMemberNamesKind, describeLockKind, isKindAssumed, lockKindOf } from './sql-parameters.js'
 
 /** Returns the address that the driver uses. The host may be a socket directory. */
 function addressOf(store: PostgresDescription): Address {
@@ -36,8 +37,9 @@ async function open(description: PostgresDescription, trustRestart: boolean, war
   const { createClientClass, createPool } = await import('./postgres-client.js')
   const { locks, maxConnections, ...parameters } = description.parameters
   const options = { location: describe(description), ...parameters, ...(trustRestart && { trustRestart }) }
-  if (locks === 'table') {
+  if (lockKindOf(description.parameters) === 'table') {
     const { pool, close } = createPool(description, warn)
+    if (isKindAssumed(description.parameters)) poolsWithoutKind.add(pool)
     return withCleanup(postgresTableStore(pool, options), close)
   }
   const Client = createClientClass(description, warn)
@@ -56,15 +58,16 @@ export const postgresAdapter: StoreAdapter<PostgresDescription> = {
   describeLockKind,
   async migration(store) {
     const { postgresMigration } = await import('../stores/postgres/migration.js')
-    const { locks = 'session', schema } = store.parameters
+    const locks = lockKindOf(store.parameters)
     return {
       role: driverParameters(store).get('user') || store.credentials?.username,
-      statements: (roles) => postgresMigration({ locks, roles }, schema),
+      statements: (roles) => postgresMigration({ locks, roles }, store.parameters.schema),
     }
   },
   open: (description, { trustRestart }) => withWarnings((warn) => open(description, trustRestart, warn)),
-  quorumMember: (store) => ({
-    serverId: serverId(store.kind, [addressOf(store)]),
-    name: describe({ ...store, database: '' }),
-  }),
+  quorumMember(store) {
+    const name = describe({ ...store, database: '' })
+    assertMemberNamesKind(name, store.parameters)
+    return { serverId: serverId(store.kind, [addressOf(store)]), name }
+  },
 }

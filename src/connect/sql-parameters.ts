@@ -1,4 +1,5 @@
 /** The URL parameters that PostgreSQL and MySQL share. */
+import { InputError } from './input-error.js'
 import {
   type Aliases,
   choice,
@@ -41,10 +42,30 @@ export const SQL_ALIASES: Aliases = {
     serverVersion charset timezone`),
 }
 
-export const describeLockKind = ({ parameters }: { readonly parameters: SqlParameters }): string =>
-  parameters.locks === 'table'
-    ? 'This URL selects table leases, which are separate from the session locks of clients without locks=table.'
-    : 'This URL selects session locks, which are separate from the leases of clients with locks=table.'
+type KindParameters = Pick<SqlParameters, 'locks' | 'fencing'> & { readonly pooler?: 'session' }
+
+/**
+ * Whether nothing in the URL names the kind of locks. A description leaves `locks` unset then, so that the threads and
+ * commands that get its URL make the same checks.
+ */
+export const isKindAssumed = ({ locks, fencing, pooler }: KindParameters): boolean => !(locks ?? fencing ?? pooler)
+
+export const lockKindOf = (parameters: KindParameters): 'session' | 'table' =>
+  parameters.locks ?? (isKindAssumed(parameters) ? 'table' : 'session')
+
+export const describeLockKind = ({ parameters }: { readonly parameters: KindParameters }): string =>
+  lockKindOf(parameters) === 'table'
+    ? 'This URL selects table leases, which are separate from the session locks of clients with locks=session.'
+    : 'This URL selects session locks, which are separate from the leases of clients that use the table.'
+
+/** A quorum works without a minority of its members, so nobody would notice that those refuse the assumed kind. */
+export function assertMemberNamesKind(name: string, parameters: KindParameters): void {
+  if (isKindAssumed(parameters))
+    throw new InputError(
+      `${name} is a member of a quorum, so its URL must name the kind of locks. Add locks=session if the quorum has ` +
+        'used this URL with holdfast 0.9.5 or earlier, and otherwise locks=table',
+    )
+}
 
 export function validateLockKind(url: string, query: Query): void {
   const sessionOnly = ['fencing', 'pooler'].find((name) => query.has(name))

@@ -47,10 +47,10 @@ export interface LeasesOptions {
   /**
    * The timeout of each store call. Default: a sixth of the TTL, at most 5,000.
    *
-   * If your TTL is short and the server is far away, the default may be too short. Allow 12 round trips on PostgreSQL
-   * and MySQL, and 8 on other stores. With `locks=table`, allow 20 on MySQL, and 24 on either server if the pool has
-   * only one or two connections. The first call after a freeze, as on AWS Lambda, may also have to reconnect. At a
-   * round trip of 200 ms, set about 3,000 for that, and give a quorum the same `memberTimeoutMs`.
+   * If your TTL is short and the server is far away, the default may be too short. Allow 12 round trips on PostgreSQL,
+   * 20 on MySQL, 24 on either if the pool has only one or two connections, and 8 on other stores. The first call after
+   * a freeze, as on AWS Lambda, may also have to reconnect. At a round trip of 200 ms, set about 3,000 for that, and
+   * give a quorum the same `memberTimeoutMs`.
    */
   readonly callTimeoutMs?: number
   /** The largest relative difference between the store's clock rate and the local one. Default 0.01. */

@@ -13,9 +13,6 @@ export type { DashboardOptions, NodeRequest, NodeResponse }
  * If the store fails, or does not answer within 2 seconds, the page shows the last data that it has and marks it as
  * old. The response then has the HTTP status 503.
  *
- * On PostgreSQL and MySQL, give the dashboard and all your processes the same URL. Compare the URLs yourself, because
- * the dashboard can miss a process that lacks `locks=table`.
- *
  * Create the handler once, and not for each request, so that all viewers share the data that it has read. It reads the
  * store only while someone is looking.
  *

@@ -30,9 +30,9 @@ export type { QuorumOptions } from './quorum/options.js'
  * majority of the members has granted it. Members must be independent servers, not replicas of each other. Closing
  * the store closes the members.
  *
- * **Members.** The members can be any mixture of Redis, etcd, PostgreSQL and MySQL. For `holdfast run`, a PostgreSQL or
- * MySQL member needs `locks=table`. A Redis member must report its `run_id` in `INFO`, which Upstash and Dragonfly do
- * not.
+ * **Members.** The members can be any mixture of Redis, etcd, PostgreSQL and MySQL. The URL of a PostgreSQL or
+ * MySQL member must name `locks`, and `holdfast run` needs `locks=table`. A Redis member must report its `run_id` in
+ * `INFO`, which Upstash and Dragonfly do not.
  *
  * The TTL should be at least 50 times the round trip to the members. With a round trip of 100 ms, use at least 5 s.
  *

@@ -5,15 +5,13 @@
 export const STORES_WITH = {
   /** Detached leases, lock delays and minimum holds. */
   expiry: {
-    library:
-      'Redis, etcd, SQLite, Kubernetes, MongoDB, DynamoDB, ' +
-      'postgresTableStore or mysqlTableStore (locks=table in a URL)',
-    cli: 'Redis, etcd, SQLite, Kubernetes, MongoDB, DynamoDB, or PostgreSQL or MySQL with locks=table',
+    library: 'Redis, etcd, SQLite, Kubernetes, MongoDB, DynamoDB, ' + 'postgresTableStore or mysqlTableStore',
+    cli: 'Redis, etcd, SQLite, Kubernetes, MongoDB, DynamoDB, or the lease table of PostgreSQL or MySQL',
   },
   /** A TTL of any length without a restart grace period to match. */
   longTtl: {
-    library: 'postgresTableStore or mysqlTableStore (locks=table in a URL)',
-    cli: 'PostgreSQL or MySQL with locks=table',
+    library: 'postgresTableStore or mysqlTableStore',
+    cli: 'the lease table of PostgreSQL or MySQL',
   },
   /** Session locks that a watchdog can keep. */
   carrier: 'a single PostgreSQL or MySQL server',

@@ -37,9 +37,8 @@ export function describeClient(value: unknown): string | undefined {
   return found && `${found[0]}. Create a store with ${found[1]}, and pass that to createLeases() from 'holdfast'`
 }
 
-/** The remedy for a client that a store cannot use. `parameter` is as for {@link rejectUrl}. */
-export const adviseUrl = (parameter?: string): string =>
-  `If you have no such client, pass a URL${parameter ? ` with ${parameter}` : ''} to connect() from 'holdfast/connect'`
+/** The remedy for a client that a store cannot use. */
+export const ADVISE_URL = "If you have no such client, pass a URL to connect() from 'holdfast/connect'"
 
 const isUrl = (value: unknown): boolean =>
   value instanceof URL || (typeof value === 'string' && /^(?:sqlite:|[a-z+]+:\/\/)/i.test(value))

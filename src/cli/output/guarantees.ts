@@ -58,7 +58,7 @@ export function describeGuarantees(traits: StoreTraits, supportsRun: boolean): s
   ]
 }
 
-/** Names the kind of locks in use, because a forgotten `locks=table` is otherwise invisible. */
+/** Names the kind of locks in use, because clients of the other kind are invisible. */
 export const describeLockKind = (members: readonly StoreDescription[]): string[] => [
   ...new Set(members.flatMap((member) => adapterFor(member).describeLockKind?.(member) ?? [])),
 ]

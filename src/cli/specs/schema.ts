@@ -25,7 +25,7 @@ export const SCHEMA: CommandSpec = {
     'Applying the SQL twice, or to tables that holdfast has created, is harmless.',
   ],
   examples: [
-    ["holdfast schema --store 'postgres://app@db/shop?locks=table'", 'print the migration for the role app'],
-    ["holdfast schema --store 'mysql://db/shop?locks=table' --grant-to app@10.%", 'name a MySQL account'],
+    ["holdfast schema --store 'postgres://app@db/shop'", 'print the migration for the role app'],
+    ["holdfast schema --store 'mysql://db/shop' --grant-to app@10.%", 'name a MySQL account'],
   ],
 }

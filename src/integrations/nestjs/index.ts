@@ -33,8 +33,7 @@ interface ConfiguredModule {
  * ```ts
  * import { HoldfastModule } from 'holdfast/nestjs'
  *
- * // Such as postgres://app@db/shop?locks=table or redis://cache.
- * // On PostgreSQL and MySQL, keep locks=table.
+ * // Such as postgres://app@db/shop or redis://cache.
  * export const imports = [HoldfastModule.forRoot({ url: process.env.LOCK_URL })]
  * ```
  */

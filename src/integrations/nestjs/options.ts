@@ -7,7 +7,7 @@ import { logger } from './framework.js'
 
 /** The options of `connect()`, with either `url` or `store`. Warnings go to the NestJS logger by default. */
 export interface HoldfastModuleOptions extends NonNullable<Parameters<typeof connect>[1]> {
-  /** A store URL as for `connect()`, or several for a quorum. On PostgreSQL and MySQL, add `locks=table` to it. */
+  /** A store URL as for `connect()`, or several for a quorum. */
   readonly url?: Parameters<typeof connect>[0]
   /** A store on the application's own client, which must stay open until `onApplicationShutdown()`. */
   readonly store?: Store | undefined

@@ -1,15 +1,17 @@
-import type { Backend } from '../sql-session/backend.js'
+import type { Backend, Tables } from '../sql-session/backend.js'
 import type { SessionSettings } from '../sql-session/options.js'
 import { assertCommitsFinish } from '../sql-session/stuck-commits.js'
 import { type MysqlConnect, open } from './driver.js'
 import { describeError, errnoOf, isReadOnlyError, isServerLimit } from './errors.js'
 import { ensureFenceTable, isFenceTableUnavailable } from './fences.js'
 import { TABLE } from './keys.js'
+import { seesTable } from './lock-kinds.js'
 import { findSessionMismatches } from './other-clients.js'
 import { combine, lockOperations, MAX_CHECKS, readHolderId } from './queries.js'
 import { isLockConflict, sessionRecords } from './records.js'
 import { IS_COMMITTING, REPLICA_WATCH } from './replication.js'
 import { inspectServer } from './server-info.js'
+import { LEASES, PRUNED } from './table/statements.js'
 import { watchTables } from './table-watch.js'
 
 export const mysqlBackend = (connect: MysqlConnect, settings: SessionSettings): Backend => ({
@@ -37,6 +39,10 @@ export const mysqlBackend = (connect: MysqlConnect, settings: SessionSettings): 
   commitWatch: settings.isFenced ? REPLICA_WATCH : null,
   records: sessionRecords,
   findMismatches: findSessionMismatches,
+  async findTables(session) {
+    const orLeases = `IF(${seesTable(PRUNED, LEASES)}, 'lease-table', 'none')`
+    return (await session.run({ text: `SELECT IF(${seesTable(TABLE)}, 'token-table', ${orLeases}) AS a` })) as Tables
+  },
   time: { text: 'SELECT FLOOR(UNIX_TIMESTAMP(NOW(3)) * 1000)' },
 
   async begin(session, connection) {

@@ -12,6 +12,7 @@ export const ERRNO = {
   noDatabaseSelected: 1046,
   unknownDatabase: 1049,
   serverShutdown: 1053,
+  unknownColumn: 1054,
   parseError: 1064,
   noSuchThread: 1094,
   killDenied: 1095,

@@ -16,6 +16,12 @@ export const lockOf = (key: Key): Lock => ({ id: `hf:${keyHash(key).slice(0, 60)
 export const sessionLockOf = (connectionId: string): string => `CONCAT('hf-session:', ${connectionId})`
 export const SESSION_LOCK = sessionLockOf('CONNECTION_ID()')
 
+/**
+ * The name of a lock that each connection takes if it is free. It shows that the database has a session client, also
+ * to an account that cannot see that client's connection.
+ */
+export const DATABASE_LOCK = "CONCAT('hf-database:', CRC32(COALESCE(DATABASE(), '')))"
+
 /** The fence table, in the connection's database. */
 export const TABLE = 'holdfast_lease_fences'
 /** The number of rows in the fence table. Token updates for keys that share a row are serialized. */

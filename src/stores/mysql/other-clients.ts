@@ -3,19 +3,15 @@
 import { describeSessionClients, describeTableClients, type Mismatch, type Usage } from '../shared/other-clients.js'
 import type { Executor } from '../sql-session/operations.js'
 import { brief } from './brief.js'
-import { lockOf, sessionLockOf } from './keys.js'
+import { lockOf } from './keys.js'
+import { HAS_SESSION_CLIENTS } from './lock-kinds.js'
 import type { TableExecutor } from './table/executor.js'
 import { findHeldNamespace, LEASES } from './table/statements.js'
-
-/** Without the `PROCESS` privilege, the list has only the connections of the same user. */
-const HAS_SESSIONS =
-  'EXISTS (SELECT 1 FROM information_schema.processlist ' +
-  `WHERE db = DATABASE() AND IS_USED_LOCK(${sessionLockOf('id')}) IS NOT NULL)`
 
 export async function findTableMismatches(executor: TableExecutor, usage: Usage): Promise<Mismatch[]> {
   const areHeld = usage.keys.map((key) => `IS_USED_LOCK('${lockOf(key).id}') IS NOT NULL`)
   // The result has a digit for each condition.
-  const [[found] = []] = await executor.select(`SELECT CONCAT(${[...areHeld, HAS_SESSIONS].join(', ')}) AS a`)
+  const [[found] = []] = await executor.select(`SELECT CONCAT(${[...areHeld, HAS_SESSION_CLIENTS].join(', ')}) AS a`)
   const held = usage.keys.filter((_, index) => found?.[index] === '1')
   return describeSessionClients('named locks', usage, held, found?.at(-1) === '1')
 }

@@ -20,7 +20,7 @@ import {
 import { ERRNO, errnoOf } from './errors.js'
 import { LOCK_WAIT_S } from './fences.js'
 import { incarnationOf } from './incarnation.js'
-import { SESSION_LOCK } from './keys.js'
+import { DATABASE_LOCK, SESSION_LOCK } from './keys.js'
 import {
   failoverFindings,
   hasWaitingCommits,
@@ -47,7 +47,7 @@ export interface MysqlServerInfo extends ServerInfo {
   readonly hasWaitingCommits: boolean
 }
 
-/** Overrides the server's defaults, and takes the session lock. */
+/** Overrides the server's defaults, and takes the locks that show a session client. */
 const sessionSetup = (facts: Facts): string =>
   [
     // UTC keeps UNIX_TIMESTAMP(NOW()) from going back when daylight saving time ends. Strict mode rejects a fencing
@@ -55,7 +55,7 @@ const sessionSetup = (facts: Facts): string =>
     "time_zone = '+00:00', sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', autocommit = 1",
     `lock_wait_timeout = ${LOCK_WAIT_S}, innodb_lock_wait_timeout = ${LOCK_WAIT_S}, group_concat_max_len = 1048576`,
     ...STATEMENT_TIMEOUTS.filter((name) => facts.has(name)).map((name) => `${name} = 0`),
-    `@holdfast = GET_LOCK(${SESSION_LOCK}, 0)`,
+    `@holdfast = GET_LOCK(${SESSION_LOCK}, 0) + GET_LOCK(${DATABASE_LOCK}, 0)`,
   ].join(', ')
 
 /** @throws StoreUnsafeError on TiDB and Vitess, which reject some of the session settings and server checks. */
@@ -119,7 +119,7 @@ export async function inspectServer(
         storeOption('trustRestart', 'trust-restart=yes'),
     )
   const id = idOf(facts)
-  const readiness = restartGrace((upS ?? 0) * 1_000, 'started', receivedAt, settings, 'mysql')
+  const readiness = restartGrace((upS ?? 0) * 1_000, 'started', receivedAt, settings, true)
   const findings: Finding[] = []
   const add = (level: Finding['level'], message: string) => findings.push({ level, message: `${location}: ${message}` })
   if (refusal) findings.push({ level: 'unsafe', message: refusal.message })
@@ -132,7 +132,7 @@ export async function inspectServer(
   if (!refusal) findings.push(...failoverFindings(new Map([...facts, ...status]), 'session', location))
   const { notDurable, isPercona } = classify(facts)
   if (notDurable) add('warning', `${notDurable}, so fencing tokens can repeat after a host crash; set it to 1`)
-  findings.push(...restartGraceFindings(location, readiness, receivedAt, settings, refusal ? undefined : 'mysql'))
+  findings.push(...restartGraceFindings(location, readiness, receivedAt, settings, !refusal))
   add(
     'info',
     `all databases on this server share the same keys; each application needs its own ${optionName('namespace')}. ` +

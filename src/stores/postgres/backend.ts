@@ -5,6 +5,7 @@ import { STATEMENT_TIMEOUT } from './facts.js'
 import { failoverFindings } from './failover.js'
 import { isFenceTableUnavailable, isLockTimeout, LOCK_WAIT_MS } from './fences.js'
 import { SESSIONS } from './keys.js'
+import { HAS_COUNTER_OR_LEASE_TABLE, HAS_TOKEN_TABLE } from './lock-kinds.js'
 import type { Settings } from './options.js'
 import { findSessionMismatches } from './other-clients.js'
 import { describeSharedSession, isPreparedStatementError } from './poolers.js'
@@ -50,6 +51,11 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
     return findSessionMismatches(sessionRunner(session), { schema: settings.schema, timeline }, usage)
   },
   checkFailover: (session) => failoverFindings(sessionRunner(session), session.location),
+  async findTables(session) {
+    const text = `select json_build_array(${HAS_TOKEN_TABLE}, ${HAS_COUNTER_OR_LEASE_TABLE})::text`
+    const [[hasTokenTable, hasLeaseTable] = []] = await sessionRunner(session).run<boolean[]>(text, [settings.schema])
+    return hasTokenTable ? 'token-table' : hasLeaseTable ? 'lease-table' : 'none'
+  },
   time: SERVER_TIME,
 
   async begin(session, connection) {

@@ -9,8 +9,8 @@ import { SQLSTATE, sqlStateOf } from './errors.js'
 import type { Facts } from './facts.js'
 import { missingGrantsError } from './missing-grants.js'
 import { skipTokens, stamp } from './promotions.js'
-import { DEFAULT_SCHEMA, quoteSchema } from './schema.js'
-import { READ_WRITE, RECORD_TABLES } from './table/tables.js'
+import { quoteSchema } from './schema.js'
+import { DUPLICATE, READ_WRITE, RECORD_TABLES } from './table/tables.js'
 
 /** The session's `lock_timeout`. A statement that waits for a row or table delays the session's renewals. */
 export const LOCK_WAIT_MS = 250
@@ -55,16 +55,12 @@ async function readAccess(session: Executor, schema: string) {
  * Creates the table if it is missing.
  * @throws StoreUnsafeError if permission is denied. The message contains the statements that fix it.
  */
-async function ensureFenceTable(session: Executor, schema: string): Promise<void> {
+async function ensureFenceTable(session: Executor, schema: string, races = 0): Promise<void> {
   const { access, hasSchema, role } = await readAccess(session, schema)
   if (access === 'true') return
   const table = fenceTable(schema)
-  // Like advisory locks, the default schema is open to every role, which also lets the database owner dump it.
-  // Another schema may contain the application's data or be served by an API, so it is never opened.
-  const isPublic = schema === DEFAULT_SCHEMA
-  const grantee = isPublic ? 'public' : role
   const grant = [`usage on schema ${quoteSchema(schema)}`, `${FENCE_PRIVILEGES} on ${table}`].map(
-    (privileges) => `grant ${privileges} to ${grantee}`,
+    (privileges) => `grant ${privileges} to ${role}`,
   )
   // Even with "if not exists", creating a schema needs a privilege on the database.
   const create = [
@@ -75,7 +71,7 @@ async function ensureFenceTable(session: Executor, schema: string): Promise<void
   const records = `${quoteSchema(schema)}.lease_records`
   const forJobs = [
     `create table if not exists ${records} ${RECORD_TABLES.lease_records}`,
-    `grant ${READ_WRITE} on ${records} to ${grantee}`,
+    `grant ${READ_WRITE} on ${records} to ${role}`,
   ]
   const permissionError = (statements: readonly string[], what: string, cause?: unknown) =>
     missingGrantsError(
@@ -87,11 +83,13 @@ async function ensureFenceTable(session: Executor, schema: string): Promise<void
     )
   if (access !== 'missing') throw permissionError(grant, `permission denied for table ${table}`)
   try {
-    await session.run({ text: [AWAIT_CREATOR, ...create, ...(isPublic ? grant : [])].join('; ') }, TABLE_STALL_MS)
+    await session.run({ text: [AWAIT_CREATOR, ...create].join('; ') }, TABLE_STALL_MS)
   } catch (error) {
-    // Another client may have created the table concurrently.
+    const state = sqlStateOf((error as StoreError).cause) ?? ''
+    // Another client may have created the schema or the table concurrently, and each can happen once.
+    if (DUPLICATE.includes(state) && races < 2) return ensureFenceTable(session, schema, races + 1)
     if ((await readAccess(session, schema)).access === 'true') return
-    if (sqlStateOf((error as StoreError).cause) !== SQLSTATE.insufficientPrivilege) throw error
+    if (state !== SQLSTATE.insufficientPrivilege) throw error
     throw permissionError([...create, ...grant], `permission denied to create table ${table}`, error)
   }
 }

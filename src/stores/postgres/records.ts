@@ -14,7 +14,7 @@ import type { Executor } from '../sql-session/operations.js'
 import { lockOf } from './keys.js'
 import { onPrimary } from './poolers.js'
 import { OWN_LOCKS } from './queries.js'
-import { DEFAULT_SCHEMA, quoteSchema } from './schema.js'
+import { quoteSchema } from './schema.js'
 import { fromHex, rowId, toColumns, toHex, type Values } from './table/encoding.js'
 import { DURABLE, fromNow, ID_LIST, NOW, requests, XID } from './table/statements.js'
 import { isTableMissing, RECORD_TABLES, type StatementRunner, Tables } from './table/tables.js'
@@ -138,6 +138,6 @@ export const sessionRunner = (session: Executor): StatementRunner => ({
 })
 
 export function sessionRecords(session: Executor, schema: string): RecordTable {
-  const tables = new Tables(sessionRunner(session), schema, RECORD_TABLES, { isPublic: schema === DEFAULT_SCHEMA })
+  const tables = new Tables(sessionRunner(session), schema, RECORD_TABLES)
   return new PostgresRecords(tables, SESSION_OWNERSHIP)
 }

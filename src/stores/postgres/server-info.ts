@@ -14,22 +14,20 @@ import { prepareFenceTable } from './fences.js'
 import type { Settings } from './options.js'
 import { claimBackend, describePooler, describeUnchecked, type Endpoint } from './poolers.js'
 import { CANNOT_AWAIT_STANDBY, STANDBY_WATCH } from './replication.js'
+import { readOnlyError } from './table/executor.js'
 
 export interface PostgresServerInfo extends ServerInfo {
   /** The WAL timeline, which increases with each promotion. `null` if the server does not reveal it. */
   readonly timeline: number | null
   readonly replayedMs: Facts['replayedMs']
   readonly canAwaitStandby: boolean
+  /** Such a database may have been replaced. The session can still read, but must not grant. */
+  readonly isReadOnlyByDefault: boolean
   /** Whether another session had long been waiting for the standby when this one connected. */
   readonly hasSuspectCommits: boolean
 }
 
 export const SERVER_TIME: Statement = { text: 'select floor(extract(epoch from clock_timestamp()) * 1000)' }
-
-const READ_ONLY_DEFAULT =
-  'the database is read-only by default (default_transaction_read_only), but still grants session locks. ' +
-  'If it has been replaced, as in a blue/green upgrade, a key can have two holders. ' +
-  'In that case, stop every process that uses this database, and only then start them with the new address'
 
 /**
  * Reads the server's identity and checks its configuration.
@@ -54,8 +52,6 @@ export async function inspectServer(
     warnings.push({ code: 'HOLDFAST_UNSUPPORTED_SERVER', message: `${location}: ${CANNOT_AWAIT_STANDBY}` })
   if (endpoint.pid === undefined && !settings.pooler)
     warnings.push({ code: 'HOLDFAST_POOLER_UNCHECKED', message: `${location}: ${describeUnchecked()}` })
-  if (facts.isReadOnlyByDefault && !refusal)
-    warnings.push({ code: 'HOLDFAST_READ_ONLY_DEFAULT', message: `${location}: ${READ_ONLY_DEFAULT}` })
   return {
     pid: facts.pid,
     id: `postgres ${facts.system}, database ${facts.database}`,
@@ -68,6 +64,7 @@ export async function inspectServer(
     isSynchronous: facts.hasSynchronousStandby,
     isNamed: facts.named,
     canAwaitStandby: facts.canAwaitStandby,
+    isReadOnlyByDefault: facts.isReadOnlyByDefault,
     hasSuspectCommits: isSuspect(facts.standbyWaitMs ?? 0),
     refusal,
     ...readiness,
@@ -85,30 +82,29 @@ function initialGrace(facts: Facts, settings: Settings): Pick<ServerInfo, 'ready
   const locksLostMs = Math.max(facts.startedMs, facts.statsResetMs ?? 0)
   const replayedMs = !settings.isFenced && (facts.timeline ?? 1) > 1 ? (facts.replayedMs ?? 0) : 0
   return replayedMs > locksLostMs
-    ? restartGrace(facts.timeMs - replayedMs, 'last heard from its former primary', now, settings, 'postgres')
-    : restartGrace(facts.timeMs - locksLostMs, 'started or recovered from a crash', now, settings, 'postgres')
+    ? restartGrace(facts.timeMs - replayedMs, 'last heard from its former primary', now, settings, true)
+    : restartGrace(facts.timeMs - locksLostMs, 'started or recovered from a crash', now, settings, true)
 }
 
 /**
- * Ensures that commits can finish and that the fence table exists. Extends the restart grace period if the table shows
- * a recent promotion.
+ * Ensures that the database is writable, that commits can finish, and that the fence table exists. Extends the restart
+ * grace period if the table shows a recent promotion.
  */
 export async function prepareToGrant(
   session: Session,
   server: PostgresServerInfo,
   settings: Settings,
 ): Promise<PostgresServerInfo> {
+  if (server.isReadOnlyByDefault) {
+    // Only a new connection shows whether the setting has changed.
+    session.retire()
+    throw readOnlyError(session.location)
+  }
   if (server.hasSuspectCommits) await assertCommitsFinish(session, STANDBY_WATCH, settings.environment.clock)
   if (!settings.isFenced) return server
   const ageMs = await prepareFenceTable(session, settings.schema, server)
   if (ageMs === null) return server
-  const promoted = restartGrace(
-    ageMs,
-    'was promoted to primary',
-    settings.environment.clock.now(),
-    settings,
-    'postgres',
-  )
+  const promoted = restartGrace(ageMs, 'was promoted to primary', settings.environment.clock.now(), settings, true)
   return promoted.readyAt > server.readyAt ? { ...server, ...promoted } : server
 }
 
@@ -143,6 +139,7 @@ function collectFindings(
   const findings: Finding[] = []
   const add = (level: Finding['level'], message: string) => findings.push({ level, message: `${location}: ${message}` })
   if (refusal) findings.push({ level: 'unsafe', message: refusal.message })
+  else if (facts.isReadOnlyByDefault) findings.push({ level: 'unsafe', message: readOnlyError(location).message })
   const { notDurable, doubt } = classifyDurability(facts)
   if (notDurable) add('warning', `${notDurable}, so fencing tokens can repeat after a host crash; enable it`)
   if (doubt) add('warning', doubt)
@@ -168,5 +165,5 @@ function collectFindings(
   if (settings.pooler === 'session')
     add('info', 'the pooler is assumed to be in session mode; in any other mode a key can have two holders')
   const now = settings.environment.clock.now()
-  return [...findings, ...restartGraceFindings(location, grace, now, settings, refusal ? undefined : 'postgres')]
+  return [...findings, ...restartGraceFindings(location, grace, now, settings, !refusal)]
 }

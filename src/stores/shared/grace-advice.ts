@@ -11,12 +11,10 @@ export const trustRestartAdvice = (url = 'the URL'): string =>
 export const graceAdvice = (page = 'docs/stores/README.md#restart-grace-period', url?: string): string =>
   `${trustRestartAdvice(url)}. In production, that risks two holders; see ${page}`
 
-/** Table leases and session locks ignore each other and have unrelated tokens, so only a new setup can just switch. */
-export const tableAdvice = (database: 'postgres' | 'mysql'): string =>
-  'For a new setup, add locks=table to the URL' +
-  forAudience({ library: ` (or use ${database}TableStore)`, cli: '' }) +
-  ', which needs no grace period on a durable server. ' +
-  'An existing setup must follow "Changing stores" (docs/stores/changing-stores.md)'
+/** Table leases and session locks ignore each other, so an existing setup cannot just change its URL. */
+export const TABLE_ADVICE =
+  'The lease table, which is the default, needs no grace period on a durable server. ' +
+  'To switch to it, follow "Changing stores" (docs/stores/changing-stores.md)'
 
 /** `cause` is `why` without the advice, which a quorum gives only once. */
 export type NotReady = Extract<AcquireOutcome, { kind: 'not-ready' }> & { readonly cause?: string | undefined }

@@ -33,14 +33,14 @@ export function describeSessionClients(
   hasSessions: boolean,
 ): Mismatch[] {
   const message =
-    `other clients use ${locks}, but this one uses a lease table (locks=table). ${TWO_HOLDERS}. ` +
+    `other clients use ${locks}, but this one uses a lease table. ${TWO_HOLDERS}. ` +
     `Use the same kind of locks in every process. ${HOW_TO_SWITCH}`
   if (isExact) return held.length > 0 ? [{ message, hiddenKeys: held.map(({ name }) => name) }] : []
   return held.length > 0 || hasSessions ? [{ message }] : []
 }
 
 export const describeTableClients = (table: string, namespace: string, remedy: string): string =>
-  `other clients hold leases of namespace ${JSON.stringify(namespace)} in the table ${table} (locks=table). ` +
+  `other clients hold leases of namespace ${JSON.stringify(namespace)} in the table ${table}. ` +
   `${TWO_HOLDERS}. Use the same ${remedy} in every process. ${HOW_TO_SWITCH}`
 
 /** Looks for such clients after a store's first use, and then once a minute while it is used. No call waits for it. */

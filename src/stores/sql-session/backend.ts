@@ -13,9 +13,11 @@ import type { CommitWatch } from './stuck-commits.js'
 /** A statement that waits for a lock delays the session's renewals. This exceeds the longest such wait. */
 export const TABLE_STALL_MS = 2_000
 
+/** The token table of session locks, or else a table of the other kind of locks, or neither. */
+export type Tables = 'token-table' | 'lease-table' | 'none'
+
 export interface Backend extends Dialect {
-  /** The store name, such as `postgres`. */
-  readonly name: string
+  readonly name: 'postgres' | 'mysql'
   /** The product name for messages, such as `PostgreSQL`. */
   readonly product: string
   readonly tuning: StoreTuning
@@ -43,6 +45,8 @@ export interface Backend extends Dialect {
   /** `null` if the store's locks never depend on a commit. */
   readonly commitWatch: CommitWatch | null
   records(session: Executor): RecordTable
+  /** Returns what the database has, as far as the role can see. */
+  findTables(session: Executor): Promise<Tables>
   /** Describes the live clients that use a lease table or another schema. */
   findMismatches(session: Session, usage: Usage): Promise<readonly string[]>
   /** Describes the risks of a failover, if `ServerInfo.findings` cannot without another statement. */

@@ -4,8 +4,8 @@ import { forAudience } from '../../util/message-style.js'
 /** Recommends the table store. Table leases and session locks ignore each other, so a rolling deploy is unsafe. */
 export const useTableStore = (database: 'postgres' | 'mysql'): string =>
   `follow docs/stores/changing-stores.md to switch all clients to ${forAudience({
-    library: `${database}TableStore (locks=table in a URL)`,
-    cli: 'table leases with the URL parameter locks=table',
+    library: `the lease table (${database}TableStore)`,
+    cli: 'the lease table',
   })}`
 
 /** Completes "If a replica is promoted, ...". */

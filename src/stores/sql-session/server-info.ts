@@ -1,6 +1,6 @@
 import type { Finding, LeaseWarning } from '../../store.js'
 import { optionName } from '../../util/message-style.js'
-import { graceAdvice, graceFinding, tableAdvice, trustRestartAdvice } from '../shared/grace-advice.js'
+import { graceAdvice, graceFinding, TABLE_ADVICE, trustRestartAdvice } from '../shared/grace-advice.js'
 
 /** What a session learned about its server when it connected. */
 export interface ServerInfo {
@@ -34,19 +34,19 @@ const MARGIN = { rate: 1.02, ms: 1_000 }
 
 /**
  * Computes the restart grace period. A server that has lost its locks must grant nothing until all earlier leases have
- * expired. `event` describes what happened `ageMs` ago. `sessionLocksOn` is absent for a table store.
+ * expired. `event` describes what happened `ageMs` ago.
  */
 export function restartGrace(
   ageMs: number,
   event: string,
   now: number,
   { trustRestart, maxTtlMs }: { readonly trustRestart: boolean; readonly maxTtlMs: number },
-  sessionLocksOn?: 'postgres' | 'mysql',
+  isSessionStore = false,
 ): Pick<ServerInfo, 'readyAt' | 'why' | 'cause'> {
   const neededMs = trustRestart ? 0 : maxTtlMs * MARGIN.rate + MARGIN.ms
   // A server of unknown age counts as just started.
   const knownAgeMs = Number.isFinite(ageMs) ? Math.max(ageMs, 0) : 0
-  const advice = sessionLocksOn ? `${tableAdvice(sessionLocksOn)}. ${trustRestartAdvice()}` : graceAdvice()
+  const advice = isSessionStore ? `${TABLE_ADVICE}. ${trustRestartAdvice()}` : graceAdvice()
   const cause = `the server ${event} ${Math.round(knownAgeMs / 1_000)} s ago, so a restart grace period applies`
   return { readyAt: now + neededMs - knownAgeMs, cause, why: `${cause}. ${advice}` }
 }
@@ -57,13 +57,13 @@ export function restartGraceFindings(
   grace: Pick<ServerInfo, 'readyAt' | 'why'> | null,
   now: number,
   { trustRestart }: { readonly trustRestart: boolean },
-  sessionLocksOn?: 'postgres' | 'mysql',
+  isSessionStore = false,
 ): Finding[] {
   if (!trustRestart && grace && grace.readyAt > now) return [graceFinding(location, grace.readyAt - now, grace.why)]
   const findings: Finding[] = []
   const add = (level: Finding['level'], message: string) => findings.push({ level, message: `${location}: ${message}` })
   if (trustRestart)
     add('warning', `${optionName('trustRestart')} is set: a key can have two holders after a server restart`)
-  if (sessionLocksOn) add('info', `a restart ends all session locks. ${tableAdvice(sessionLocksOn)}`)
+  if (isSessionStore) add('info', `a restart ends all session locks. ${TABLE_ADVICE}`)
   return findings
 }

@@ -4,6 +4,7 @@ import type { Cancellation, Claim } from '../../store.js'
 import { cancelledError, unlessAborted } from '../../util/cancellation.js'
 import { formatMs, storeOption } from '../../util/message-style.js'
 import { silenceError } from '../../util/timeout-error.js'
+import { leaseTableInUse } from '../shared/lock-kinds.js'
 import { closedError } from '../shared/outcomes.js'
 import type { Backend } from './backend.js'
 import type { DriverConnection } from './driver.js'
@@ -34,6 +35,8 @@ export class SessionManager {
   #current: Session | null = null
   #opening: Promise<Session> | null = null
   #failed: { readonly error: unknown; readonly until: number } | null = null
+  /** Whether the store has found a token table or been granted a lock. A lease table then no longer stops it. */
+  #hasPassed = false
   #isClosed = false
   #location: string | undefined
 
@@ -80,6 +83,10 @@ export class SessionManager {
       },
     )
     return unlessAborted(this.#opening, signal)
+  }
+
+  onGrant(): void {
+    this.#hasPassed = true
   }
 
   close(): void {
@@ -130,7 +137,7 @@ export class SessionManager {
         void session.coverTtl(lease.ttlMs)
         session.setLabel(lease.label)
       }
-      await Promise.race([backend.begin(session, connection), abandoned])
+      await Promise.race([this.#begin(session, connection), abandoned])
       return session
     } catch (error) {
       session?.end(error)
@@ -145,6 +152,19 @@ export class SessionManager {
       timer.cancel()
       this.#attempts.delete(abandon)
     }
+  }
+
+  /**
+   * The setup has shown table stores that this client is connected, before it looks for their tables. They do both in
+   * the same order, so one of two first clients sees the other.
+   */
+  async #begin(session: Session, connection: DriverConnection): Promise<void> {
+    await this.#backend.begin(session, connection)
+    if (this.#hasPassed || session.server.refusal) return
+    const tables = await this.#backend.findTables(session)
+    this.#hasPassed ||= tables === 'token-table'
+    if (tables === 'lease-table' && !this.#hasPassed)
+      session.refuse(leaseTableInUse(session.location, this.#backend.name))
   }
 
   #createSession(connection: DriverConnection): Session {

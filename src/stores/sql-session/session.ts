@@ -87,6 +87,12 @@ export class Session implements Executor {
     this.#prepare = prepare
   }
 
+  /** Marks the server as unsafe, for a reason that was found after `begin`. */
+  refuse(refusal: Error): void {
+    const findings = [{ level: 'unsafe', message: refusal.message } as const, ...this.server.findings]
+    this.#server = { ...this.server, refusal, findings }
+  }
+
   /** Starts or joins the preparation for granting leases. `null` if it is complete. */
   get preparing(): Promise<void> | null {
     if (this.#preparation === 'done') return null

@@ -46,7 +46,7 @@ import { type FirstLease, SessionManager } from './session-manager.js'
 const NO_CARRIER =
   "This runtime cannot pass the store's connection to the watchdog, so if holdfast is killed, the key is free before " +
   'the command is dead. Use Node.js, or Deno with --allow-all and TCP, or follow docs/stores/changing-stores.md to ' +
-  'add locks=table to the URL of every process.'
+  'switch every process to the lease table.'
 
 type Lost = Extract<RenewOutcome, { kind: 'lost' }>
 
@@ -161,6 +161,7 @@ export class SessionStore implements Store {
 
   async #acquire(claim: Claim, call: CallOptions): Promise<OutcomeWithRecords> {
     const outcome = await this.#limits.observe(this.#acquirer.acquire(claim, cancellationOf(call), call.timeoutMs))
+    if (outcome.kind === 'granted') this.#sessions.onGrant()
     this.#others.onUse(claim.key)
     const held = claim.readAhead?.length && this.#heldLocks.of(claim, this.#lockOf(claim.key))
     if (!held || outcome.kind !== 'granted') return outcome

@@ -45,6 +45,7 @@ import { MAX_BATCH, type TableBackend, type TableDialect } from './dialect.js'
 import { type TableSettings, tableTraits } from './options.js'
 import { PoolBatcher, type Submission, type Submit, twoQueues } from './pool/batcher.js'
 import { Connections } from './pool/connections.js'
+import { FirstUse } from './requests/first-use.js'
 import { Grants } from './requests/grants.js'
 import type { Predecessor } from './requests/handover-writes.js'
 import { recordReader, recordWriter } from './requests/records.js'
@@ -78,6 +79,7 @@ export class TableStore implements Store {
   readonly #clock: Clock
   readonly #connections: Connections
   readonly #checks: ServerChecks
+  readonly #firstUse: FirstUse
   readonly #rowLocks: RowLocks
   readonly #grants: Grants
   readonly #renewals: Renewals
@@ -102,7 +104,8 @@ export class TableStore implements Store {
   })
   #isClosed = false
 
-  constructor(backend: TableBackend, settings: TableSettings) {
+  /** `isAssumed` means that the store comes from a URL without `locks`. */
+  constructor(backend: TableBackend, settings: TableSettings, isAssumed = false) {
     const { environment } = settings
     const { clock } = environment
     const { warn, subscribe } = new StoreWarnings()
@@ -118,6 +121,7 @@ export class TableStore implements Store {
     this.#clock = clock
     this.#connections = connections
     this.#checks = new ServerChecks(backend.location, connections, settings, warn)
+    this.#firstUse = new FirstUse(backend.location, connections, isAssumed)
     this.#limits = new ServerLimits(clock, backend, warn)
     this.#rowLocks = new RowLocks(backend, connections, warn)
     this.#grants = new Grants(backend, connections, this.#rowLocks)
@@ -176,6 +180,8 @@ export class TableStore implements Store {
       this.#grants.acquire(claim, predecessor, async (send): Promise<AcquireOutcome> => {
         if (after) await after
         const server = await this.#checks.recent(call.timeoutMs)
+        const firstUse = this.#firstUse.beforeGrant(server, submission)
+        if (firstUse) await firstUse
         const notReady = this.#checks.notReady(server, claim)
         if (notReady) return notReady
         const ask = () => send(this.#turns.claimOf(claim), submission)
@@ -282,7 +288,7 @@ export class TableStore implements Store {
 
   async inspect(key: Key, call: CallOptions): Promise<Holding | null> {
     const holding = await this.#runOnRow(key, call, async (each) => {
-      await this.#checks.assertReadable(each.timeoutMs)
+      await this.#assertReadable(each)
       return this.#inspections.submit(key, each)
     })
     this.#others.onUse(key)
@@ -312,7 +318,7 @@ export class TableStore implements Store {
 
   #revoke(key: Key, call: CallOptions, force: boolean, fence?: bigint): Promise<RevokeOutcome> {
     return this.#runOnRow(key, call, async (each) => {
-      await this.#checks.recent(each.timeoutMs)
+      await this.#firstUse.beforeRead(await this.#checks.recent(each.timeoutMs), each)
       if (!(await this.#singleWrite(each, (sql) => sql.revoke(key, force, fence)))) return ABSENT
       if (force) this.#poller.onFreed(key)
       return { kind: force ? 'freed' : 'refusing' }
@@ -326,8 +332,9 @@ export class TableStore implements Store {
   }
 
   probe(call: ProbeOptions): Promise<Probe> {
+    if (call.asMember) this.#firstUse.isQuorumMember = true
     const probing = this.#run(call, async () => {
-      const probe = await this.#checks.probe(call)
+      const probe = await this.#checks.probe(call, (sql, server) => this.#firstUse.findings(sql, server))
       if (probe.findings.some(({ level }) => level === 'unsafe')) return probe
       const further = call.brief
         ? []
@@ -407,7 +414,11 @@ export class TableStore implements Store {
   }
 
   #read<T>(call: CallOptions, operation: (submission: Submission) => Promise<T>): Promise<T> {
-    return this.#run(call, (each) => this.#checks.assertReadable(each.timeoutMs).then(() => operation(each)))
+    return this.#run(call, (each) => this.#assertReadable(each).then(() => operation(each)))
+  }
+
+  async #assertReadable(submission: Submission): Promise<void> {
+    await this.#firstUse.beforeRead(await this.#checks.assertReadable(submission.timeoutMs), submission)
   }
 
   #assertWanted(signal: Cancellation): void {

@@ -4,7 +4,7 @@ import type { EventEmitter } from 'node:events'
 import { StoreUnsafeError } from '../../../errors.js'
 import { untraced } from '../../../runtime/untraced.js'
 import { markPermanent } from '../../../util/permanent-error.js'
-import { adviseUrl } from '../../../util/wrong-argument.js'
+import { ADVISE_URL } from '../../../util/wrong-argument.js'
 import {
   abortSocket,
   type ConnectionPool,
@@ -89,9 +89,7 @@ export function adaptClient(given: unknown): TableClient<TableReply> {
     throw new TypeError(
       'mysqlTableStore: pool must be a mysql2 pool, a Prisma client or an object with a query(text, values) method, ' +
         `but got ${given instanceof Promise ? 'a promise; await it first' : `a value of type ${typeof given}`}` +
-        ((given as { $client?: unknown })?.$client
-          ? '; with Drizzle, pass db.$client'
-          : `. ${adviseUrl('locks=table')}`),
+        ((given as { $client?: unknown })?.$client ? '; with Drizzle, pass db.$client' : `. ${ADVISE_URL}`),
     )
   const promised = typeof client.promise === 'function' ? client.promise() : client
   const inner = client.pool ?? client

@@ -2,11 +2,12 @@
 
 import { errorMessage } from '../../../util/error-message.js'
 import type { Warn } from '../../../util/warnings.js'
+import { TABLE as TOKEN_TABLE } from '../keys.js'
 import { quoteIdentifier } from '../privileges.js'
 import { RECORDS } from '../setup.js'
 import { bytes, LEASES, PRUNED } from './statements.js'
 
-const TABLES = `(?:${LEASES}|${PRUNED}|${RECORDS})`
+const TABLES = `(?:${LEASES}|${PRUNED}|${RECORDS}|${TOKEN_TABLE})`
 /** What depends on the connection's database. Statements have users' text only in hexadecimal, so it cannot match. */
 const UNQUALIFIED = new RegExp(`(?<= )${TABLES}(?= |$)|DATABASE\\(\\)`, 'g')
 const MISSING_TABLE = new RegExp(`Table '(.+?)\\.${TABLES}' doesn't exist`)
@@ -79,7 +80,7 @@ export class DatabaseBinding {
       'HOLDFAST_DATABASE_CHANGED',
       `${this.#location}: the store began in the database ${first}, but one of its connections now uses ${other}. ` +
         'Each database has its own leases, so a key can have two holders. Instead of sharing the pool, ' +
-        'give connect() a URL with locks=table that names the database which now holds your leases. ' +
+        'give connect() a URL that names the database which now holds your leases. ' +
         'Use the same URL in every process.',
     )
     return true

@@ -16,6 +16,7 @@ import {
   type Postponed,
   type Reservation,
   reservationKey,
+  type SessionLockQueries,
   type TableClaim,
   type TableDialect,
   type TableGrant,
@@ -35,11 +36,13 @@ import {
   NO_PROMOTIONS,
   type Promotions,
   type PromotionWatch,
+  raiseFloor,
   recordPrimary,
   storedPromotions,
   withFloor,
 } from './promotions.js'
 import type { TableServerInspector } from './server-info.js'
+import { sessionLockQueries } from './session-locks.js'
 import * as sql from './statements.js'
 
 /** MariaDB turns a list of 1,000 values into a join, which may lock the whole table. */
@@ -105,6 +108,30 @@ export class MysqlTableDialect implements TableDialect {
     return tableRecords(this.#executor)
   }
 
+  get sessionLocks(): SessionLockQueries {
+    return sessionLockQueries(this.#executor, this.#inspector, (fence) =>
+      this.#creatingTables(() => this.#raiseAbove(fence)),
+    )
+  }
+
+  /** The pruned fence applies only to keys that have no row, and the floor only where the primary is recorded. */
+  async #raiseAbove(fence: bigint): Promise<void> {
+    await this.#executor.write(sql.raisePrunedFence(fence))
+    if (!this.#inspector.hasOneWriter) return
+    await this.#recordPrimary(undefined)
+    await raiseFloor(this.#executor, this.#environment.clock, fence + 1n)
+  }
+
+  async #creatingTables(operation: () => Promise<void>): Promise<void> {
+    try {
+      await operation()
+    } catch (error) {
+      if (!isMissingTable(error)) throw error
+      await this.#executor.createTables()
+      await operation()
+    }
+  }
+
   inspectServer(): Promise<TableServer> {
     return this.#inspector.inspect(this.#executor)
   }
@@ -117,11 +144,7 @@ export class MysqlTableDialect implements TableDialect {
     const batch = claims.map((claim): Attempt => ({ ...claim, id: sql.idOf(claim.key) }))
     this.#running.add(batch)
     try {
-      await this.#acquire(batch)
-    } catch (error) {
-      if (!isMissingTable(error)) throw error
-      await this.#executor.createTables()
-      await this.#acquire(batch)
+      await this.#creatingTables(() => this.#acquire(batch))
     } finally {
       this.#running.delete(batch)
     }

@@ -38,6 +38,8 @@ const STATUS = { inTransaction: 1, autocommit: 2 }
 
 export const isMissingTable = (error: unknown): boolean => serverErrno(error) === ERRNO.noSuchTable
 
+export const isDenied = (error: unknown): boolean => DENIED.includes(serverErrno(error))
+
 export function emptyIfMissing(error: unknown): never[] {
   if (isMissingTable(error)) return []
   throw error
@@ -118,9 +120,9 @@ export class TableExecutor {
     for (const text of statements) await this.#run(text)
   }
 
-  async createTables(): Promise<void> {
+  async createTables(statements: readonly string[] = CREATE_TABLES): Promise<void> {
     try {
-      await this.create(CREATE_TABLES)
+      await this.create(statements)
     } catch (error) {
       if (!(error instanceof StoreError) || serverErrno(error) === 0) throw error
       throw await this.#setupError('could not create the lease tables', error.cause)
@@ -191,7 +193,7 @@ export class TableExecutor {
         if (UNSUPPORTED.includes(errno) && text !== textOf(given)) [syntax, wasRejected] = ['none', true]
         else if (CONFLICTS.includes(errno) || (isLockWait(error) && this.#clock.now() < retryUntil))
           await pauseAfterConflict(this.#clock, attempts)
-        else if (DENIED.includes(errno)) throw await this.#setupError('permission denied', error)
+        else if (isDenied(error)) throw await this.#setupError('permission denied', error)
         else throw this.#explain(error)
       }
     }

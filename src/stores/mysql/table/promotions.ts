@@ -135,6 +135,17 @@ export async function recordPrimary(
   }
 }
 
+/** Raises the floor for all keys, after `recordPrimary`. An unfinished scan starts again, so that it includes it. */
+export async function raiseFloor(executor: TableExecutor, clock: Clock, floor: bigint): Promise<void> {
+  for (let attempts = 0; ; attempts++) {
+    await pauseAfterConflict(clock, attempts)
+    const [row] = (await executor.select(sql.readCommitted([sql.PRIMARY_ID]))).map(sql.parseRow)
+    const skip = row && parseLabel(row).skip
+    if (!skip || skip.floor >= floor) return
+    await executor.write(sql.updatePrimary(row, row.fence, row.fenceFloor, `${skip.count} ${floor}`))
+  }
+}
+
 /**
  * Scans the next page. Stores the promotion and its floor if that was the last, or else stores or returns the position.
  */

@@ -7,6 +7,8 @@ import { markWrongServer, type TableServer } from '../../sql-table/dialect.js'
 import { type Classification, classify, distributedProduct, isOn, perconaWarning, VARIABLES } from '../classify.js'
 import { ERRNO, serverErrno } from '../errors.js'
 import { incarnationOf } from '../incarnation.js'
+import { TABLE as TOKEN_TABLE } from '../keys.js'
+import { seesTable } from '../lock-kinds.js'
 import {
   failoverFindings,
   isSemiSynchronous,
@@ -24,12 +26,14 @@ const named = (names: readonly string[]) => `WHERE Variable_name IN (${names.map
 const SETTINGS = `SHOW GLOBAL VARIABLES ${named([...VARIABLES, ...REPLICATION_VARIABLES, 'lower_case_table_names'])}`
 const STATUS = `SHOW GLOBAL STATUS ${named(['Uptime', 'Slave_running', 'Slaves_running', ...REPLICATION_STATUS])}`
 /**
- * Always returns one row, whose column `d` names a table that is not stored in InnoDB, and its engine. Vitess replaces
- * `@@version` with its own version even in a statement that it forwards.
+ * Always returns one row, whose column `d` names a table that is not stored in InnoDB, and its engine. `f` has a digit
+ * for the lease table and one for the token table. Vitess replaces `@@version` with its own version even in a statement
+ * that it forwards.
  */
 const OVERVIEW =
   `SELECT CONCAT(@@version) AS a, CONCAT(${NOW}) AS b, CONCAT(@@autocommit + 0) AS c, ` +
-  "MIN(CONCAT_WS(' ', table_name, engine)) AS d, DATABASE() AS e " +
+  "MIN(CONCAT_WS(' ', table_name, engine)) AS d, DATABASE() AS e, " +
+  `CONCAT(${seesTable(LEASES)}, ${seesTable(TOKEN_TABLE)}) AS f ` +
   'FROM information_schema.tables WHERE table_schema = DATABASE() ' +
   `AND table_name IN ('${LEASES}', '${PRUNED}') AND (engine IS NULL OR LOWER(engine) <> 'innodb')`
 /** MySQL before 8.0.22 lacks the first statement, and 8.4 removed the second. */
@@ -59,7 +63,8 @@ export class TableServerInspector {
     const sentAt = this.#clock.now()
     const rows = [...variables, ...((await this.#show(executor, [STATUS])) ?? [])]
     const facts = new Map(rows.map(([name = '', value = '']) => [name.toLowerCase(), value.toLowerCase()]))
-    const [[version = '', nowUs, autocommit, otherEngine, database = ''] = []] = await executor.select(OVERVIEW)
+    const [[version = '', nowUs, autocommit, otherEngine, database = '', seen = ''] = []] =
+      await executor.select(OVERVIEW)
     const elapsedMs = this.#clock.now() - sentAt
     executor.setVersion(version)
     const isVitess = /vitess/i.test(version)
@@ -104,6 +109,8 @@ export class TableServerInspector {
           ? `${notDurable}, and the restart grace period cannot end because the server hides its Uptime`
           : notDurable,
       isSynchronous: isSemiSynchronous(facts),
+      hasLeaseTable: seen[0] === '1',
+      hasTokenTable: seen[1] === '1' || undefined,
       refusal: refusal && wrongServer ? markWrongServer(refusal) : refusal,
       findings,
       warnings: server.isPercona ? [perconaWarning(location, 'row locks or a clock')] : [],

@@ -15,9 +15,12 @@ import { forUpdate, type NoWaitSyntax, type Statement, select, selectHint, selec
 export const LEASES = 'holdfast_leases'
 export const PRUNED = 'holdfast_pruned_fence'
 
+const PRUNED_COLUMNS = '(id INT NOT NULL PRIMARY KEY, fence BIGINT NOT NULL)'
+export const CREATE_PRUNED = `CREATE TABLE IF NOT EXISTS ${PRUNED} ${PRUNED_COLUMNS} ENGINE = InnoDB`
+
 /** The lease table comes last, so that its existence implies that of the other. */
 export const CREATE_TABLES = [
-  `CREATE TABLE IF NOT EXISTS ${PRUNED} (id INT NOT NULL PRIMARY KEY, fence BIGINT NOT NULL) ENGINE = InnoDB`,
+  CREATE_PRUNED,
   `CREATE TABLE IF NOT EXISTS ${LEASES} (id BINARY(32) NOT NULL PRIMARY KEY, namespace BLOB NOT NULL, ` +
     'name BLOB NOT NULL, version BINARY(16) NOT NULL, state TINYINT NOT NULL DEFAULT 0, owner BINARY(32), ' +
     'label BLOB, fence BIGINT NOT NULL DEFAULT 0, fence_floor BIGINT NOT NULL DEFAULT 0, ' +

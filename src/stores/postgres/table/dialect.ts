@@ -10,6 +10,7 @@ import {
   type KeepRequest,
   type Reservation,
   reservationKey,
+  type SessionLockQueries,
   type TableClaim,
   type TableDialect,
   type TableGrant,
@@ -23,6 +24,7 @@ import type { TableExecutor } from './executor.js'
 import { type RecordRow, recordsOf, withReads } from './read-ahead.js'
 import type { KeyReuse } from './reuse.js'
 import { isUnavailable, type ServerInspector } from './server-info.js'
+import { sessionLockQueries } from './session-locks.js'
 import type { tableStatements } from './statements.js'
 import { LEASE_TABLES, RECORD_TABLES, Tables } from './tables.js'
 
@@ -98,6 +100,10 @@ export class PostgresTableDialect implements TableDialect {
       lock: this.#sql.lockOwned,
       confirm: (xid) => this.#executor.confirm(xid),
     })
+  }
+
+  get sessionLocks(): SessionLockQueries {
+    return sessionLockQueries(this.#executor, this.#tables, this.#inspector, this.#sql)
   }
 
   inspectServer(purpose?: 'probe'): Promise<TableServer> {

@@ -1,4 +1,4 @@
-import { adviseUrl } from '../../../util/wrong-argument.js'
+import { ADVISE_URL } from '../../../util/wrong-argument.js'
 import {
   type ClusterSource,
   ioredisCluster,
@@ -41,7 +41,7 @@ export function detectClient(client: unknown, { database, warnings }: Settings):
       'a createSentinel() client, which does not expose its options. ' +
         'Pass the same options to redisStore(redisSentinel(createClient, options))',
     )
-  if (typeof members.duplicate !== 'function') throw unsupported(`an object without duplicate(). ${adviseUrl()}`)
+  if (typeof members.duplicate !== 'function') throw unsupported(`an object without duplicate(). ${ADVISE_URL}`)
   if (isIoredis(members)) {
     // Version 5 removed this option. Earlier versions are rejected because they are untested.
     if ('dropBufferSupport' in members.options) throw unsupported('a client from ioredis 4 or older')
@@ -53,7 +53,7 @@ export function detectClient(client: unknown, { database, warnings }: Settings):
   }
   if (isNodeRedis(members)) return nodeRedis(members, database)
   throw unsupported(
-    `an unrecognized object. ${adviseUrl()}. Mocks and node-redis 3 and older are not supported; ` +
+    `an unrecognized object. ${ADVISE_URL}. Mocks and node-redis 3 and older are not supported; ` +
       "in tests, use testLeases() from 'holdfast/testing'",
   )
 }
