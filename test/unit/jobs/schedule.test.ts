@@ -421,7 +421,7 @@ test('bad options throw at once and name the field', async () => {
     [{ cron: '0 0 * * funday' }, /day of week field/],
     [{ cron: '0 0 30 2 *' }, /never matches/],
     [{ cron: '* * * *' }, /five fields/],
-    [{ cron: '2030-01-01T00:00:00' }, /always repeats/],
+    [{ cron: '2030-01-01T00:00:00' }, /write five fields/],
     [{ cron: '@sometimes' }, /is invalid/],
     [{ cron: '@reboot' }, /is invalid/],
     [{}, /cron must be a string/],
