@@ -5,11 +5,12 @@ import { onAbort } from '../util/cancellation.js'
 import * as check from '../util/validate.js'
 import type { Refusal } from './acquisition.js'
 import type { ActiveLease } from './active-lease.js'
-import { type AcquireRequest, checkCallOptions, type Settings } from './options.js'
+import { ACQUIRE_OPTIONS, type AcquireRequest, checkCallOptions, type Settings } from './options.js'
 import type { WorkRunner } from './reentrancy.js'
 import type { OptionsResolver } from './resolve-options.js'
 import type { RunnableLease } from './run.js'
 import type { HoldTrace, WaitTrace } from './tracing.js'
+import { refuseGeneratorFunction } from './work-result.js'
 
 export type AcquireResult = ActiveLease | Refusal
 
@@ -117,6 +118,7 @@ export function optionsAndWork<O extends object, W extends (argument: never) => 
 ): [O | undefined, W] {
   if (typeof first === 'function') {
     if (second !== undefined) throw new TypeError(`${method}: pass the options before the work function`)
+    refuseGeneratorFunction(first)
     return [undefined, first as W]
   }
   if (first !== undefined) checkCallOptions(method, first, names)
@@ -125,5 +127,15 @@ export function optionsAndWork<O extends object, W extends (argument: never) => 
 }
 
 /** In `run(key, promise)`, the work is in the position of the options. */
-export const checkWork = (options: unknown, work: unknown): void =>
+export function checkWork(options: unknown, work: unknown): void {
   check.callable('work', work === undefined && options instanceof Promise ? options : work)
+  refuseGeneratorFunction(work)
+}
+
+/** A bound `run()` can be an event's listener, and the event may well have a `label` or `signal` among its fields. */
+export function resemblesOptions(argument: unknown): boolean {
+  if (typeof argument !== 'object' || argument === null) return false
+  const names = Object.keys(argument)
+  const known = names.filter((name) => (ACQUIRE_OPTIONS as readonly string[]).includes(name))
+  return known.some((name) => known.length === names.length || (name !== 'label' && name !== 'signal'))
+}

@@ -13,7 +13,6 @@ import type { Timer } from '../runtime/environment.js'
 import type { Life, LossReason } from '../store.js'
 import { LazyAbortController } from '../util/cancellation.js'
 import { minOf } from '../util/extremes.js'
-import type { Warn } from '../util/warnings.js'
 import { worstOf } from './group.js'
 
 /** The leases in the store behind a composite lease. */
@@ -150,8 +149,6 @@ export class CompositeLease implements RunnableLease {
     const now = this.#now()
     for (const part of this.parts) part.checkExpiry(now)
   }
-
-  readonly warn: Warn = (...warning) => this.parts[0]?.warn(...warning)
 
   renew(): Promise<void> {
     return this.#whileHeld(() => Promise.all(this.parts.map((part) => part.renew())))

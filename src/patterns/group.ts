@@ -1,11 +1,11 @@
 import type { ActiveLease } from '../core/active-lease.js'
 import type { PatternHost } from '../core/host.js'
-import { warnIfLazy } from '../core/lazy-result.js'
 import type { Lease, ReleaseResult } from '../core/lease.js'
 import { lostWithResult, releasedError } from '../core/messages.js'
 import { ACQUIRE_OPTIONS, type AcquireOptions, checkCallOptions } from '../core/options.js'
 import { EXCLUSIVE_RUNNER, type LeaseUse, type WorkRunner } from '../core/reentrancy.js'
 import { attachReleaseError, callWork } from '../core/run.js'
+import { finishWork } from '../core/work-result.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import { onAbort } from '../util/cancellation.js'
 import { quoteInput } from '../util/redact.js'
@@ -63,13 +63,13 @@ export async function runAll<T>(
   }
   let result: T
   try {
-    result = await host.runner.enter(leases, () => callWork(leases.at(-1), work, group))
+    const returned = host.runner.enter(leases, () => callWork(leases.at(-1), work, group))
+    result = await finishWork(keys[0] as string, 'lock', returned)
   } catch (error) {
     const { outcome, lease } = await finish()
     attachReleaseError(error, outcome, lease)
     throw error
   }
-  if (leases[0]) warnIfLazy(leases[0], result)
   const { outcome, lease } = await finish()
   if (outcome === 'lost') throw lostWithResult(lease.lost ?? lease.missingError(), result)
   return result

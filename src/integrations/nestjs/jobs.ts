@@ -1,5 +1,6 @@
 /** Runs the methods with `@DistributedCron`, and logs where they behave differently than with `@Cron`. */
 
+import { finishWork } from '../../core/work-result.js'
 import { isInterval, listsEveryDay, splitZone } from '../../jobs/schedule/expression.js'
 import { type ScheduledJob, schedule } from '../../jobs/schedule/index.js'
 import { JOBS } from '../../jobs/shared.js'
@@ -57,7 +58,8 @@ export class MethodJobs {
     for (const position of job.runParameters()) args[position] = run
     this.running.add(job)
     try {
-      return await Reflect.apply(Reflect.get(job.instance, job.member), job.instance, args)
+      const returned: unknown = Reflect.apply(Reflect.get(job.instance, job.member), job.instance, args)
+      return await finishWork(job.options.name, 'job', returned)
     } finally {
       this.running.delete(job)
     }

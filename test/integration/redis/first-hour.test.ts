@@ -24,12 +24,13 @@ async function open(t, password: string, options) {
   return { leases, messages: (code) => warnings.filter((each) => each.code === code).map(({ message }) => message) }
 }
 
-test('every method that takes work warns once of an Observable, and does not subscribe', async () => {
+test('every method that takes work fails for an Observable, and does not subscribe', async () => {
   let subscriptions = 0
   const request = () => defer(async () => ++subscriptions)
   for (const method of Object.keys(TAKES_WORK)) {
-    const { warnings } = await runWork(method, request)
-    assert.match(warnings.join('\n'), /^HOLDFAST_LAZY_RESULT The work for "k.*lastValueFrom.*$/, method)
+    const { errors, outcomes } = await runWork(method, request)
+    assert.match(String(errors[0]), /^TypeError: the work for "k.*an Observable.*lastValueFrom/, method)
+    assert.ok(!outcomes.includes('succeeded'), method)
   }
   const { warnings, result } = await runWork('run', () => lastValueFrom(request()))
   assert.deepEqual([warnings, result], [[], 1])

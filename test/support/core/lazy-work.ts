@@ -1,4 +1,4 @@
-/** Calls every method that takes work, in virtual time, and collects the warnings. */
+/** Calls every method that takes work, in virtual time, and collects what each reports. */
 import { runCoordinator } from '../../../src/integrations/node-cron/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { fixture } from './fixture.js'
@@ -8,8 +8,8 @@ export const TAKES_WORK = {
   tryRun: (leases, work) => leases.tryRun('k', work),
   runAll: (leases, work) => leases.runAll(['k', 'l'], work),
   once: (leases, work) => leases.once('k', { slot: 'a' }, work),
-  elect: (leases, work) => void leases.elect('k', work),
-  schedule: (leases, work) => void schedule(leases, 'k', { cron: '* * * * * *', onError() {} }, work),
+  elect: (leases, work, onError) => void leases.elect('k', { onError }, work),
+  schedule: (leases, work, onError) => void schedule(leases, 'k', { cron: '* * * * * *', onError }, work),
   'a permit': (leases, work) => leases.semaphore('k', { limit: 2 }).run(work),
   'a permit without waiting': (leases, work) => leases.semaphore('k', { limit: 2 }).tryRun(work),
   'several permits': (leases, work) => leases.semaphore('k', { limit: 2 }).runMany(2, work),
@@ -28,11 +28,14 @@ export const TAKES_WORK = {
 
 export async function runWork(method: string, work: unknown) {
   const warnings: string[] = []
+  const errors: Error[] = []
   const onWarning = ({ code, message }) => warnings.push(`${code} ${message}`)
-  const { leases, runUntil, advance, end } = fixture({ onWarning, reentrant: method === 'a nested call' })
-  const result = await runUntil(Promise.resolve(TAKES_WORK[method](leases, work)))
-  await advance(3_500)
-  const outcomes = (await runUntil(leases.history('k')))?.runs.map(({ outcome }) => outcome)
-  await end()
-  return { warnings, result, outcomes: [...new Set(outcomes)] }
+  const onError = (error) => void errors.push(error)
+  const f = fixture({ onWarning, reentrant: method === 'a nested call' })
+  const call = async () => TAKES_WORK[method](f.leases, (lease) => work(lease, f), onError)
+  const result = await f.runUntil(call().catch(onError))
+  await f.advance(3_500)
+  const outcomes = (await f.runUntil(f.leases.history('k')))?.runs.map(({ outcome }) => outcome)
+  await f.end()
+  return { warnings, errors, result, outcomes: [...new Set(outcomes)] }
 }

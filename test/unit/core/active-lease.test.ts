@@ -106,7 +106,7 @@ function keepMsOfRelease({ lease, releases }) {
 
 describe('a held lease', () => {
   test('it describes its grant, is registered, and reports that it was acquired', () => {
-    const { lease, registry, localKey, events, warnings } = hold({ extraTtlMs: 500 })
+    const { lease, registry, localKey, events } = hold({ extraTtlMs: 500 })
     const { key, owner, fence, scope, ttlMs, sentAt, lost, unconfirmed } = lease
     assert.deepEqual(
       { key, owner, fence, scope, ttlMs, sentAt, lost, unconfirmed },
@@ -116,8 +116,6 @@ describe('a held lease', () => {
     assert.equal(registry.leases.first, lease)
     assert.equal(localKey.holder, lease)
     assert.deepEqual(events, [{ type: 'acquired', ...EVENT, waitedMs: 25, attempts: 2 }])
-    lease.warn('CODE', 'text')
-    assert.deepEqual(warnings, ['CODE'])
   })
 
   test('I1: its time counts from the request, and the extra part of a long TTL does not add to it', () => {

@@ -21,7 +21,6 @@ function leaseThat({ release = 'released', expiry = null, ...members } = {}) {
     missingError: () => lossBy('missing'),
     releaseOnce: async () => steps.push('release') && release,
     releaseInBackground: () => steps.push('background release'),
-    warn: (code) => steps.push(code),
     ...members,
   }
 }
@@ -61,10 +60,13 @@ describe('work that succeeds', () => {
     )
   })
 
-  test('a generator as its result gives a warning', async () => {
+  test('an asynchronous generator as its result fails the call, and the lease is released', async () => {
     const lease = leaseThat()
-    await runWithLease(lease, function* () {})
-    assert.deepEqual(lease.steps, ['HOLDFAST_LAZY_RESULT', 'release'])
+    await assert.rejects(
+      runWithLease(lease, async function* () {}),
+      TypeError,
+    )
+    assert.deepEqual(lease.steps, ['release'])
   })
 
   test("it runs in the lease's span, if there is one", async () => {

@@ -25,13 +25,13 @@ for (const [kind, acquire] of Object.entries({
   'a write lease': (leases) => leases.readWrite('k').write.acquire(),
   'a read lease': (leases) => leases.readWrite('k').read.acquire(),
 }))
-  test(`renew(duration) on ${kind} renews for the TTL, and warns once`, async () => {
+  test(`renew(duration) on ${kind} rejects, unless the TTL covers the duration`, async () => {
     const { open, run, warnings } = setUp()
     const lease = await run(acquire(open()))
-    await run(lease.renew())
-    assert.deepEqual(warnings, [])
-    await run(Promise.all([lease.renew(60_000), lease.renew({ ttlMs: 60_000 })]))
-    assert.deepEqual([warnings, Math.ceil(lease.remainingMs / 1_000)], [['HOLDFAST_RENEW_ARGUMENT'], 10])
+    for (const duration of [60_000, { ttlMs: 60_000 }, '1m'])
+      await assert.rejects(lease.renew(duration), { name: 'TypeError', message: /TTL of 10000 ms. Set ttlMs/ })
+    for (const argument of [undefined, null, 10_000, 3, 'progress', { rows: 60_000 }]) await run(lease.renew(argument))
+    assert.deepEqual([warnings, Math.ceil(lease.remainingMs / 1_000)], [[], 10])
   })
 
 test('a revocation by token frees that lease or writer, and leaves every other one whole', async () => {

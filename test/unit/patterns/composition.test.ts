@@ -130,7 +130,6 @@ onFixture(
 )
 
 onFixture('work that outlasts drainMs is aborted', async ({ leases, others, env }) => {
-  await assert.rejects(leases.close({ drainMs: -1 }), RangeError)
   const job = leases.run('k', ({ signal }) => sleep(env.clock, 60_000, { signal }).then(() => env.clock.now()))
   await env.advance(0)
   void leases.close({ drainMs: 3_000 })

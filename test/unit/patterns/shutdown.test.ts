@@ -104,8 +104,12 @@ onFixture('acceptCalls starts no slot or term, and ends with the work that was r
   await f.runUntil(closed)
 })
 
-onFixture('invalid acceptCalls leaves the instance open', async ({ leases }) => {
-  await assert.rejects(leases.close({ acceptCalls: true }), /requires drainMs/)
-  await assert.rejects(leases.close({ drainMs: 1, acceptCalls: 'yes' }), /must be true or false/)
-  await leases.run('k', () => {})
-})
+for (const [options, message] of [
+  [{ drainMs: -1 }, RangeError],
+  [{ acceptCalls: true }, /requires drainMs/],
+  [{ drainMs: 1, acceptCalls: 'yes' }, /must be true or false/],
+])
+  onFixture(`close(${JSON.stringify(options)}) closes, and then rejects`, async ({ leases }) => {
+    await assert.rejects(leases.close(options), message)
+    await assert.rejects(leases.run('k', mustNotRun), CLOSED)
+  })

@@ -82,17 +82,3 @@ test('faultyStore and observedStore forward warnings', () => {
   warn('HOLDFAST_A', 'a')
   assert.deepEqual(messages, ['a'])
 })
-
-test('run(key, work, options) still runs the work, and warns once about the argument order', async () => {
-  const warnings: LeaseWarning[] = []
-  const leases = createLeases(memoryStore(), { onWarning: (warning) => warnings.push(warning) })
-  await leases.run('k', () => {})
-  await leases.run('k', { waitMs: 0 }, () => {})
-  assert.equal(warnings.length, 0)
-  for (const n of [1, 2]) assert.equal(await Reflect.apply(leases.run, leases, ['k', () => n, { waitMs: 0 }]), n)
-  assert.deepEqual(
-    warnings.map(({ code }) => code),
-    ['HOLDFAST_RUN_ARGUMENT_ORDER'],
-  )
-  assert.match(warnings[0]?.message ?? '', /run\(key, options, work\)/)
-})

@@ -1,0 +1,134 @@
+/** Work that returns something unfinished. `integration/redis/first-hour.test.ts` has RxJS's Observables. */
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { PassThrough, Readable } from 'node:stream'
+import { test } from 'node:test'
+import { Redis } from 'ioredis'
+import { createClient } from 'redis'
+import { createLeases, sleep } from '../../../src/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
+import { memoryStore } from '../../../src/stores/memory.js'
+import { onFixture } from '../../support/core/fixture.js'
+import { runWork, TAKES_WORK } from '../../support/core/lazy-work.js'
+
+async function* pages() {
+  yield 1
+}
+function* rows() {
+  yield 1
+}
+
+const isJob = (method) => /^once$|^schedule$|node-cron/.test(method)
+
+for (const method of Object.keys(TAKES_WORK)) {
+  test(`${method} fails if the work returns an asynchronous generator`, async () => {
+    for (const work of [pages, async () => pages()]) {
+      const { errors, outcomes } = await runWork(method, work)
+      assert.match(String(errors[0]), /^TypeError: the work for "k.*a generator.*for await/)
+      assert.deepEqual(outcomes, isJob(method) ? ['failed'] : [])
+    }
+  })
+
+  test(`${method} accepts a synchronous generator only for a lock`, async () => {
+    const { errors } = await runWork(method, rows)
+    assert.equal(errors.length > 0, isJob(method) || method === 'elect')
+  })
+
+  test(`${method} keeps the key until an array of promises has settled, and fails if one rejects`, async () => {
+    const failure = new Error('the second item failed')
+    const wasHeld = []
+    const { errors, outcomes } = await runWork(method, (_lease, { leases, env }) => [
+      'no promise',
+      sleep(env.clock, 10).then(() => Promise.reject(failure)),
+      sleep(env.clock, 50).then(() => wasHeld.push(leases.heldKeys().length > 0)),
+    ])
+    assert.deepEqual([errors[0], wasHeld[0]], [failure, true])
+    assert.ok(!outcomes.includes('succeeded'))
+  })
+}
+
+onFixture('a generator function is refused before it takes a key or a slot', async ({ leases }) => {
+  const refusal = { name: 'TypeError', message: /generator function.*for await/ }
+  for (const work of [pages, rows, rows.bind(null)])
+    for (const method of Object.keys(TAKES_WORK).filter((name) => !/nested|node-cron/.test(name)))
+      await assert.rejects(async () => TAKES_WORK[method](leases, work), refusal, method)
+  assert.throws(() => schedule(leases, 'k', { cron: '@daily' }, pages), refusal)
+  assert.equal((await leases.once('k', { slot: 'a' }, () => {})).ran, true)
+})
+
+onFixture('the caller gets the array of promises, and a lazy query runs once, under the lease', async ({ leases }) => {
+  const promises = [1, 2].map(async (n) => n)
+  assert.equal(await leases.run('k', () => promises), promises)
+  const held = []
+  // biome-ignore lint/suspicious/noThenProperty: it imitates a query builder
+  const queries = await leases.run('k', (lease) => [{ then: (resolve) => resolve(held.push(lease.held)) }])
+  assert.deepEqual([await Promise.all(queries), held], [[1], [true]])
+})
+
+onFixture('work can return a snapshot, or a later call on its key inside an object', async ({ leases, runUntil }) => {
+  assert.deepEqual([...(await leases.run('k', () => rows()))], [1])
+  const { later } = await runUntil(leases.run('k', () => ({ later: leases.run('k', () => 'later') })))
+  assert.equal(await runUntil(later), 'later')
+})
+
+test('other results are returned as they are, and none of their code is called', async () => {
+  const calls = []
+  const trap = (name) => () => {
+    calls.push(name)
+    throw new Error(name)
+  }
+  const getters = ['subscribe', 'pipe', 'next', Symbol.toStringTag].map((name) => [name, { get: trap(name) }])
+  const strict = { has: trap('has'), getPrototypeOf: trap('getPrototypeOf'), ownKeys: trap('ownKeys') }
+  const noop = () => {}
+  const results = [
+    ...[null, 0, 'text', [1], new Map([[1, 2]]), new Set([1]).values(), Object.create(null), pages],
+    ...[Readable.from(pages()), new PassThrough(), new ReadableStream(), new Response('')],
+    ...[new Redis({ lazyConnect: true }), createClient()],
+    { subscribe: noop, getState: noop, '@@observable': noop },
+    Object.defineProperties({}, Object.fromEntries(getters)),
+    new Proxy({}, strict),
+    [null, new Proxy({}, { get: () => assert.fail('unknown member') })],
+    { exitCode: null, signalCode: null },
+    new Proxy({}, { has: () => true, get: (_target, name) => (name === 'then' ? undefined : noop) }),
+    Object.create(new Proxy({}, { has: () => assert.fail('unknown member') })),
+  ]
+  for (const [index, value] of results.entries()) {
+    const { warnings, result } = await runWork('run', () => value)
+    assert.ok(result === value && warnings.length === 0, `result ${index}: ${warnings}`)
+    assert.deepEqual((await runWork('once', () => value)).outcomes, ['succeeded'])
+  }
+  assert.deepEqual(calls, [])
+  assert.deepEqual((await runWork('schedule', () => Readable.from([1]))).outcomes, ['succeeded'])
+})
+
+const node = (code, options) => spawn(process.execPath, ['-e', code], options)
+
+test('a job waits for the child process that it returns, whose exit decides the outcome', async () => {
+  await using leases = createLeases(memoryStore(), { ttlMs: 600_000 })
+  const ended = async (child) => once(child, 'exit').then(() => child)
+  const forever = 'setInterval(() => {}, 1000)'
+  const failures = [
+    [() => node('process.exit(3)'), /exited with code 3/],
+    [() => ended(node('process.exit(3)')), /exited with code 3/],
+    [() => [node(''), node('process.exit(4)')], /exited with code 4/],
+    [() => spawn('holdfast-no-such-program'), /could not start/],
+    [() => node(forever, { signal: AbortSignal.timeout(1) }), /ended by SIGTERM/],
+  ]
+  for (const [index, [work, message]] of failures.entries()) {
+    await assert.rejects(leases.once(`k${index}`, { slot: 'a' }, work), message)
+    assert.equal((await leases.history(`k${index}`)).runs[0].outcome, 'failed')
+  }
+  // Nothing reads this output, which is more than a pipe holds.
+  const { value } = await leases.once('k', { slot: 'a' }, () => node('console.log("x".repeat(2e6))'))
+  assert.deepEqual([value.exitCode, (await leases.history('k')).runs[0].outcome], [0, 'succeeded'])
+})
+
+test('other work can start a daemon and return it, as can a job inside an object', async (t) => {
+  const child = node('process.stdin.resume()')
+  t.after(() => child.kill())
+  for (const method of Object.keys(TAKES_WORK)) {
+    const { errors, outcomes } = await runWork(method, () => (isJob(method) ? { child } : child))
+    assert.deepEqual([errors, outcomes, child.exitCode], [[], isJob(method) ? ['succeeded'] : [], null], method)
+  }
+})
