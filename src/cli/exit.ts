@@ -55,6 +55,7 @@ const BY_CODE: Record<string, number> = {
   ERR_LEASE_NOT_READY: EXIT.held,
   ERR_LEASE_UNAVAILABLE: EXIT.unavailable,
   ERR_LEASE_LOST: EXIT.lost,
+  ERR_LEASE_SLOT_FAILED: EXIT.no,
   ERR_LEASE_UNSAFE: EXIT.unsafe,
   ERR_LEASE_BAD_RECORD: EXIT.unsafe,
   ERR_LEASE_UNSUPPORTED: EXIT.usage,

@@ -7,13 +7,7 @@ import { say } from './output/output.js'
 import { storeUrlHint } from './stores/url-hint.js'
 
 /** These report an event that can happen again, so the library decides how often they appear. */
-const RECURRING = [
-  'HOLDFAST_ALERT_DROPPED',
-  'HOLDFAST_JOB_DIED',
-  'HOLDFAST_SLOT_FAILED',
-  'HOLDFAST_STORE_FAILING',
-  'HOLDFAST_TRIGGER_EXPIRED',
-]
+const RECURRING = ['HOLDFAST_ALERT_DROPPED', 'HOLDFAST_JOB_DIED', 'HOLDFAST_STORE_FAILING', 'HOLDFAST_TRIGGER_EXPIRED']
 
 const printed = new Set<string>()
 

@@ -22,7 +22,7 @@ const FREE_WAIT_MS = 30_000
 /**
  * The options of `clearHistory()`.
  *
- * After you clear a job, the store deletes its records once its slots expire. That does not happen if, at that moment,
+ * After you clear a job, the store deletes its records once they expire. That does not happen if, at that moment,
  * the job was paused without an end, or one of its alerts was being delivered. Clear the job again when the pause or
  * delivery is over.
  */
@@ -57,7 +57,7 @@ export async function clearHistory(
   // A job that was paused when it was cleared, or whose stored record has the longest retention, is kept for years.
   // Otherwise only the record of an alert can be, if that was being delivered.
   if (storedMs < MAX_RETAIN_MS) return shortenAlerts(jobs, key, storedMs).then(() => false)
-  const keepMs = slots.retainMs || DEFAULT_RETAIN_MS
+  const keepMs = slots.historyMs || DEFAULT_RETAIN_MS
   const retainUntil = (until: number) => Math.min(Math.ceil(Math.max(until - wallMs, 0)) + keepMs, MAX_RETAIN_MS)
   const retryUntil = Math.max(0, ...values.flatMap((value) => tryParse(value)?.runs ?? []).map(retryDeadline))
   let retainMs = retainUntil(retryUntil)

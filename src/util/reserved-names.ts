@@ -8,6 +8,8 @@ export const ARCHIVE_SUFFIX = '#holdfast-archive'
 export const CONTROL_SUFFIX = '#holdfast-control'
 /** Ends the key of the failures that a job has reported. */
 export const ALERTS_SUFFIX = '#holdfast-alerts'
+/** Follows a job's key in the keys of the slot names that have left its slot record. A number follows. */
+export const NAMES_INFIX = '#holdfast-names-'
 /** The key of the record that announces the pauses, triggers and stops of a whole namespace. */
 export const INBOX_KEY = '#holdfast-inbox'
 /** Begins the key of a replica's record. A number follows. */
@@ -22,6 +24,7 @@ export const JOB_RECORD_KEY = /* @__PURE__ */ endingIn(
   ARCHIVE_SUFFIX,
   CONTROL_SUFFIX,
   ALERTS_SUFFIX,
+  `${NAMES_INFIX}\\d+`,
   INBOX_KEY,
   `${REPLICA_PREFIX}\\d+`,
 )

@@ -1,7 +1,7 @@
 import { hostname } from 'node:os'
 import type { LeaseEvent } from '../../core/events.js'
 import { isoTime } from '../../display/wall-time.js'
-import { AcquireTimeoutError, StoreUnavailableError } from '../../errors.js'
+import { AcquireTimeoutError, type LeaseError, StoreUnavailableError } from '../../errors.js'
 import type { Clock } from '../../runtime/environment.js'
 import type { LeaseWarning, LossReason } from '../../store.js'
 import { errorMessage } from '../../util/error-message.js'
@@ -31,8 +31,8 @@ export class SlotDoneError extends Error {}
 /** With `--once-per` or `--slot`: the job is paused. */
 export class JobPausedError extends Error {}
 
-/** Only the log distinguishes these from other conflicts. */
-type LoggedOutcome = Outcome | 'done' | 'paused'
+/** Only the log distinguishes these. The metrics count them as `held` or `not-started`. */
+type LoggedOutcome = Outcome | 'done' | 'paused' | 'slot-failed'
 
 /** The lease that the run is for. Fields are `null` until the options have been validated. */
 export interface RunSubject {
@@ -116,6 +116,7 @@ export class Report {
   }
 
   get outcome(): Outcome {
+    if (this.#outcome === 'slot-failed') return 'not-started'
     return this.#outcome === 'done' || this.#outcome === 'paused' ? 'held' : this.#outcome
   }
 
@@ -180,6 +181,7 @@ export class Report {
     const cause = error instanceof Error ? (error.cause ?? error) : error
     if (cause instanceof AcquireTimeoutError) this.#outcome = 'held'
     else if (cause instanceof SlotDoneError) this.#outcome = 'done'
+    else if ((cause as LeaseError | undefined)?.code === 'ERR_LEASE_SLOT_FAILED') this.#outcome = 'slot-failed'
     else if (cause instanceof JobPausedError) this.#outcome = 'paused'
     else if (cause instanceof StoreUnavailableError && cause.why !== undefined) this.#outcome = 'not-ready'
     else this.#outcome = BY_EXIT_CODE[exitCode] ?? 'fault'

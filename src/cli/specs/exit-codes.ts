@@ -59,6 +59,7 @@ export const EXIT_CODES: readonly ExitCode[] = [
     commands: ['cron', 'elect', 'dashboard', ...STORE_COMMANDS, ...OFFLINE_COMMANDS],
     meaning: 'success',
   },
+  { code: `${EXIT.no}`, commands: ['run'], meaning: 'an earlier run for the name of `--slot` did not succeed' },
   { code: `${EXIT.no}`, commands: ['cron'], meaning: '`--dry-run --strict` found a warning' },
   { code: `${EXIT.no}`, commands: ['jobs'], meaning: '`--check` failed' },
   { code: `${EXIT.no}`, commands: ['history'], meaning: 'the job has no history' },

@@ -9,7 +9,7 @@ import { type CommandSpec, type Flags, HELP, STORE } from './spec.js'
 const NO_SHARED =
   'is not supported, because a plain run or -x does not wait for readers; ' +
   'use --read for readers and --write for every writer'
-const MONTHLY_ADVICE = 'use --slot "$(date +%Y-%m)" --retain 62d, or holdfast cron KEY @monthly'
+const MONTHLY_ADVICE = 'use --slot "$(date +%Y-%m)", or holdfast cron KEY @monthly'
 /** The type keeps it equal to the library's limit, which `--help` need not load. */
 const MAX_LIMIT: typeof semaphore.MAX_LIMIT = 10_000
 
@@ -36,19 +36,24 @@ export const SLOT_FLAGS = {
   slot: {
     name: 'slot',
     value: 'NAME',
-    help: 'run at most once for this name, such as 2026-03; a repeat exits with 75',
+    help: 'run at most once for this name, such as 2026-03; a repeat exits with 75, or with 1 if the run failed',
   },
   retry: {
     name: 'retry',
     needs: ['once-per', 'slot'],
     help: 'with --once-per or --slot: a run that fails does not count, so a later call repeats it',
   },
+  noRetry: {
+    name: 'no-retry',
+    needs: ['once-per', 'slot'],
+    help: 'with --slot: a run that failed counts as done, so a repeat exits with 75',
+  },
   retainMs: {
     name: 'retain',
     value: 'DURATION',
     parse: period(MAX_RETAIN_MS),
     needs: ['once-per', 'slot'],
-    help: "how long the key's slots are remembered after its last run (default: 7d, or two periods if longer)",
+    help: "how long slots are remembered after the key's last run (default: 400d for --slot, else 7d or two periods)",
   },
   recordErrors: {
     name: 'record-output',
@@ -235,10 +240,7 @@ export const RUN: CommandSpec = {
     ['holdfast run k -- sh -c \'echo "$HOLDFAST_FENCE"\'', 'print the fencing token, which increases with each holder'],
     ['holdfast run --store redis://cache:6379 nightly -- ./backup.sh', 'run one backup at a time across all hosts'],
     ['holdfast run -n --once-per 1h report -- ./report.sh', 'run once an hour, however many hosts try'],
-    [
-      'holdfast run --slot 2026-03 --retain 62d --retry invoices -- ./invoices.sh',
-      'run until it has succeeded once for March',
-    ],
+    ['holdfast run --slot 2026-03 --retry invoices -- ./invoices.sh', 'run until it has succeeded once for March'],
     ['holdfast run --read catalog -- ./export.sh', 'run beside other readers, but never during --write'],
     ['holdfast run --limit 5 exports -- ./export.sh', 'run up to five exports at a time'],
     ['holdfast run --ttl 30s --grace 10s k -- ./worker', 'allow ten seconds for cleanup if renewal fails'],

@@ -122,7 +122,7 @@ export class HistoryWriter {
     const record = open.written ?? new HistoryRecord(this.#key, open.values)
     for (const change of takeBatch()) change(record)
     const value = record.encode(this.#options.namespace, this.#options.environment.clock.wall())
-    await open.locked.write({ value, retainMs: record.retainMs })
+    await open.locked.write({ value, retainMs: record.storedMs })
     open.written = record
     return record
   }

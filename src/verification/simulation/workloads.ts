@@ -57,7 +57,7 @@ export const ROUNDS: Record<WorkloadName, (round: Round) => Promise<unknown>> = 
     // Slots arrive out of order, as they do from hosts whose clocks differ.
     const tick = Math.floor(clock.now() / SLOT_MS) + random.below(3)
     const slot = tick % 2 === 0 ? new Date(tick * SLOT_MS) : `tick ${tick}`
-    return leases.once(KEY, { slot, history: false }, (lease) => {
+    return leases.once(KEY, { slot, history: false, retry: false }, (lease) => {
       recordUnique(`runs slot ${tick}`)
       return use(lease)
     })

@@ -107,7 +107,9 @@ async function checkHistory(t, { open, openReader, canList }): Promise<void> {
 
   const failing = first.once('once', { slot: 'a', waitMs: 30_000 }, () => Promise.reject(new RangeError()))
   await assert.rejects(failing, RangeError)
-  const skipped = await second.once('once', { slot: 'a', waitMs: 30_000 }, assert.fail)
+  const again = second.once('once', { slot: 'a', waitMs: 30_000 }, assert.fail)
+  await assert.rejects(again, { code: 'ERR_LEASE_SLOT_FAILED' })
+  const skipped = await second.once('once', { slot: 'a', retry: false, waitMs: 30_000 }, assert.fail)
   assert.deepEqual([skipped.reason, skipped.outcome], ['done', 'failed'])
   await using reader = await openReader()
 

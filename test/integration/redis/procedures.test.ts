@@ -292,7 +292,7 @@ describe('a planned Sentinel failover', () => {
         stops.push(
           repeat(t, () => {
             const slot = `${Math.floor(Date.now() / 100)}`
-            return leases.once('job', { slot }, () => void runs.push(slot))
+            return leases.once('job', { slot, retry: false }, () => void runs.push(slot))
           }),
         )
       }

@@ -9,12 +9,12 @@ import { isolatedTest } from '../../support/cli/fixture.js'
 
 describe('jobs and history', { concurrency: 2 }, () => {
   isolatedTest('a failed slot is reported by a repeat, show and jobs --check, and outlasts --clear', async (cli) => {
-    const run = () => cli.run(['run', '--slot', 'march', '--label', 'web-1', 'k', '-c', 'exit 3'])
+    const run = (...flags) => cli.run(['run', ...flags, '--slot', 'march', '--label', 'web-1', 'k', '-c', 'exit 3'])
     assert.equal((await cli.run(['jobs', '--check'])).code, 1)
     assert.ok(!existsSync(cli.db))
     assert.equal((await run()).code, 3)
     // The repeat holds the key while it reads the slot, so `show` comes after it.
-    const [repeat, check] = await Promise.all([run(), cli.run(['jobs', '--check'])])
+    const [repeat, check] = await Promise.all([run('--no-retry'), cli.run(['jobs', '--check'])])
     const show = await cli.run(['show', 'k'])
     assert.deepEqual([repeat.code, show.code, check.code], [75, 1, 1])
     assert.match(
@@ -25,7 +25,22 @@ describe('jobs and history', { concurrency: 2 }, () => {
     assert.match(check.stderr, /"k": the last run, on web-1, failed \(exit status 3\); see holdfast history k/)
     assert.equal((await cli.run(['history', '--clear', 'k'])).code, 0)
     const [cleared, used] = await Promise.all([cli.run(['history', '--json', 'k']), run()])
-    assert.deepEqual([cleared.code, cleared.stdout, used.code], [1, 'null\n', 75])
+    assert.deepEqual([cleared.code, cleared.stdout, used.code], [1, 'null\n', 1])
+  })
+
+  isolatedTest('-E 0 hides a slot that has succeeded, but one that has failed only with --no-retry', async (cli) => {
+    const log = `${cli.directory}/log`
+    const run = (slot, ...more) => cli.run(['run', '-n', '-E', '0', '--quiet', '--slot', slot, ...more])
+    assert.deepEqual([(await run('v1', 'k', '--', 'true')).code, (await run('v2', 'k', '-c', 'exit 3')).code], [0, 3])
+    const refused = await run('v2', '--json-log', log, 'k', '-c', 'echo ran')
+    assert.deepEqual([refused.code, refused.stdout], [1, ''])
+    assert.match(refused.stderr, /"v2" of "k".* failed \(exit status 3\).*a new name to --slot.*pass --no-retry/)
+    assert.match(readFileSync(log, 'utf8'), /"outcome":"slot-failed"/)
+    for (const flags of [['v1'], ['v2', '--no-retry']]) {
+      const { code, stdout, stderr } = await run(...flags, 'k', '-c', 'echo ran')
+      assert.deepEqual([code, stdout, stderr], [0, '', ''])
+    }
+    assert.equal((await run('v2', '--retry', '--no-retry', 'k', '--', 'true')).code, 64)
   })
 
   isolatedTest('a command that cannot start leaves the slot, and a new slot name repairs a failure', async (cli) => {

@@ -138,9 +138,13 @@ export function slotOf({ options: { slot, everyMs, timeZone }, wallMs }: Call): 
 const PERFORMERS: Record<string, (context: Context) => Promise<Call['result']>> = {
   async once({ world, call, options }) {
     const { client, action } = call
-    const result = await client.leases.once(action.keys[0], options, (lease) =>
-      work(world, call, lease, { slot: slotOf(call) }),
-    )
+    const result = await client.leases
+      .once(action.keys[0], options, (lease) => work(world, call, lease, { slot: slotOf(call) }))
+      .catch((error) => {
+        const isNamed = typeof options.slot === 'string' && options.retry !== false
+        if (error?.code !== 'ERR_LEASE_SLOT_FAILED' || !isNamed) throw error
+        return { ran: false, reason: 'done' } as const
+      })
     return result.ran ? 'done' : result.reason === 'done' ? 'slot used' : result.reason
   },
 

@@ -90,7 +90,7 @@ export const DRAWS: Record<string, Draw> = {
   slot: oneOf('monday', 'monday', 'tuesday', new Date(1e12)),
   everyMs: oneOf(1_000, DAY_MS),
   timeZone: oneOf(ZONE),
-  retry: oneOf(true),
+  retry: oneOf(true, true, false),
   retainMs: oneOf(1_500, DAY_MS),
   history: oneOf(false),
   overdueAfterMs: oneOf(2 * DAY_MS),

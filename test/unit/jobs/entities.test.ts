@@ -14,32 +14,6 @@ function setup(t) {
   return { leases: clock.leases, advance: clock.advance, warnings }
 }
 
-test('dropping a recent slot name warns once, before that name can run again', async (t) => {
-  const { leases, advance, warnings } = setup(t)
-  const deliver = async (id: number) => (await leases.once('webhook', { slot: `id ${id}`, history: false }, work)).ran
-  for (let id = 0; id < 64; id++) await deliver(id)
-  await advance(30_000)
-  assert.deepEqual([await deliver(0), warnings], [false, []])
-  await deliver(64)
-  assert.equal(warnings.length, 1)
-  assert.equal(await deliver(0), true)
-  assert.match(warnings.join('\n'), /^HOLDFAST_SLOT_FORGOTTEN .*"webhook".* (?:29|30)s ago.*history: false.*$/)
-})
-
-test('a name for every minute, names past their retention, and times cause no warning', async (t) => {
-  const { leases, advance, warnings } = setup(t)
-  for (let n = 0; n < 70; n++) {
-    await leases.once('minutes', { slot: `minute ${n}`, history: false }, work)
-    await advance(60_000)
-  }
-  for (let n = 0; n < 70; n++) {
-    await leases.once('brief', { slot: `id ${n}`, history: false, retainMs: 5_000 }, work)
-    await leases.once('times', { everyMs: 1_000, history: false }, work)
-    await advance(1_000)
-  }
-  assert.deepEqual(warnings, [])
-})
-
 test('histories for 2,000 new keys warn, but schedules, repeated keys and explicit choices do not count', async (t) => {
   const { leases, advance, warnings } = setup(t)
   const deliver = (id: unknown, options = {}) => leases.once(`webhook:${id}`, { slot: 'handled', ...options }, work)

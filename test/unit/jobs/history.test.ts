@@ -48,7 +48,7 @@ test('a skipped call shows the outcome of the slot, also as JSON and after sprea
   await using clock = testLeases()
   const { leases, other, advance, lose } = clock
   await assert.rejects(leases.once('job', { slot: 'a' }, fail))
-  const done = await other.once('job', { slot: 'a' }, nothing)
+  const done = await other.once('job', { slot: 'a', retry: false }, nothing)
   for (const result of [done, { ...done }, JSON.parse(JSON.stringify(done))])
     assert.deepEqual(result, { ran: false, reason: 'done', outcome: 'failed' })
   const losing = leases.once('job', { slot: 'b' }, async () => {
@@ -130,7 +130,7 @@ test('the longest key, label, slot and error fit the record', async () => {
   }
   const [status] = await collect(clock.leases.jobs())
   assert.deepEqual([status.key, new Set(outcomes(status))], [key, new Set(['failed'])])
-  assert.equal((await clock.leases.once(key, { slot: `${text}4` }, nothing)).outcome, 'failed')
+  assert.equal((await clock.leases.once(key, { slot: `${text}4`, retry: false }, nothing)).outcome, 'failed')
 })
 
 test('the values of a quorum merge in any order, and an old copy cannot undo clearing', () => {
@@ -312,7 +312,7 @@ test('Prometheus counts outcomes, and shows the last success and whether a job i
     (await registry.metrics()).split('\n').filter((line) => /^holdfast_job_(?!duration).* [^0]/.test(line))
   schedule(clock.leases, 'job', { cron: '@hourly', catchUpMs: SECOND }, nothing)
   await assert.rejects(clock.leases.once('entity', { slot: 'a' }, fail))
-  await clock.leases.once('entity', { slot: 'a' }, nothing)
+  await clock.leases.once('entity', { slot: 'a', retry: false }, nothing)
   await clock.advance(1.5 * HOUR)
   const blocker = await clock.hold('job', { ttlMs: DAY })
   assert.match(await registry.metrics(), /^holdfast_job_overdue\{key="job"\} 0$/m)

@@ -302,7 +302,10 @@ for (const retry of [undefined, false])
     const fleet = createFleet('2030-01-01T02:29Z')
     const [crashed, caller] = [fleet.replica(), fleet.replica()]
     const call = (replica, slot) => replica.leases.once('job', { slot, retry, overdueAfterMs: HOUR }, () => {})
-    const gaugeAfter = (slot) => fleet.env.runUntil(call(caller, slot)).then(() => gaugeOf(caller))
+    const gaugeAfter = (slot) =>
+      fleet.env
+        .runUntil(call(caller, slot).catch(({ code }) => assert.equal(code, 'ERR_LEASE_SLOT_FAILED')))
+        .then(() => gaugeOf(caller))
     assert.equal(await gaugeAfter('first'), 0)
     await fleet.env.advance(MINUTE)
     crashBeforeEntry(fleet)

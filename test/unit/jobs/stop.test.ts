@@ -123,7 +123,7 @@ test('with retry, a named slot of once() runs again after a stop, and a time sta
   ]
   for (const [options, work, next] of [
     [{ slot: 'v42', retry: true }, untilAborted, again],
-    [{ slot: 'v43' }, untilAborted, done],
+    [{ slot: 'v43', retry: false }, untilAborted, done],
     [{ slot: new Date(0), retry: true }, untilAborted, done],
     [{ slot: 'ignores the stop', retry: true }, () => sleep(8 * SECOND), { ...done, outcome: 'succeeded' }],
   ]) {

@@ -73,7 +73,7 @@ onFixture('with retry, a failure that the CLI calls final uses the slot up', asy
     const run = await beginHeldSlot(leases, lease, planSlot(options, env.clock.wall()))
     await run.end({ error: new Error('background work was terminated'), isFinal: true })
   })
-  assert.deepEqual(await leases.once('job', options, mustNotRun), { ...DONE, outcome: 'failed' })
+  await assert.rejects(leases.once('job', options, mustNotRun), { code: 'ERR_LEASE_SLOT_FAILED' })
 })
 
 onFixture('with retry, a holder that lost its lease records nothing', async ({ leases, others, runUntil }) => {

@@ -9,13 +9,15 @@ import {
   endingIn,
   HISTORY_SUFFIX,
   INBOX_KEY,
+  NAMES_INFIX,
 } from '../../../util/reserved-names.js'
 import { keyId } from '../../shared/key-id.js'
 
 /** The records that a running job writes, each under a lease of its own. */
-const WRITTEN_RECORD = endingIn(HISTORY_SUFFIX, ARCHIVE_SUFFIX, ALERTS_SUFFIX)
+const WRITTEN = [HISTORY_SUFFIX, ARCHIVE_SUFFIX, ALERTS_SUFFIX, `${NAMES_INFIX}\\d+`]
+const WRITTEN_RECORD = endingIn(...WRITTEN)
 /** Those, and the record from which it reads its stops. */
-const RECORD = endingIn(HISTORY_SUFFIX, ARCHIVE_SUFFIX, ALERTS_SUFFIX, CONTROL_SUFFIX)
+const RECORD = endingIn(...WRITTEN, CONTROL_SUFFIX)
 /** The end of a run may be stored after its lease has ended. */
 const ENDED = { lastsMs: 60_000, maxKeys: 10_000 }
 /** Bounds the memory of leases that are lost without a release. */
