@@ -23,8 +23,8 @@ const REPORTERS = {
         .filter((line) => line.startsWith(GAUGE))
         .map((line) => +line.at(-1))
   },
-  OpenTelemetry(leases) {
-    const reader = new sdk.MetricReader({ aggregationTemporalitySelector: () => sdk.AggregationTemporality.DELTA })
+  OpenTelemetry(leases, temporality = sdk.AggregationTemporality.DELTA) {
+    const reader = new sdk.MetricReader({ aggregationTemporalitySelector: () => temporality })
     openTelemetry(leases, { meter: new sdk.MeterProvider({ readers: [reader] }).getMeter('test') })
     return async () => {
       const { metrics } = (await reader.collect()).resourceMetrics.scopeMetrics[0]
@@ -53,6 +53,16 @@ for (const [name, report] of Object.entries(REPORTERS)) {
     const call = (slot) => env.runUntil(leases.once('job', { slot, overdueAfterMs: DAY }, () => {})).then(scrape)
     assert.deepEqual(await call('first'), [0])
     await env.runUntil(replica().leases.acquire('job'))
-    assert.deepEqual(await call('second'), [])
+    assert.deepEqual(await call('second'), name === 'OpenTelemetry' ? [Number.NaN] : [])
   })
 }
+
+test("OpenTelemetry's default temporality does not repeat a 0 that is out of date", async () => {
+  const { env, replica } = createFleet('2030-01-01T01:58Z')
+  const { leases } = replica()
+  const scrape = REPORTERS.OpenTelemetry(leases, sdk.AggregationTemporality.CUMULATIVE)
+  await env.runUntil(leases.once('job', { slot: 'first', overdueAfterMs: DAY }, () => {}))
+  assert.deepEqual(await scrape(), [0])
+  await env.advance(2 * MINUTE)
+  assert.deepEqual([await scrape(), await scrape()], [[Number.NaN], [Number.NaN]])
+})

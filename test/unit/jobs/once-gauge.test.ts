@@ -16,12 +16,13 @@ function setUp() {
     replica.leases
       .once('job', { everyMs: DAY, overdueAfterMs: 2 * DAY }, () => replica.sleep(3 * SECOND).then(end))
       .catch(() => {})
-  /** Resolves with the gauges of both replicas on the next day. */
+  /** Resolves with the gauges of both replicas soon after the next day's run. */
   const night = async (runner, end, skipper) => {
+    await fleet.env.advance(DAY)
     void call(runner, end)
     await fleet.env.advance(SECOND)
     assert.equal((await fleet.env.runUntil(call(skipper))).reason, 'held')
-    await fleet.env.advance(DAY)
+    await fleet.env.advance(10 * SECOND)
     return [gaugeOf(a), gaugeOf(b)]
   }
   return { fleet, a, b, call, night }
@@ -39,6 +40,7 @@ test('a replica that skips withdraws its 0 but not its 1, and any success ends t
 test('a held key does not bring the alert back once the slot has succeeded', async () => {
   const { fleet, a, b, call, night } = setUp()
   await night(b, fail, a)
+  await fleet.env.advance(DAY)
   await fleet.env.runUntil(call(a))
   await fleet.env.runUntil(b.leases.acquire('job'))
   assert.equal((await fleet.env.runUntil(call(a))).reason, 'held')
@@ -53,6 +55,7 @@ test('a process whose calls overlap reports how its run ended', async () => {
 test('an overlapping call that ends after the run does not withdraw its 0', async () => {
   const { fleet, a, call, night } = setUp()
   await night(a, fail, a)
+  await fleet.env.advance(DAY)
   const run = call(a)
   await fleet.env.advance(SECOND)
   const skipped = call(a)
@@ -68,6 +71,7 @@ test('a runner that dies leaves no 0 behind, and does not take an earlier failur
     await night(b, earlier, a)
     await night(a, a.kill, b)
     assert.equal(minByKey([a, b]), earlier === fail ? 1 : undefined)
+    await fleet.env.advance(SECOND)
     const sent = b.sent
     await fleet.env.advance(DAY)
     assert.equal(b.sent, sent, 'nothing polls')
@@ -82,6 +86,7 @@ test('a runner that dies leaves no 0 behind, and does not take an earlier failur
 test('a pause that has ended leaves no 0 on a replica that skips', async () => {
   const { fleet, a, b, call, night } = setUp()
   await night(a, succeed, b)
+  await fleet.env.advance(DAY)
   await fleet.env.runUntil(a.leases.pauseJob('job'))
   assert.deepEqual([(await fleet.env.runUntil(call(b))).reason, gaugeOf(b)], ['paused', 0])
   await fleet.env.runUntil(a.leases.resumeJob('job'))
@@ -95,4 +100,33 @@ test('the runner reports a failure that the store refuses to record', async () =
     fail()
   }
   assert.deepEqual(await night(a, failWithStore, b), [1, undefined])
+})
+
+test('a replica that is not called again hides no failure, and its scrapes send nothing', async () => {
+  const { fleet, a, b, call } = setUp()
+  await fleet.env.runUntil(call(a))
+  await fleet.env.advance(30 * SECOND)
+  assert.equal(gaugeOf(a), 0)
+  const sent = a.sent
+  await fleet.env.advance(DAY)
+  await fleet.env.runUntil(call(b, fail))
+  assert.deepEqual([gaugeOf(a), minByKey([a, b])], [undefined, 1])
+  await fleet.env.advance(MINUTE)
+  assert.equal(a.sent, sent)
+})
+
+test("a replica that is not called again reads once a minute until it sees another's success", async () => {
+  const { fleet, a, b, call } = setUp()
+  const scrapeFor = async (minutes) => {
+    const [values, sent] = [[], b.sent]
+    for (let n = 0; n < 4 * minutes; n++, await fleet.env.advance(15 * SECOND)) values.push(minByKey([a, b]))
+    return { values, reads: b.sent - sent }
+  }
+  await fleet.env.runUntil(call(b, fail))
+  await fleet.env.advance(DAY)
+  const failing = await scrapeFor(10)
+  assert.ok(failing.values.every((value) => value === 1) && failing.reads <= 10)
+  await fleet.env.runUntil(call(a))
+  const repaired = await scrapeFor(10)
+  assert.deepEqual([repaired.values.includes(1), repaired.reads], [false, 1])
 })
