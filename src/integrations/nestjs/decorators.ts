@@ -53,7 +53,8 @@ const ADVICE = new Map([
  * Replaces `@Cron` of `@nestjs/schedule`: the method runs at each planned time in one replica, through `schedule()`.
  *
  * The `CronExpression` constants, inherited methods and the logging of errors work as they do with `@Cron`. The method
- * must be in a provider with the default scope. In place of `@weekdays`, which is refused, write `0 0 * * 1-5`.
+ * must be in a provider with the default scope and no request-scoped dependency, or the application does not start.
+ * In place of `@weekdays`, which is refused, write `0 0 * * 1-5`.
  *
  * `SchedulerRegistry` does not list these jobs. Replace a job's `stop()` with `leases.pauseJob(name)`, and its
  * `start()` with `leases.resumeJob(name)`. Both calls affect all replicas.

@@ -83,7 +83,7 @@ export function nestjsCases(project: string): void {
         provider((how) => ran.add(`above ${how}`), wrap, cron('above')),
         provider((how) => ran.add(`below ${how}`), cron('below'), wrap),
         { provide: Symbol(), useFactory: () => new (task('factory'))() },
-        { provide: Symbol(), useClass: task('request'), scope: nest.Scope.REQUEST },
+        { provide: Symbol(), useClass: task('request', { disabled: true }), scope: nest.Scope.REQUEST },
         provider(() => Promise.reject(error), cron('failing')),
       ]
       return { ran, error, providers, controller: Reflect.decorate([nest.Controller()], task('controller')) }
@@ -95,8 +95,6 @@ export function nestjsCases(project: string): void {
       await eventually('every job', () => ran.size >= 7)
     }
     assert.deepEqual(ours.ran, theirs.ran)
-    assert.equal(logged('warn', /non static provider/).length, 1)
-    assert.equal(logged('warn', /Tasks\.run\(\) is not scheduled.*request-scoped/).length, 1)
     assert.equal(logged('warn', /enableShutdownHooks/).length, 1)
   })
 
@@ -184,10 +182,15 @@ export function nestjsCases(project: string): void {
     let runs = 0
     const valid = provider(() => runs++, job({ name: 'valid' }))
     const Base = idle(job())
+    const tenant = { provide: 'tenant', useFactory: () => ({}), scope: nest.Scope.REQUEST }
+    const Billing = idle(job())
+    nest.Inject('tenant')(Billing, undefined, 0)
     for (const [providers, message] of [
       [[class A extends Base {}, class B extends Base {}], /A\.run\(\) and B\.run\(\) are both the job "job"/],
       [[idle(nest.Cron(EVERY_SECOND), job())], /has @Cron too/],
       [[{ provide: 'a', useClass: Base, scope: nest.Scope.TRANSIENT }], /transient/],
+      [[{ provide: 'a', useClass: Base, scope: nest.Scope.REQUEST }], /never run.*request-scoped/],
+      [[tenant, Billing], /Tasks\.run\(\) would never run.*request-scoped.*disabled: true/],
       [[idle(job({}, '@weekdays'))], /cannot schedule Tasks\.run\(\).*invalid/],
       ...['0 0 1 * 0-6', '0 0 1 * 1-7', '0 0 1-31 * MON'].map((cron) => [[idle(job({}, cron))], /would run daily/]),
     ])
