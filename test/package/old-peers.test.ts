@@ -41,7 +41,7 @@ test('holdfast installs beside old peers, and names the version when one is used
     /node-redis 3 and older/,
     /ioredis 4 or older/,
     /api 1\.3 or later/,
-    /^HOLDFAST_OLD_PROM_CLIENT$/,
+    /prom-client 13 or later/,
     /^ran$/,
   ]
   assert.equal(lines.length, expected.length, lines.join('\n'))

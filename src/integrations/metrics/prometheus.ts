@@ -1,8 +1,7 @@
 import type { Leases } from '../../leases.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import * as check from '../../util/validate.js'
-import { jobsOf } from './job-table.js'
-import { ignoresCollect, isRegistry, loadPromClient, type PrometheusRegistry } from './prom-client.js'
+import { isRegistry, loadPromClient, type PrometheusRegistry } from './prom-client.js'
 import { RegistryMetrics } from './registry-metrics.js'
 
 /** The options of `prometheus()`. */
@@ -23,7 +22,8 @@ const metricsByRegistry = new WeakMap<PrometheusRegistry, RegistryMetrics>()
  * Reports lease metrics to a registry of `@prometheus-io/client` or `prom-client`, by default the global one. If
  * several `Leases` share a registry, their values are summed. Registering the same instance twice has no effect.
  * @returns A function that stops reporting. Recorded values are kept.
- * @throws {LeaseError} `ERR_LEASE_UNSUPPORTED` if neither is installed, or the metric names are already in use.
+ * @throws {LeaseError} `ERR_LEASE_UNSUPPORTED` if neither is installed, if `prom-client` is older than version 13, if
+ * both are installed and you pass no registry, or if the metric names are already in use.
  * @example
  * ```ts
  * import { prometheus } from 'holdfast/metrics'
@@ -40,12 +40,7 @@ export function prometheus(
 ): () => void {
   const { keyLabel } = options
   validateArguments(leases, register, keyLabel)
-  const client = loadPromClient(register, jobsOf(leases).host.settings.warn)
-  if (ignoresCollect(client))
-    jobsOf(leases).host.settings.warn(
-      'HOLDFAST_OLD_PROM_CLIENT',
-      "prom-client is older than version 13, so holdfast's gauges are never set: npm install prom-client@15",
-    )
+  const client = loadPromClient(register)
   const registry = register ?? client.register
   let metrics = metricsByRegistry.get(registry)
   if (!metrics?.isRegisteredIn(registry)) {
