@@ -10,6 +10,7 @@ import * as check from '../../util/validate.js'
 import { faultyStore } from '../faults/faulty-store.js'
 import { SeededRandom } from '../simulation/random.js'
 import { ManualClock } from './manual-clock.js'
+import { withRisingTokens } from './rising-tokens.js'
 
 const START_TIME = Date.UTC(2030, 0, 1)
 const RUN_LIMIT_MS = 3_600_000
@@ -57,6 +58,9 @@ export interface TestLeases extends AsyncDisposable {
  * Fake timers cannot speed up a `Leases` from `createLeases()` or `connect()`, because holdfast saves the timer
  * functions when it is imported. The label of `leases` is `test` by default, and that of `other` is `other`.
  *
+ * Fencing tokens keep rising from one call to the next, and from one test run to the next, so tests can share a fenced
+ * database. Compare tokens with each other, because their values differ in each run.
+ *
  * If `onAlert` makes an HTTP request, mock it. `advance()` does not wait for a real request, so holdfast would think
  * that the request has timed out, and send the alert again.
  * @example
@@ -79,10 +83,10 @@ export function testLeases(options: AllowUndefined<TestLeasesOptions> = {}): Tes
   const host = { identity: null, now: () => clock.now() }
   const environment: Environment = { clock, host, random: new SeededRandom('testLeases') }
   const server = memoryServer({ environment, detachable: true })
-  const store = faultyStore(server.connect(), { clock })
+  const store = faultyStore(withRisingTokens(server.connect()), { clock })
   const leases = createLeases(store, { label, ...leasesOptions, environment })
   const { observe: _, ...sharedOptions } = leasesOptions
-  const other = createLeases(server.connect(), { ...sharedOptions, label: 'other', environment })
+  const other = createLeases(withRisingTokens(server.connect()), { ...sharedOptions, label: 'other', environment })
   const close = async () => {
     store.heal()
     await runUntil(clock, Promise.all([leases.close(), other.close()]), Number.MAX_SAFE_INTEGER)

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { test } from 'node:test'
 import type { Lease } from '../../../src/index.js'
@@ -100,4 +101,28 @@ test('mistakes are reported', async () => {
   await assert.rejects(runUntil((() => {}) as never), /needs a promise/)
   assert.throws(() => testLeases({ now: new Date('never') }), /now must be a valid Date/)
   assert.throws(() => testLeases({ ttl: 1 } as never), /unknown option "ttl"/)
+})
+
+test('tokens keep rising from one test to the next, whatever its clock says', async () => {
+  const tokens: bigint[] = []
+  const early = testLeases()
+  for (const { leases, other } of [testLeases(), testLeases(), testLeases({ now: 0 }), early])
+    for (const each of [leases, other, leases]) await each.run('k', ({ fence }) => tokens.push(fence))
+  assert.ok(
+    tokens.every((token, index) => token > (tokens[index - 1] ?? 0n)),
+    tokens.join(),
+  )
+})
+
+test('tokens keep rising from one process to the next', () => {
+  const url = new URL('../../../src/verification/testing/index.js', import.meta.url)
+  const program = `const { testLeases } = await import('${url}')
+    await testLeases().leases.run('k', ({ fence }) => console.log(String(fence)))`
+  const token = () => BigInt(String(execFileSync(process.execPath, ['--input-type=module', '-e', program])))
+  assert.ok(token() < token())
+})
+
+test('a fenceFloor above those tokens still applies', async () => {
+  const fenceFloor = 5n * 10n ** 15n
+  assert.equal(await testLeases({ fenceFloor }).leases.run('k', ({ fence }) => fence), fenceFloor)
 })
