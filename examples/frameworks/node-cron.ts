@@ -10,13 +10,12 @@ export async function scheduleReport(
   report: (time: Date, lease: Lease) => Promise<void>,
 ) {
   await leases.check()
-  const coordinator = runCoordinator(leases)
+  const coordinator = runCoordinator(leases, cron)
   const task = cron.schedule(schedule, (context) => report(context.date, coordinator.leaseFor(context)), {
     name: 'report',
     distributed: true,
     runCoordinator: coordinator,
   })
-  task.on('execution:failed', coordinator.onFailure)
   return async () => {
     await task.stop()
     await leases.close({ drainMs: 15_000 })

@@ -49,7 +49,7 @@ test('node-cron: an inline task waits for the store, and a background task does 
   const cron = createRequire(join(app, 'package.json'))('node-cron')
   const store = faultyStore(memoryStore())
   await using leases = createLeases(store)
-  const coordinator = runCoordinator(leases)
+  const coordinator = runCoordinator(leases, cron)
   await leases.run('warm', () => {})
   store.fail('none')
   const logger = { info() {}, warn() {}, error() {}, debug() {} }
@@ -71,6 +71,33 @@ test('node-cron: an inline task waits for the store, and a background task does 
   assert.ok(ticks[0] < healedAt)
   await sleep(1_100)
   assert.equal(await leases.inspect('cron:background'), null)
+})
+
+test('node-cron: a task that throws or whose process dies has failed, and its key is free', async (t) => {
+  const cron = createRequire(join(app, 'package.json'))('node-cron')
+  await using leases = createLeases(memoryStore(), { onWarning() {} })
+  const logger = { info() {}, warn() {}, error() {}, debug() {} }
+  const options = { distributed: true, runCoordinator: runCoordinator(leases, cron), logger, startTimeout: 60_000 }
+  const file = (name: string, body: string) =>
+    join(writeFiles(app, { [`${name}.cjs`]: `exports.task = async () => { ${body} }` }), `${name}.cjs`)
+  const cases = [
+    ['returns', () => {}, 'succeeded'],
+    ['throws', () => assert.fail('broken'), 'failed'],
+    ['file-returns', file('returns', ''), 'succeeded'],
+    ['file-runs-once', file('once', ''), 'succeeded', { maxExecutions: 1 }],
+    ['file-throws', file('throws', 'throw new Error("broken")'), 'failed'],
+    ['file-crashes', file('crashes', 'process.exit(1)'), 'failed'],
+    ['file-exits', file('exits', 'process.exit(0)'), 'failed'],
+    ['file-is-killed', file('killed', 'process.kill(process.pid); await new Promise(() => {})'), 'failed'],
+  ]
+  for (const [name, work, expected, more] of cases) {
+    const task = cron.schedule('* * * * * *', work, { ...options, name, ...more })
+    // After an exit that node-cron has not noticed, it would send a message to the dead process.
+    t.after(() => task.forkProcess?.connected === false || task.destroy())
+    const ended = async () => (await leases.history(`cron:${name}`))?.runs.findLast((run) => run.outcome !== 'running')
+    await until(`${name} has ended`, async () => Boolean(await ended()) && !(await leases.inspect(`cron:${name}`)))
+    assert.equal((await ended()).outcome, expected, name)
+  }
 })
 
 test('BullMQ: the key stays held in the queue, and a second delivery is refused', async (t) => {

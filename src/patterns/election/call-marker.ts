@@ -26,7 +26,7 @@ export class CallMarker {
 }
 
 /** Returns whether V8's async stack trace has a function with this name. */
-export function isCalledBy(name: string): boolean {
+function isCalledBy(name: string): boolean {
   const { prepareStackTrace, stackTraceLimit } = Error
   const findFrame = (_: Error, frames: NodeJS.CallSite[]) => frames.some((frame) => frame.getFunctionName() === name)
   // Unlike an assignment, `Reflect.set` does not throw under --frozen-intrinsics. The trace is then the usual text.

@@ -1,6 +1,7 @@
 /** Calls every method that takes work, in virtual time, and collects what each reports. */
 import { runCoordinator } from '../../../src/integrations/node-cron/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
+import { cronModule } from '../frameworks/cron-module.js'
 import { fixture } from './fixture.js'
 
 export const TAKES_WORK = {
@@ -17,11 +18,13 @@ export const TAKES_WORK = {
   'a writer': (leases, work) => leases.readWrite('k').write.run(work),
   'a nested call': (leases, work) => leases.run('k', async () => void (await leases.run('k', work))),
   async 'a task of node-cron that uses its lease'(leases, work) {
-    const coordinator = runCoordinator(leases, { prefix: '' })
+    const cron = cronModule('k')
+    const coordinator = runCoordinator(leases, cron, { prefix: '' })
     const context = { date: new Date(0), task: { name: 'k' }, execution: {} }
     const key = `k:${context.date.toISOString()}`
     await coordinator.shouldRun(key)
     context.execution.result = await work(coordinator.leaseFor(context))
+    cron.task.emit('execution:finished', context)
     await coordinator.onComplete(key)
   },
 }

@@ -1,16 +1,19 @@
 import assert from 'node:assert/strict'
+import { EventEmitter } from 'node:events'
 import { test } from 'node:test'
 import { createLeases, type Store, sleep } from '../../../src/index.js'
 import { type RunCoordinatorOptions, runCoordinator } from '../../../src/integrations/node-cron/index.js'
 import { breakOff, faultyStore, pass } from '../../../src/verification/faults/index.js'
 import { testLeases } from '../../../src/verification/testing/index.js'
 import { fixture } from '../../support/core/fixture.js'
+import { cronModule } from '../../support/frameworks/cron-module.js'
 
+const cron = cronModule('mail:daily')
 const tick = (minute: number) => `mail:daily:2030-01-01T00:0${minute}:00.000Z`
 
 test('a run blocks later ticks until it completes, and is not repeated by a late replica', async () => {
   const { leases, other, advance } = testLeases()
-  const [first, second] = [runCoordinator(leases), runCoordinator(other)]
+  const [first, second] = [runCoordinator(leases, cron), runCoordinator(other, cron)]
   assert.equal(await first.shouldRun(tick(0), 30_000), true)
   assert.deepEqual(leases.heldKeys(), ['cron:mail:daily'])
   await advance(60_000)
@@ -21,11 +24,10 @@ test('a run blocks later ticks until it completes, and is not repeated by a late
 
 test('runs appear in the history, as failed if node-cron reports that', async () => {
   const { leases } = testLeases()
-  const coordinator = runCoordinator(leases)
+  const coordinator = runCoordinator(leases, cron)
   for (const minute of [0, 1]) {
     await coordinator.shouldRun(tick(minute))
-    const context = { date: new Date('2030-01-01T00:01Z'), task: { name: 'mail:daily' } }
-    coordinator.onFailure({ ...context, execution: { error: new TypeError() } })
+    cron.task.emit('execution:failed', { date: new Date('2030-01-01T00:01Z'), execution: { error: new TypeError() } })
     await coordinator.onComplete(tick(minute))
   }
   const { runs } = await leases.history('cron:mail:daily')
@@ -38,7 +40,7 @@ test('runs appear in the history, as failed if node-cron reports that', async ()
 test('a paused task skips each tick with one attempt, and continues after the resume', async () => {
   for (const options of [{}, { waitMs: 60_000 }]) {
     const { leases, other } = testLeases()
-    const coordinator = runCoordinator(leases, options)
+    const coordinator = runCoordinator(leases, cron, options)
     await coordinator.shouldRun(tick(0))
     await coordinator.onComplete(tick(0))
     const outcomes = []
@@ -52,7 +54,7 @@ test('a paused task skips each tick with one attempt, and continues after the re
 
 test('maxHoldMs frees the key of a run that does not complete, and the loss is reported', async () => {
   const { leases, advance } = testLeases()
-  const coordinator = runCoordinator(leases, { prefix: '', maxHoldMs: 30_000 })
+  const coordinator = runCoordinator(leases, cron, { prefix: '', maxHoldMs: 30_000 })
   await coordinator.shouldRun(tick(0))
   await advance(60_000)
   assert.equal(await coordinator.shouldRun(tick(1)), true)
@@ -62,17 +64,20 @@ test('maxHoldMs frees the key of a run that does not complete, and the loss is r
 
 test('store failures and mistakes are errors, not skipped runs', async () => {
   const { leases, disconnect } = testLeases()
-  const coordinator = runCoordinator(leases)
+  const coordinator = runCoordinator(leases, cron)
   disconnect()
   await assert.rejects(coordinator.shouldRun(tick(0)), { code: 'ERR_LEASE_UNAVAILABLE' })
   await assert.rejects(coordinator.shouldRun('mail'), /NAME:ISO_TIME/)
   assert.throws(() => coordinator.leaseFor({ date: new Date(), task: { name: 'mail' } }), /distributed: true/)
-  assert.throws(() => runCoordinator(Promise.resolve(leases) as never), /await connect/)
-  assert.throws(() => runCoordinator(leases, { maxHoldMs: 0 }), RangeError)
+  assert.throws(() => runCoordinator(Promise.resolve(leases) as never, cron), /await connect/)
+  await assert.rejects(coordinator.shouldRun(`other${tick(0)}`), /has no task "othermail:daily".*separate copies/)
+  for (const old of [undefined, { prefix: '' }])
+    assert.throws(() => runCoordinator(leases, old as never), /runCoordinator\(leases, cron, options\)/)
+  assert.throws(() => runCoordinator(leases, cron, { maxHoldMs: 0 }), RangeError)
 })
 
 /** Three replicas on a store that the test can take down, or put into a grace period. */
-async function fleet(options: RunCoordinatorOptions = {}) {
+async function fleet(options: RunCoordinatorOptions = {}, module = cron) {
   const { env, server } = fixture()
   const state = { graceUntil: 0 }
   const stores = [1, 2, 3].map(() => {
@@ -84,7 +89,7 @@ async function fleet(options: RunCoordinatorOptions = {}) {
     return faultyStore({ ...store, acquire }, { clock: env.clock })
   })
   const replicas = stores.map((store) =>
-    runCoordinator(createLeases(store, { environment: env, onWarning() {} }), options),
+    runCoordinator(createLeases(store, { environment: env, onWarning() {} }), module, options),
   )
   await env.advance(0)
   /** Resolves with the sorted results of the replicas. */
@@ -130,7 +135,7 @@ test('waitMs limits the wait, and also covers the previous run', async () => {
   assert.deepEqual(await env.runUntil(Promise.all(ticks)), [ONE_RUN, ONE_RUN])
   state.graceUntil = env.clock.now() + 6_000
   assert.deepEqual(await env.runUntil(fire(tick(2))), Array(3).fill('ERR_LEASE_NOT_READY'))
-  assert.throws(() => runCoordinator(testLeases().leases, { waitMs: -1 }), RangeError)
+  assert.throws(() => runCoordinator(testLeases().leases, cron, { waitMs: -1 }), RangeError)
 })
 
 test('a tick whose slot was recorded without confirmation is an error', async () => {
@@ -140,8 +145,23 @@ test('a tick whose slot was recorded without confirmation is an error', async ()
 })
 
 test('the tick of a background task does not wait, because node-cron would abandon it', async () => {
-  const { env, state, replicas } = await fleet()
+  const { env, state, replicas } = await fleet({}, cronModule('mail:daily', { taskPath: 'task.js' }))
   state.graceUntil = 31_000
-  const handleShouldRun = () => replicas[0].shouldRun(tick(0))
-  await assert.rejects(env.runUntil(handleShouldRun()), { code: 'ERR_LEASE_NOT_READY' })
+  await assert.rejects(env.runUntil(replicas[0].shouldRun(tick(0))), { code: 'ERR_LEASE_NOT_READY' })
+})
+
+test('the end of a process fails the run unless that has finished, and no listener remains', async () => {
+  for (const [when, outcome] of Object.entries({ before: 'failed', during: 'failed', after: 'succeeded' })) {
+    const { leases, advance } = testLeases()
+    const forkProcess = new EventEmitter()
+    const module = cronModule('mail:daily', { taskPath: 'task.js', forkProcess })
+    const answer = runCoordinator(leases, module).shouldRun(tick(0))
+    if (when !== 'before') await answer
+    if (when === 'after') module.task.emit('execution:finished', { date: new Date('2030-01-01T00:00Z') })
+    forkProcess.emit('close', 0, null)
+    await advance(0)
+    const { runs } = await leases.history('cron:mail:daily')
+    assert.deepEqual([await answer, runs[0].outcome, leases.heldKeys()], [when !== 'before', outcome, []])
+    assert.deepEqual([module.task.eventNames(), forkProcess.eventNames()], [[], []])
+  }
 })
