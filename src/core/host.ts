@@ -9,6 +9,7 @@ import { ACQUIRE_OPTIONS, type AcquireRequest, checkCallOptions, type Settings }
 import type { WorkRunner } from './reentrancy.js'
 import type { OptionsResolver } from './resolve-options.js'
 import type { RunnableLease } from './run.js'
+import type { Timeouts } from './timeouts.js'
 import type { HoldTrace, WaitTrace } from './tracing.js'
 import { refuseGeneratorFunction } from './work-result.js'
 
@@ -32,6 +33,7 @@ export interface PatternHost {
   readonly poll: { readonly baseMs: number; readonly capMs: number }
   readonly options: OptionsResolver
   readonly runner: WorkRunner
+  readonly timeouts: Timeouts
   /** Throws once `close()` refuses calls. With `acceptCalls`, that is when the running work has ended. */
   assertOpen(): void
   /** Throws once `close()` has been called. */

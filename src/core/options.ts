@@ -278,6 +278,8 @@ export interface AcquireRequest {
   readonly label: string
   /** Set if this is one of many acquisitions in a wait that the caller traces as a whole. */
   readonly untraced?: boolean
+  /** Set if this is for one of the keys of a group, which reports its timeout as a whole. */
+  readonly isInGroup?: boolean
   /** The slot of a job, for its span. */
   readonly slot?: string
   /** Set by `once()`. */

@@ -127,6 +127,7 @@ export class CompositeCall implements CompositeOrigin {
     if ('isBusy' in result) {
       const refusal = result.isBusy ? this.#busyRefusal(result, describe) : result
       trace?.end(this.#attempts, refusal)
+      this.host.timeouts.noteRefusal(this.key, this.request, refusal)
       return refusal
     }
     const waitedMs = this.now() - this.#startedAt

@@ -117,15 +117,17 @@ export class GroupAcquisition {
 
   async #waitForNext(minWaitMs: number): Promise<void> {
     const waitMs = Math.ceil(Math.max(this.#endsAt - this.#now(), minWaitMs, 0))
-    const result = await this.#acquire(this.#keys[this.#leases.length] as string, waitMs)
-    if (!(result instanceof ActiveLease)) throw result.toError()
-    this.#add(result)
+    const key = this.#keys[this.#leases.length] as string
+    const result = await this.#acquire(key, waitMs)
+    if (result instanceof ActiveLease) return this.#add(result)
+    if (!this.#request.untraced) this.#host.timeouts.noteRefusal(key, this.#request, result)
+    throw result.toError()
   }
 
   /** Never rejects, so that a batch always learns of all its grants. */
   #acquire(key: string, waitMs: number): Promise<AcquireResult> {
     return new Promise((resolve) => {
-      const request = { ...this.#request, waitMs, signal: this.#cancelled.signal }
+      const request = { ...this.#request, waitMs, isInGroup: true, signal: this.#cancelled.signal }
       try {
         this.#host.start(key, request, this.#keepAlive, (result) => {
           if (result instanceof ActiveLease) result.reserve()

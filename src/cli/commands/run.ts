@@ -13,7 +13,7 @@ export const run = (parsed: Parsed): Promise<number> =>
     const metrics = await openMetrics(parsed)
     reporting.onEnd = (exitCode) => metrics?.write(reporting.report.outcome, exitCode)
     return withSession(parsed, reporting.report, 'run', (session) => {
-      if (metrics) session.leases.observe(metrics.observe)
+      metrics?.attach(session.leases)
       // Without --retry, the slot is recorded before the command starts.
       if (session.request.slot?.retry === false) assertExecutable(parsed.command[0] ?? '')
       return acquireAndRun(session, 'run')

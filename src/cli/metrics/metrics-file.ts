@@ -1,6 +1,7 @@
 import { closeSync, openSync, readFileSync, renameSync, statSync, unlinkSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
-import type { Observe } from '../../core/events.js'
+import { JOBS } from '../../jobs/shared.js'
+import type { Leases } from '../../leases.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { CliError, EXIT, usageError } from '../exit.js'
 import { say } from '../output/output.js'
@@ -13,7 +14,7 @@ const SUFFIX = '.prom'
 const PATH_ERRORS = ['ENOENT', 'ENOTDIR', 'EACCES', 'EPERM', 'EROFS', 'ELOOP', 'ENAMETOOLONG']
 
 export interface MetricsFile {
-  readonly observe: Observe
+  attach(leases: Leases): void
   /** Writes the file. A failure is reported on stderr and does not affect the exit code. */
   write(outcome: Outcome, exitCode: number): void
 }
@@ -29,7 +30,10 @@ export function openMetricsFile(given: string, key: string): MetricsFile {
   const onExit = (exitCode: number) => file.write('fault', exitCode)
   process.once('exit', onExit)
   const file: MetricsFile = {
-    observe: (event) => metrics.observe(event),
+    attach(leases) {
+      leases.observe((event) => metrics.observe(event))
+      leases[JOBS].host.timeouts.observe(() => metrics.countTimeout())
+    },
     write: (outcome, exitCode) => {
       process.off('exit', onExit)
       // A usage error does not count as a run.

@@ -1,5 +1,5 @@
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
-import { JOB_METRICS, observeAlerts } from '../../integrations/metrics/job-table.js'
+import { JOB_METRICS, jobsOf, observeAlerts } from '../../integrations/metrics/job-table.js'
 import { METRICS, type Metric, samplesOf } from '../../integrations/metrics/table.js'
 import { JOBS } from '../../jobs/shared.js'
 import type { Leases } from '../../leases.js'
@@ -78,6 +78,7 @@ function liveMetrics(leases: Leases, ownKey: string): MetricsServer & { render: 
       if (sample.metric === 'hold') state.held--
     }
   })
+  jobsOf(leases).host.timeouts.observe((key) => stateOf(key).counters.add({ metric: 'timeouts' }))
   return {
     addJobs(keys, idlePollMs) {
       leases.observeJobs(({ key, outcome, count, durationMs }) => {

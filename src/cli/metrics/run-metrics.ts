@@ -69,6 +69,10 @@ export class RunMetrics {
     this.#start = clock.wall() / 1000
   }
 
+  countTimeout(): void {
+    this.#counters.add({ metric: 'timeouts' })
+  }
+
   observe(event: LeaseEvent): void {
     for (const sample of samplesOf(event)) {
       this.#counters.add(sample)

@@ -51,6 +51,11 @@ export const METRICS = {
     help: 'Requests for a lease, by outcome. A wait is made of several.',
     label: { name: 'outcome', values: Object.keys(OUTCOMES) },
   },
+  timeouts: {
+    name: 'holdfast_acquire_timeouts_total',
+    type: 'counter',
+    help: 'Waits for a lease that ended at their time limit, behind other callers.',
+  },
   held: {
     name: 'holdfast_leases_held',
     type: 'gauge',
@@ -86,7 +91,7 @@ export const METRICS = {
 
 /** A counter increment or a histogram observation. */
 export type Sample =
-  | { readonly metric: 'acquired' }
+  | { readonly metric: 'acquired' | 'timeouts' }
   | { readonly metric: 'lost' | 'attempts'; readonly label: string }
   | { readonly metric: 'heartbeat' | 'ttlRatio' | 'wait' | 'hold'; readonly value: number }
 

@@ -75,7 +75,9 @@ class PermitQueue {
       const settle = (result: AcquireResult) => {
         trace?.end(waiter.attempts, 'isBusy' in result ? result : undefined)
         trace = undefined
-        if (position.remove() && isPart) this.#collecting--
+        const wasWaiting = position.remove()
+        if (wasWaiting && isPart) this.#collecting--
+        else if (wasWaiting && 'isBusy' in result) this.#host.timeouts.noteRefusal(this.#permits.key, request, result)
         timer?.cancel()
         waiter.lastScanLimit?.cancel()
         unsubscribe()

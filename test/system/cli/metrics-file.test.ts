@@ -47,9 +47,10 @@ class Job {
   }
 }
 
-/** The metric names and labels that dashboards rely on. The first seven are shared with `holdfast/metrics`. */
+/** The metric names and labels that dashboards rely on. The first eight are shared with `holdfast/metrics`. */
 const CONTRACT = {
   holdfast_acquire_attempts_total: 'file,key,outcome',
+  holdfast_acquire_timeouts_total: 'file,key',
   holdfast_acquire_wait_seconds: 'file,key,le',
   holdfast_heartbeat_latency_seconds: 'file,key,le',
   holdfast_heartbeat_ttl_ratio: 'file,key,le',
@@ -159,6 +160,10 @@ describe('every outcome, with its exit code', () => {
 
     await exits(new Job(), ['-n', '-E', '0', '--quiet', 'taken', '--', 'true'], 0, 'held')
     await exits(waits, ['--wait', '700ms', 'taken', '--', 'true'], 75, 'held')
+    assert.deepEqual(
+      [once, waits].map((job) => job.value('holdfast_acquire_timeouts_total', 'taken')),
+      [0, 1],
+    )
     const waited = waits.value('holdfast_last_run_wait_seconds', 'taken') ?? 0
     assert.ok(waited >= 0.7, `${waited}`)
     assert.equal(waits.value('holdfast_acquire_wait_seconds_count', 'taken'), 0)

@@ -79,6 +79,15 @@ test('with an SDK that is registered later, 100 concurrent requests get their ow
   })
 })
 
+test('a call that gives up after waitMs is counted', async () => {
+  const { meters, collect } = createSdk()
+  const { leases, hold, runUntil } = testLeases()
+  openTelemetry(leases, { meter: meters.getMeter('app') })
+  await hold('k')
+  for (const waitMs of [0, 5_000]) await assert.rejects(runUntil(leases.acquire('k', { waitMs })))
+  assert.equal((await collect()).holdfast_acquire_timeouts_total, 1)
+})
+
 test('10,000 keys add no series', async () => {
   const { meters, collect } = createSdk()
   await using leases = createLeases(memoryStore())

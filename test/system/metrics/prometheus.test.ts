@@ -14,6 +14,7 @@ const scrapeRegistry = async (register: Registry) => scrape(await register.metri
 /** The public names, types and labels that dashboards rely on. */
 const CONTRACT = [
   ['holdfast_acquire_attempts_total', 'counter', 'outcome'],
+  ['holdfast_acquire_timeouts_total', 'counter', ''],
   ['holdfast_acquire_wait_seconds', 'histogram', 'le'],
   ['holdfast_heartbeat_latency_seconds', 'histogram', 'le'],
   ['holdfast_heartbeat_ttl_ratio', 'histogram', 'le'],
@@ -48,6 +49,43 @@ test('all metrics exist with their public names, types and labels before the fir
   const seen = await scrapeRegistry(register)
   assert.equal(seen.get('holdfast_lease_lost_total{reason="expired"}'), 0)
   assert.equal(seen.get('holdfast_acquire_attempts_total{outcome="unavailable"}'), 0)
+})
+
+test('each call that gives up after waitMs is one timeout, and no other call is', async () => {
+  const { leases, other, hold, runUntil, disconnect } = testLeases({ onWarning() {} })
+  const register = new Registry()
+  const stop = prometheus(leases, register)
+  const count = async () => (await scrapeRegistry(register)).get('holdfast_acquire_timeouts_total')
+  await runUntil(Promise.all([hold('k'), other.readWrite('rw').write.acquire(), other.readWrite('r').read.acquire()]))
+  await runUntil(other.semaphore('pool', { limit: 3 }).acquireMany(3))
+  const calls = (options: object) => [
+    () => leases.acquire('k', options),
+    () => leases.run('k', options, () => {}),
+    () => leases.once('k', { ...options, slot: 'a' }, () => {}),
+    () => leases.runAll(['a', 'k', 'z'], options, () => {}),
+    () => leases.semaphore('pool', { limit: 3 }).acquire(options),
+    () => leases.semaphore('pool', { limit: 3 }).acquireMany(2, options),
+    () => leases.readWrite('rw').read.acquire(options),
+    () => leases.readWrite('rw').write.acquire(options),
+    () => leases.readWrite('r').write.acquire(options),
+  ]
+  const settle = (call: () => Promise<unknown>) => runUntil(call().catch(() => {}))
+  for (const call of calls({ waitMs: 0 })) await settle(call)
+  await leases.run('free', { waitMs: 5_000 }, () => {})
+  const controller = new AbortController()
+  const cancelled = calls({ waitMs: 5_000, signal: controller.signal }).map((call) => call().catch(() => {}))
+  controller.abort()
+  await runUntil(Promise.all(cancelled))
+  assert.equal(await count(), 0)
+  const timed = calls({ waitMs: 5_000 })
+  for (const [index, call] of timed.entries()) {
+    await settle(call)
+    assert.equal(await count(), index + 1, String(call))
+  }
+  disconnect()
+  await settle(() => leases.acquire('free', { waitMs: 5_000 }))
+  stop()
+  assert.equal(await count(), timed.length)
 })
 
 describe('10,000 keys', () => {
