@@ -33,8 +33,7 @@ export const describesWait = ({ code }: LeaseWarning): boolean =>
 export function checkNames(namespace: string | undefined, key: string | undefined, warn: WarningListener): void {
   checkNestedNamespace(namespace, warn)
   checkNamespaceVariable(namespace, warn)
-  checkLineEnding('namespace', namespace, warn)
-  checkLineEnding('key', key, warn)
+  checkLineEnding(key, warn)
   checkUrlAsKey(key, warn)
 }
 
@@ -60,13 +59,13 @@ function checkNamespaceVariable(namespace: string | undefined, warn: WarningList
   })
 }
 
-export function checkLineEnding(kind: 'key' | 'namespace', name: string | undefined, warn: WarningListener): void {
+export function checkLineEnding(name: string | undefined, warn: WarningListener): void {
   if (!name?.endsWith('\r')) return
   warn({
     name: 'HoldfastWarning',
     code: 'HOLDFAST_CARRIAGE_RETURN',
     message:
-      `the ${kind} ${JSON.stringify(name)} ends with a carriage return, so it does not exclude holders that use ` +
+      `the key ${JSON.stringify(name)} ends with a carriage return, so it does not exclude holders that use ` +
       `${JSON.stringify(name.slice(0, -1))}. Convert the script or file that sets it from CRLF to LF line endings.`,
   })
 }

@@ -25,6 +25,13 @@ export interface LeasesOptions {
   /** Separates groups of keys: equal keys in different namespaces do not conflict. Default `'default'`. */
   readonly namespace?: string
   /**
+   * Confirms a `namespace` that has quotes or white space around it. Default `false`.
+   *
+   * Some loaders of environment files keep such characters and others remove them, so replicas would not exclude each
+   * other. Without this option, every call that needs a lease throws a `RangeError`. Calls that only read still work.
+   */
+  readonly allowUnusualNames?: boolean
+  /**
    * How long a lease lasts without renewal. It need not cover the job. Default 10,000.
    *
    * Choose at least ten times the duration of a slow renewal (the 99th percentile), and a little over three times the
@@ -153,6 +160,7 @@ export const DEFAULTS = {
 
 export const LEASES_RULES = {
   namespace: { default: DEFAULTS.namespace, check: text(255) },
+  allowUnusualNames: OFF_BY_DEFAULT,
   ttlMs: { default: DEFAULTS.ttlMs, check: duration(1, MAX_MS) },
   renewEveryMs: { check: duration(1, MAX_MS) },
   callTimeoutMs: { check: duration(1, MAX_MS) },

@@ -117,6 +117,7 @@ export const LEASES_OPTIONS: Choices<LeaseContext> = {
   fenceScope: () => ['swarm'],
   waitForStore: () => [true],
   reentrant: () => [true],
+  allowUnusualNames: () => [true],
   maxRunningJobs: () => [1, 2],
   ttlMs: 'drawn first, because the other times depend on it',
   ...excluded('the harness sets it', 'namespace label observe onWarning'),

@@ -5,13 +5,13 @@ import type { Store, WarningListener } from '../../store.js'
 import * as check from '../../util/validate.js'
 import { asUsage } from '../exit.js'
 import type { Parsed } from '../parser/args.js'
-import { openStore, type Target } from '../stores/target.js'
+import { namingOf, openStore, type Target } from '../stores/target.js'
 import { checkLineEnding, checkNames, describesWait, printWarning } from '../warnings.js'
 
 export function parseKey(parsed: Parsed): string {
   const key = parsed.positionals[0] ?? ''
   asUsage(() => check.key(key))
-  checkLineEnding('key', key, printWarning)
+  checkLineEnding(key, printWarning)
   return key
 }
 
@@ -31,8 +31,7 @@ export async function withLeases<T>(
   work: (leases: Leases, store: Store) => Promise<T>,
   more: { readonly label?: string } = {},
 ): Promise<T> {
-  const { namespace } = target
-  checkNames(namespace, undefined, printWarning)
+  checkNames(target.namespace, undefined, printWarning)
   const store = await openStore(target)
   // The TTL is irrelevant here, but must not exceed the store's maximum.
   const ttlMs = Math.min(DEFAULTS.ttlMs, store.traits.ttlMaxMs)
@@ -41,7 +40,7 @@ export async function withLeases<T>(
   const onWarning: WarningListener = (warning) => {
     if (!describesWait(warning)) printWarning(warning)
   }
-  const options = { ttlMs, callTimeoutMs, onWarning, ...more, ...(namespace !== undefined && { namespace }) }
+  const options = { ttlMs, callTimeoutMs, onWarning, ...more, ...namingOf(target) }
   const leases = asUsage(() => createLeases(store, options))
   try {
     return await work(leases, store)

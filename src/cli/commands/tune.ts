@@ -10,7 +10,7 @@ import { readFlags } from '../parser/flags.js'
 import { assertUtf8Arguments } from '../process/child.js'
 import { InterruptedError, Signals } from '../process/signals.js'
 import { TUNE_FLAGS } from '../specs/tune.js'
-import { openStore, resolveTarget, type Target } from '../stores/target.js'
+import { assertNamespaceConfirmed, namingOf, openStore, resolveTarget, type Target } from '../stores/target.js'
 import { MeasuredProgram } from '../tune/program.js'
 import { showProgress } from '../tune/progress.js'
 import { Renewals } from '../tune/renewals.js'
@@ -69,13 +69,13 @@ const onWarning: WarningListener = (warning) => {
 
 async function measureStore(request: Request, signal: AbortSignal): Promise<Measurement> {
   const { target, trustRestart } = request
-  const { namespace } = target
+  assertNamespaceConfirmed(target)
   const store = await openStore(target, { trustRestart })
   const { ttlAdvice = {} } = store
   const { traits } = ttlAdvice.limit?.isSessionTimeout ? await store.probe({ signal }) : store
   const ttlMs = Math.min(TRIAL_TTL_MS, traits.ttlMaxMs)
   const options = { ttlMs, callTimeoutMs: callTimeoutFor(ttlMs), onWarning }
-  const leases = asUsage(() => createLeases(store, { ...options, ...(namespace !== undefined && { namespace }) }))
+  const leases = asUsage(() => createLeases(store, { ...options, ...namingOf(target) }))
   let lease: Lease | undefined
   try {
     const key = `tune-trial-${systemEnvironment().random.id().slice(0, 8)}`

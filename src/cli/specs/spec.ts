@@ -64,6 +64,7 @@ export const STORE_FLAGS = {
   },
   allowFewer: { name: 'allow-fewer', help: 'allow a quorum of two stores, which is unavailable if either fails' },
   namespace: { name: 'namespace', value: 'NAME', help: 'namespace of the keys (default: default)' },
+  allowUnusualNames: { name: 'allow-unusual-names', help: 'accept a namespace with quotes or white space around it' },
 } satisfies Flags
 export const STORE: readonly OptionSpec[] = Object.values(STORE_FLAGS)
 export const JSON_OPTION: OptionSpec = { name: 'json', help: 'print JSON; fencing tokens are strings' }

@@ -32,14 +32,23 @@ test('a nested call with an explicit namespace does not warn', async () => {
   assert.deepEqual([code, stderr], [0, ''])
 })
 
-test('a slip in the namespace gets one warning, and a carriage return keeps its own code', async () => {
-  for (const [namespace, codes] of Object.entries({
-    shop: null,
-    'shop\r': ['HOLDFAST_CARRIAGE_RETURN'],
-    'shop ': ['HOLDFAST_SUSPICIOUS_NAMESPACE'],
-  }))
-    for (const [command, ...args] of [['ls'], ['run', 'k', '--', process.execPath, '-v']]) {
-      const { code, stderr } = await cli.run([command, '--namespace', namespace, ...args])
-      assert.deepEqual([code, stderr.match(/(?<=\[)HOLDFAST_\w+/g)], [0, codes])
-    }
+test('white space or quotes around the namespace need a flag, unless the command only reads', async () => {
+  const command = ['--', process.execPath, '-v']
+  const run = (namespace: string, [name, ...args]: string[]) => cli.run([name, '--namespace', namespace, ...args])
+  for (const [namespace, args] of [
+    ['shop\r', ['run', 'k', ...command]],
+    ['"shop"', ['acquire', '--ttl=10s', 'k']],
+    ['shop ', ['elect', 'k', ...command]],
+    ['shop ', ['cron', 'k', '@daily', ...command]],
+    ['shop ', ['cron', '--dry-run', 'k', '@daily']],
+    ['shop ', ['pause', 'k']],
+  ]) {
+    const { code, stderr } = await run(namespace, args)
+    assert.equal(code, 64, stderr)
+    assert.match(stderr, /pass --allow-unusual-names\. A corrected namespace has separate locks/)
+  }
+  for (const args of [['ls'], ['jobs'], ['run', '--allow-unusual-names', 'k', ...command]]) {
+    const { code, stderr } = await run('shop ', args)
+    assert.deepEqual([code, stderr.match(/HOLDFAST_\w+\]/)], [0, null], stderr)
+  }
 })

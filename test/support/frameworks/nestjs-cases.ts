@@ -197,6 +197,7 @@ export function nestjsCases(project: string): void {
       await assert.rejects(start([valid, ...providers]), message)
     await assert.rejects(start([valid], [holdfast(), nest.ScheduleModule.forRoot({ cronJobs: false })]), /cronJobs/)
     await assert.rejects(start([valid], [holdfast(), holdfast({ drainMs: 1 })]), /one module only/)
+    await assert.rejects(start([valid], [holdfast({ namespace: '"shop"' })]), /allowUnusualNames/)
     await assert.rejects(start([valid], [holdfast({ drainMs: '5s' })]), /drainMs/)
     await assert.rejects(start([valid], [holdfast({ store: undefined })]), /check that the variable is set/)
     await start([valid], [holdfast({ cronJobs: false })])
