@@ -145,7 +145,7 @@ test('in development, edits add no instance and no schedule', async () => {
   }
   const { stdout, stderr } = await server.ended
   assert.equal(stdout.match(/^connecting/gm).length, 1)
-  assert.doesNotMatch(stderr, /SCHEDULE_DUPLICATE/)
+  assert.doesNotMatch(stderr, /already scheduled/)
 })
 
 test('the example also works with webpack', async () => {

@@ -1,15 +1,13 @@
 /** Warns about a schedule that is valid, but probably not what its author meant. */
 
 import { warnOfShortTtl } from '../../core/ttl-monitor.js'
-import { onAbort } from '../../util/cancellation.js'
 import type { Registration } from '../history/format.js'
 import { warnOfAbbreviation } from '../run/slot-plan.js'
 import { isInterval } from './expression.js'
 import { isFromEventBridge } from './expression-advice.js'
 import type { Schedule } from './schedule.js'
 
-/** `counts` has the number of schedules that the `Leases` instance has for each key. */
-export function warnOfMistakes(schedule: Schedule, counts: Map<string, number>): void {
+export function warnOfMistakes(schedule: Schedule): void {
   const { jobs, calendar } = schedule
   const { warn } = jobs.host.settings
   // Other ambiguous expressions are correct in cron or Spring, so only a dry run mentions them.
@@ -23,23 +21,7 @@ export function warnOfMistakes(schedule: Schedule, counts: Map<string, number>):
       'HOLDFAST_DEFAULT_TIME_ZONE',
       `"${calendar.cron}" is read in UTC, but this host's zone is ${zone}. Set timeZone to '${zone}' or 'UTC'.`,
     )
-  checkDuplicate(schedule, counts)
   warnOfShortTtl(schedule.request.options, jobs.host.traits)
-}
-
-function checkDuplicate({ jobs, key, stopped }: Schedule, counts: Map<string, number>): void {
-  const others = counts.get(key) ?? 0
-  counts.set(key, others + 1)
-  onAbort(stopped, () => {
-    const left = (counts.get(key) ?? 1) - 1
-    if (left > 0) counts.set(key, left)
-    else counts.delete(key)
-  })
-  if (others === 0) return
-  const message =
-    `The key ${JSON.stringify(key)} has a schedule in this process already, so each planned time runs only one of ` +
-    'their functions. Give each job its own key, or stop the first schedule.'
-  jobs.host.settings.warn('HOLDFAST_SCHEDULE_DUPLICATE', message, key)
 }
 
 /** Each replica computes the times with its own Node.js, so a stored time that this one lacks shows other rules. */

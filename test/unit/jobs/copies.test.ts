@@ -25,5 +25,5 @@ test('schedules from two copies share the limit, the replica and the check for d
   const replicas = await fleet.env.runUntil(leases.replicas())
   assert.deepEqual([replicas.map(({ jobCount }) => jobCount), fleet.warnings], [[2], []])
   copy.schedule(leases, 'a', NIGHTLY, work)
-  assert.deepEqual(fleet.warnings, ['HOLDFAST_SCHEDULE_DUPLICATE'])
+  assert.throws(() => copy.schedule(leases, 'a', NIGHTLY, () => {}), /another function/)
 })

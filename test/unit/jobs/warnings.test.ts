@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { StoreError } from '../../../src/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 import { createFleet, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 import { callTo, holdBack } from '../../support/simulation/held-calls.js'
 
@@ -53,17 +54,25 @@ test('the warning about a miss names its cause', async () => {
   assert.match(fleet.messages.join(), /missed its run .*limit on running jobs: 1/)
 })
 
-test('a second live schedule for a key causes a warning', () => {
+test('a second function for a key is refused while the first is scheduled', async () => {
   const fleet = createFleet(START)
-  const { schedule } = fleet.replica()
-  void schedule(MINUTELY).stop()
-  schedule({ ...MINUTELY, signal: AbortSignal.abort() })
-  schedule(MINUTELY)
-  schedule(MINUTELY, undefined, 'other')
-  fleet.replica().schedule(MINUTELY)
-  assert.deepEqual(fleet.warnings, [])
-  schedule(MINUTELY)
-  assert.deepEqual(fleet.warnings, ['HOLDFAST_SCHEDULE_DUPLICATE'])
+  const { leases } = fleet.replica()
+  const runs = { first: 0, second: 0 }
+  const [first, second] = [() => runs.first++, () => runs.second++]
+  void schedule(leases, 'job', MINUTELY, second).stop()
+  schedule(leases, 'job', { ...MINUTELY, signal: AbortSignal.abort() }, second)
+  const jobs = ['1 * * * *', '2 * * * *'].map((cron) => schedule(leases, 'job', { cron }, first))
+  schedule(leases, 'other', MINUTELY, () => {})
+  void schedule(fleet.replica().leases, 'job', MINUTELY, () => {}).stop()
+  for (const job of jobs) {
+    assert.throws(() => schedule(leases, 'job', MINUTELY, second), /"job" is already scheduled with another function/)
+    await fleet.env.advance(3 * MINUTE)
+    void job.stop()
+  }
+  assert.deepEqual(runs, { first: 2, second: 0 })
+  schedule(leases, 'job', MINUTELY, second)
+  await fleet.env.advance(2 * MINUTE)
+  assert.ok(runs.second > 0)
 })
 
 test("the default of UTC causes a warning if the host's zone would give other times", (t) => {
