@@ -1,8 +1,9 @@
 /** The patterns, integrations and test helpers, as far as they do not depend on the store. */
-import { cronModule } from '../support/frameworks/cron-module.js'
+
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import type { Leases, Store } from '../../src/index.js'
+import { cronModule } from '../support/frameworks/cron-module.js'
 import { assertExclusion, assertTurns, type OpenStore, pairTest, upgradeTest } from './pair.js'
 import { runSlot } from './pattern-checks.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
@@ -25,7 +26,10 @@ pairTest(open, BOTH_ORDERS, 'FIRST overflows a slot record, and SECOND reads the
 
 pairTest(open, BOTH_ORDERS, 'FIRST runs a node-cron task, and SECOND skips it', async (pair) => {
   const coordinator = async (version: Version, leases: Leases) =>
-    (await version.load('./node-cron')).runCoordinator(leases, ...(version.name === 'current' ? [cronModule('a:b')] : []))
+    (await version.load('./node-cron')).runCoordinator(
+      leases,
+      ...(version === current ? [cronModule('a:b')] : []),
+    )
   const [first, second] = [await coordinator(pair.order[0], pair.first), await coordinator(pair.order[1], pair.second)]
   const [run, nextRun] = ['a:b:2030-01-01T00:00:00.000Z', 'a:b:2030-01-01T00:01:00.000Z']
   assert.deepEqual([await first.shouldRun(run), await second.shouldRun(run)], [true, false])

@@ -13,7 +13,13 @@ import { terminalSize } from '../output/screen.js'
 import type { Parsed } from '../parser/args.js'
 import { readFlags } from '../parser/flags.js'
 import { HISTORY_FLAGS } from '../specs/jobs.js'
-import { describeTarget, resolveTarget, suggestCommand, type Target } from '../stores/target.js'
+import {
+  assertNamespaceConfirmed,
+  describeTarget,
+  resolveTarget,
+  suggestCommand,
+  type Target,
+} from '../stores/target.js'
 import { storeUrlHint } from '../stores/url-hint.js'
 import { printStoreProblems } from '../warnings.js'
 import { parseKey, withLeases } from './common.js'
@@ -60,6 +66,7 @@ async function report(key: string, target: Target, json: boolean): Promise<boole
 }
 
 async function clear(key: string, target: Target, json: boolean, futureSlots: boolean): Promise<boolean> {
+  assertNamespaceConfirmed(target)
   const { cleared, pause } = await withLeases(target, async (leases) => ({
     cleared: await leases.clearHistory(key, { futureSlots }),
     pause: (await leases.history(key).catch(() => null))?.pause,

@@ -1,5 +1,4 @@
 /** Warns about the defaults that surprise someone who moves a job from a crontab. */
-import { warnOfAbbreviation } from '../../jobs/run/slot-plan.js'
 import { Calendar } from '../../jobs/schedule/calendar.js'
 import { describeBurst } from '../../jobs/schedule/expression.js'
 import type { LeaseWarning, WarningListener } from '../../store.js'
@@ -28,7 +27,6 @@ export function listWarnings({ jobs, warnings }: JobList, wallMs: number, isDryR
     const calendar = Calendar.of(cron, timeZone, wallMs)
     const ambiguity = calendar.describeAmbiguity(wallMs, variables !== undefined)
     if (ambiguity) all.push(warning('HOLDFAST_CRON_AMBIGUOUS', ambiguity))
-    warnOfAbbreviation(calendar.timeZone, (code, message) => all.push(warning(code, message)))
   }
   return all
 }

@@ -2,19 +2,11 @@
 
 import { warnOfShortTtl } from '../../core/ttl-monitor.js'
 import type { Registration } from '../history/format.js'
-import { warnOfAbbreviation } from '../run/slot-plan.js'
-import { isInterval } from './expression.js'
-import { isFromEventBridge } from './expression-advice.js'
 import type { Schedule } from './schedule.js'
 
 export function warnOfMistakes(schedule: Schedule): void {
   const { jobs, calendar } = schedule
   const { warn } = jobs.host.settings
-  // Other ambiguous expressions are correct in cron or Spring, so only a dry run mentions them.
-  const isMisread = isInterval(calendar.cron) || isFromEventBridge(calendar.cron)
-  const ambiguity = isMisread && calendar.describeAmbiguity(jobs.clock.wall())
-  if (ambiguity) warn('HOLDFAST_CRON_AMBIGUOUS', ambiguity, calendar.cron)
-  warnOfAbbreviation(calendar.timeZone, warn)
   const zone = calendar.ignoredHostZone(jobs.clock.wall())
   if (zone)
     warn(

@@ -209,32 +209,42 @@ isolatedTest('--dry-run prints the settings in effect, and --strict fails on any
   assert.match((await cli.run(['cron', '--file=tab', '--strict'])).stderr, /--strict requires --dry-run/)
 })
 
-isolatedTest('a dry run warns of days and zones, a start only of zones, and @reboot passes --strict', async (cli) => {
-  const codesIn = (stderr: string) => stderr.match(/(?<=\[HOLDFAST_)(?:CRON|TIME_ZONE)_AMBIGUOUS/g) ?? []
+isolatedTest('an ambiguous zone or expression is refused at the start and in a dry run', async (cli) => {
+  writeFileSync(join(cli.directory, 'zone'), 'CRON_TZ=BST\n# name: zone\n0 9 * * * true\n')
+  writeFileSync(join(cli.directory, 'interval'), '# name: interval\n@every 1d true\n')
+  for (const [args, message] of [
+    [['--file=zone'], /line 3.*Asia\/Dhaka/],
+    [['--file=interval', '--time-zone=Europe/Berlin'], /line 2.*would ignore the zone/],
+    [['--time-zone=BST', 'a', '0 9 * * *', '-c', 'true'], /Asia\/Dhaka/],
+    [['a', '0 12 * * ? *', '-c', 'true'], /EventBridge/],
+    [['a', 'CRON_TZ=Europe/Berlin @every 24h', '-c', 'true'], /would ignore the zone/],
+  ])
+    for (const flags of [[], ['--dry-run']]) {
+      const { code, stderr } = await cli.run(['cron', ...flags, ...args])
+      assert.equal(code, 64, stderr)
+      assert.match(stderr, message)
+    }
+  const once = await cli.run(['run', '--once-per=1d', '--time-zone=BST', 'c', '--', 'true'])
+  assert.deepEqual([once.code, /Asia\/Dhaka/.test(once.stderr)], [64, true])
+})
+
+isolatedTest('only a dry run warns of ambiguous days, and @reboot passes --strict', async (cli) => {
+  const codesIn = (stderr: string) => stderr.match(/(?<=\[HOLDFAST_)CRON_AMBIGUOUS/g) ?? []
   const run = { env: { TZ: 'UTC' } }
   writeFileSync(join(cli.directory, 'days'), '@reboot true\n# name: days\n0 9 1-7 * 1 true\n')
-  writeFileSync(join(cli.directory, 'zone'), 'CRON_TZ=BST\n# name: zone\n0 9 * * * true\n')
-  for (const [args, expected, atStart = expected] of [
+  for (const [args, expected] of [
     [['--file=days'], []],
-    [['--file=zone'], ['TIME_ZONE_AMBIGUOUS']],
-    [
-      ['--time-zone=BST', 'a', '0 9 1-7 * 1', '-c', 'true'],
-      ['CRON_AMBIGUOUS', 'TIME_ZONE_AMBIGUOUS'],
-      ['TIME_ZONE_AMBIGUOUS'],
-    ],
-    [['--time-zone=Europe/Berlin', 'b', '@every 24h', '-c', 'true'], ['CRON_AMBIGUOUS']],
+    [['a', '0 9 1-7 * 1', '-c', 'true'], ['CRON_AMBIGUOUS']],
   ]) {
     const replica = cli.start(['cron', ...args], run)
     const dry = await cli.run(['cron', '--dry-run', '--strict', ...args], run)
     await replica.waitForOutput(/scheduled "/)
     replica.process.kill('SIGTERM')
     const { stderr } = await replica.ended
-    assert.deepEqual([dry.code, codesIn(dry.stderr), codesIn(stderr)], [expected.length > 0 ? 1 : 0, expected, atStart])
+    assert.deepEqual([dry.code, codesIn(dry.stderr), codesIn(stderr)], [expected.length > 0 ? 1 : 0, expected, []])
     for (const text of [dry.stderr, stderr])
       assert.equal(/note: @reboot runs on each/.test(text), args[0] === '--file=days')
   }
-  const once = await cli.run(['run', '--once-per=1d', '--time-zone=BST', 'c', '--', 'true'])
-  assert.match(once.stderr, /Asia\/Dhaka.*TIME_ZONE_AMBIGUOUS/)
 })
 
 isolatedTest('the warning of a repeating star leaves --strict and other warnings alone', async (cli) => {

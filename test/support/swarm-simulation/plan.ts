@@ -194,6 +194,11 @@ export function drawPlan(seed: number): Plan {
     // A second pause would change the end of the first.
     .filter((pattern, index, all) => pattern !== 'pause' || all.indexOf(pattern) === index)
     .map((pattern) => (pattern === 'adopt' ? drawHandOff() : drawAction(pattern)))
+    // Each action has its own function, and one client cannot schedule two under a key.
+    .filter((action, index, all) => {
+      const isTwin = ({ pattern, client }: Action) => pattern === 'schedule' && client === action.client
+      return action.pattern !== 'schedule' || all.findIndex(isTwin) === index
+    })
   if (random.chance(0.15)) actions.push(drawAction('revoke'))
 
   function drawFault(kind: Fault['kind']): Fault {

@@ -152,39 +152,48 @@ test('an interval can be any duration in whole seconds, and is stored in a form 
   }
 })
 
-test('the abbreviation of a zone keeps its times, with a warning that names the place', async () => {
-  const daily =
-    (timeZone?: string, cron = '0 9 * * *') =>
-    (leases) =>
-      schedule(leases, 'job', { cron, timeZone }, () => {})
-  const once = (timeZone: string) => (leases) => leases.once('job', { everyMs: 1_440 * MINUTE, timeZone }, () => {})
-  for (const [start, place] of [
-    [daily('BST'), 'Asia/Dhaka'],
-    [daily('ast'), 'America/Anchorage'],
-    [daily(undefined, 'CRON_TZ=ART 0 9 * * *'), 'Africa/Cairo'],
-    [once('NST'), 'Pacific/Auckland'],
-    [daily('BST', '@every 45m')],
-    ...['UTC', 'GMT', 'utc', 'Europe/London', 'Japan'].flatMap((zone) => [[daily(zone)], [once(zone)]]),
+const daily =
+  (timeZone?: string, cron = '0 9 * * *') =>
+  (leases) =>
+    schedule(leases, 'job', { cron, timeZone }, () => {})
+const once = (timeZone: string) => (leases) => leases.once('job', { everyMs: 1_440 * MINUTE, timeZone }, () => {})
+
+test('times that the author cannot have meant are refused, but such a stored schedule stays readable', async () => {
+  for (const [start, message] of [
+    [daily('BST'), /several meanings.*Asia\/Dhaka/],
+    [daily('ast'), /America\/Anchorage/],
+    [daily(undefined, 'CRON_TZ=ART 0 9 * * *'), /Africa\/Cairo/],
+    [once('NST'), /Pacific\/Auckland/],
+    [daily('UTC', '0 12 * * ? *'), /EventBridge.*Remove the last field/],
+    [daily('UTC', '0 2 ? * * *'), /EventBridge/],
+    [daily('Europe/Berlin', '@every 1d'), /would ignore the zone Europe\/Berlin.*name the zone UTC/],
+    [daily('Europe/London', '@every 2w'), /would ignore the zone/],
+    [daily(undefined, 'CRON_TZ=Asia/Kolkata @every 6h'), /would ignore the zone/],
+  ]) {
+    const { clock } = leasesWithWarnings(NEW_YEAR)
+    await assert.rejects(async () => start(clock.leases), { name: 'RangeError', message })
+    assert.equal(await clock.leases.history('job'), null)
+  }
+  assert.deepEqual(times('0 9 * * *', 'BST', NEW_YEAR, 1), ['01-01T03:00'])
+  assert.deepEqual(times('0 12 * * ? *', 'UTC', NEW_YEAR, 1), ['01-01T00:12'])
+})
+
+test('zones and expressions that resemble those mistakes are accepted without a warning', async () => {
+  for (const start of [
+    ...['UTC', 'GMT', 'utc', 'Europe/London', 'Japan', 'JST', 'CET'].flatMap((zone) => [daily(zone), once(zone)]),
+    ...['0 0 12 * * ?', '0 0 12 ? * MON', '0 12 * * ?'].map((cron) => daily('UTC', cron)),
+    ...['@every 45m', '@every 1h', '@every 5h'].map((cron) => daily('Europe/Berlin', cron)),
+    ...[undefined, 'UTC', 'Africa/Abidjan'].map((zone) => daily(zone, '@every 1d')),
+    daily('Asia/Tokyo', '@every 3h'),
   ]) {
     const { clock, warnings } = leasesWithWarnings(NEW_YEAR)
     await start(clock.leases)
     await clock.close()
-    assert.deepEqual(
-      warnings.map(({ code, message }) => `${code} ${/reads as (\S+)\./.exec(message)?.[1]}`),
-      place ? [`HOLDFAST_TIME_ZONE_AMBIGUOUS ${place}`] : [],
-    )
+    assert.deepEqual(warnings, [])
   }
-  assert.deepEqual(times('0 9 * * *', 'BST', NEW_YEAR, 1), ['01-01T03:00'])
 })
 
-test('an interval of several hours warns that it ignores a zone', () => {
-  const warning = (cron: string, zone?: string) => new Calendar(cron, zone, 0).describeAmbiguity(0)
-  assert.match(warning('@every 1d', 'Europe/Berlin'), /ignores the zone Europe\/Berlin.*1970-01-02T00:00/)
-  for (const args of [['@every 1d'], ['@every 1d', 'UTC'], ['@every 1d', 'GMT'], ['@every 45m', 'Europe/Berlin']])
-    assert.equal(warning(...args), undefined)
-})
-
-test("describes another scheduler's reading, but a schedule warns only of EventBridge's", async () => {
+test("describes another scheduler's reading, of which a schedule does not warn", async () => {
   for (const [cron, message] of [
     ['0 3 */2 * 1', /Friday,? 1 January 2027 at 03:00:00; Sunday,? 3 .*; Monday,? 4 .*Debian/],
     ['0 0 1 * */1', /Debian/],
@@ -194,8 +203,6 @@ test("describes another scheduler's reading, but a schedule warns only of EventB
     ['0 9 1-7 * +MON'],
     ['* 13 * * *'],
     ['0 9 1 * 0-6/2'],
-    ['0 2 * * ? *', /00:02:00; .*01:02:00; .*02:02:00.*EventBridge/],
-    ['0 2 ? * * *', /EventBridge/],
     ['0 15 10 ? * 6#3', /Saturday,? 16 January.*Quartz/],
     ...['0 3 */2 * *', '0 3 1-31/2 * 1', '0 3 */2 * +1', '0 15 10 ? * FRI#3', '0 0 2 */2 * ?', '@daily'].map((each) => [
       each,
@@ -205,11 +212,7 @@ test("describes another scheduler's reading, but a schedule warns only of EventB
     const job = schedule(clock.leases, 'job', { cron }, () => {})
     assert.ok(job.nextRun)
     await clock.close()
-    assert.deepEqual(
-      warnings.map(({ code }) => code),
-      message?.source.includes('EventBridge') ? ['HOLDFAST_CRON_AMBIGUOUS'] : [],
-      cron,
-    )
+    assert.deepEqual(warnings, [], cron)
     const now = Date.parse(NEW_YEAR)
     assert.match(new Calendar(cron, undefined, now).describeAmbiguity(now) ?? '', message ?? /^$/)
   }

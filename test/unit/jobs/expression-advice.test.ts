@@ -62,23 +62,8 @@ test('a window gets no warning of a star, and that warning displaces no other', 
   assert.match(messagesOf('* 13 1-7 * 1').join('\n'), /node-cron.*\n.*runs 60 times/)
 })
 
-test("the expression that replaces another scheduler's has the times that were meant", () => {
-  for (const [given, meant] of Object.entries({
-    // Quartz
-    '0 15 10 ? * 6L': '15 10 * * 5L',
-    '0 0 22 ? * 2-6': '0 22 * * 1-5',
-    '0 15 10 ? * 1-3': '15 10 * * 0-2',
-    '0 15 10 ? * 6#3': '15 10 * * 5#3',
-    // EventBridge
-    '0 18 ? * 2-6 *': '0 18 * * 1-5',
-    '0 8 1 * ? *': '0 8 1 * *',
-  })) {
-    const [message] = messagesOf(given)
-    const [advised = ''] = suggestionsIn(message)
-    assert.deepEqual(messagesOf(advised), [], message)
-    assert.deepEqual(times(advised), times(meant), message)
-  }
-  const [, fromSpring = ''] = suggestionsIn(messagesOf('0 15 10 ? * 1-5')[0])
+test("the hint about Quartz's weekdays gives an expression that keeps the times", () => {
+  const [fromSpring = ''] = suggestionsIn(messagesOf('0 15 10 ? * 1-5')[0])
   assert.deepEqual([times(fromSpring), messagesOf(fromSpring)], [times('15 10 * * 1-5'), []])
 })
 

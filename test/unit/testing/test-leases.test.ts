@@ -119,7 +119,8 @@ test('tokens keep rising from one process to the next', () => {
   const program = `const { testLeases } = await import('${url}')
     await testLeases().leases.run('k', ({ fence }) => console.log(String(fence)))`
   const token = () => BigInt(String(execFileSync(process.execPath, ['--input-type=module', '-e', program])))
-  assert.ok(token() < token())
+  const [first, second] = [token(), token()]
+  assert.ok(first < second)
 })
 
 test('a fenceFloor above those tokens still applies', async () => {
