@@ -5,6 +5,22 @@
 const ACCEPTED_BREAKS: Readonly<Record<string, string>> = {
   'holdfast.createLeases().history().triggers.mayStillRun: no longer includes "old-replica"':
     'Only a replica older than 0.7.0 caused this value, and none runs beside the current version.',
+  ...Object.fromEntries(
+    [
+      'runCoordinator(argument 2): no longer includes undefined',
+      'runCoordinator(argument 2).prefix: removed',
+      'runCoordinator(argument 2).maxHoldMs: removed',
+      'runCoordinator(argument 2).waitMs: removed',
+      'runCoordinator(argument 2).getTasks: now required',
+      'runCoordinator: requires more arguments',
+      'runCoordinator().onFailure: removed',
+      'runCoordinator().leaseFor(argument 1).execution: removed',
+      'RecordingCoordinator: removed',
+    ].map((line) => [
+      `holdfast/node-cron.${line}`,
+      'The coordinator takes the node-cron module before its options, and listens for failures itself.',
+    ]),
+  ),
 }
 
 export const withoutAccepted = (breaks: readonly string[]): string[] =>

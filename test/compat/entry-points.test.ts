@@ -26,10 +26,7 @@ pairTest(open, BOTH_ORDERS, 'FIRST overflows a slot record, and SECOND reads the
 
 pairTest(open, BOTH_ORDERS, 'FIRST runs a node-cron task, and SECOND skips it', async (pair) => {
   const coordinator = async (version: Version, leases: Leases) =>
-    (await version.load('./node-cron')).runCoordinator(
-      leases,
-      ...(version === current ? [cronModule('a:b')] : []),
-    )
+    (await version.load('./node-cron')).runCoordinator(leases, ...(version === current ? [cronModule('a:b')] : []))
   const [first, second] = [await coordinator(pair.order[0], pair.first), await coordinator(pair.order[1], pair.second)]
   const [run, nextRun] = ['a:b:2030-01-01T00:00:00.000Z', 'a:b:2030-01-01T00:01:00.000Z']
   assert.deepEqual([await first.shouldRun(run), await second.shouldRun(run)], [true, false])
@@ -54,7 +51,10 @@ upgradeTest(
     assert.equal(await runSlot(leases, 'k', 'newest'), 'ran')
     for (const [, time] of slots) assert.equal(await runSlot(leases, 'k', time), 'done')
     for (const [name] of slots.slice(-63)) assert.equal(await runSlot(leases, 'k', name), 'done')
-    assert.equal(await (await current.load('./node-cron')).runCoordinator(leases).shouldRun(run), false)
+    assert.equal(
+      await (await current.load('./node-cron')).runCoordinator(leases, cronModule('a:b')).shouldRun(run),
+      false,
+    )
   },
 )
 

@@ -10,6 +10,7 @@ import { plainClaim } from '../core/claims.js'
 process.env.TZ = 'UTC'
 
 export const [SECOND, MINUTE, HOUR, DAY] = [1_000, 60_000, 3_600_000, 86_400_000]
+const idle = (_lease, _run, _self): unknown => undefined
 const CALLS = ['acquire', 'renew', 'release', 'inspect', 'readRecord', 'writeRecord', 'peekRecord']
 
 /** `code` replaces the modules under test with mutants. */
@@ -98,6 +99,7 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
     }
     const leases = ownCode.createLeases(store, { label: name, onWarning, ...options, environment: machine })
     leases.observeJobs((event) => fleet.events.push(event))
+    const scheduled = new Map()
     const self = {
       name,
       clock,
@@ -114,8 +116,8 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
         clock.stop()
         return new Promise(() => {})
       },
-      schedule: (scheduleOptions, work = (_lease, _run, _self): unknown => undefined, key = 'job') =>
-        ownCode.schedule(leases, key, scheduleOptions, (lease, run) => {
+      schedule(scheduleOptions, work = idle, key = 'job') {
+        const recorded = (lease, run) => {
           fleet.starts.push({
             key,
             plannedAt: run.plannedAt.getTime(),
@@ -124,7 +126,11 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
             replica: name,
           })
           return work(lease, run, self)
-        }),
+        }
+        // A key can have several schedules only with the same function.
+        if (scheduled.get(key)?.work !== work) scheduled.set(key, { work, recorded })
+        return ownCode.schedule(leases, key, scheduleOptions, scheduled.get(key).recorded)
+      },
     }
     return self
   }

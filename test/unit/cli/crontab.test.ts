@@ -253,9 +253,9 @@ test('a day or a duration that holdfast cannot read is not taken for the program
 
 test('the correction that a refusal suggests is accepted', () => {
   for (const [wrong, advice, ...corrected] of [
-    ['0 15 10 ? * 6#3', /write "0 15 10 \? \* FRI#3"/, '0 15 10 ? * FRI#3'],
-    ['0 15 10 ? * 6L', /write "0 15 10 \? \* FRI#L"/, '0 15 10 ? * FRI#L', '0 15 10 ? * FRIL'],
-    ['0 0 9 ? * 2', /write "0 0 9 \? \* MON"/, '0 0 9 ? * MON'],
+    ['0 15 10 ? * 6#3', /write the names of the days/, '0 15 10 ? * FRI#3'],
+    ['0 15 10 ? * 6L', /write the names of the days/, '0 15 10 ? * FRI#L', '0 15 10 ? * FRIL'],
+    ['0 0 9 ? * 2', /write the names of the days/, '0 0 9 ? * MON'],
     ['0 0 9 * * MON', /day's number/, '0 0 9 * * 1'],
     ['0 0 9 1-7 * Monday', /day's number/, '0 0 9 1-7 * 1'],
     ['0 0 9 * * FRIL', /day's number/, '0 0 9 * * 5L'],

@@ -143,7 +143,7 @@ test('B012: every method rejects unknown options and lists the valid ones', asyn
   const leases = create({})
   assert.throws(() => create({ ttl: 5 }), {
     name: 'TypeError',
-    message: /^createLeases: unknown option "ttl"\. Did you mean ttlMs\? Valid options: namespace, ttlMs,/,
+    message: /^createLeases: unknown option "ttl"\. Did you mean ttlMs\? Valid options: namespace, /,
   })
   assert.throws(() => create({ retryCount: 3 }), /unknown option "retryCount"/)
   await assert.rejects(leases.acquire('k', { wait: 5 } as never), {

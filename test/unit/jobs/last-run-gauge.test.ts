@@ -376,7 +376,7 @@ test('the gauge stays when a schedule replaces one that is still stopping', asyn
 test('the gauge stays until the last schedule of a key has stopped', async () => {
   const { fleet, replicas } = await setUp({}, fail, 1)
   await fleet.until(TIME + MINUTE)
-  await fleet.env.runUntil(replicas[0].schedule({ cron: '30 * * * *' }).stop())
+  await fleet.env.runUntil(replicas[0].schedule({ cron: '30 * * * *' }, fail).stop())
   assert.equal(gaugeOf(replicas[0]), 1)
   await fleet.env.runUntil(replicas[0].job.stop())
   assert.equal(gaugeOf(replicas[0]), undefined)
