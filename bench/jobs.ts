@@ -71,10 +71,11 @@ export async function run(args: readonly string[]): Promise<void> {
     const server = await start()
     const proxy = await tcpProxy({ port: server.port, latencyMs: DISTANT_MS })
     try {
-      const writer = await connect(server.url())
+      const url = name === 'Redis' ? server.url() : `${server.url()}?locks=session`
+      const writer = await connect(url)
       await createJobs(writer).finally(() => writer.close())
-      const local = await measure(server.url(), name, rounds)
-      const distantUrl = server.url().replace(`:${server.port}`, `:${proxy.port}`)
+      const local = await measure(url, name, rounds)
+      const distantUrl = url.replace(`:${server.port}`, `:${proxy.port}`)
       rows.push(local.row, (await measure(distantUrl, `${name}, ${DISTANT_MS} ms away`, rounds)).row)
       isMet &&= local.listMs < LIST_GOAL_MS
     } finally {

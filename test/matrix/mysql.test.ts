@@ -34,7 +34,7 @@ for (const [flavor, version] of [
       const pinned = `server-public-key=${await server.sql('SELECT @@datadir')}public_key.pem`
       assert.deepEqual(await logIn('127.0.0.1'), { warned: false })
       assert.deepEqual(await logIn(remote), { warned: true })
-      assert.deepEqual(await logIn(remote, 'locks=table'), { warned: true })
+      assert.deepEqual(await logIn(remote, 'locks=session'), { warned: true })
       assert.deepEqual(await logIn(remote, 'ssl=false'), { warned: true })
       for (const query of ['', 'ssl=false'])
         assert.deepEqual(await logIn(remote, query, 'secret', 'sha'), { warned: true })
@@ -46,6 +46,6 @@ for (const [flavor, version] of [
     readerMarkChecks(server)
     if (flavor === 'mysql9') livenessTests(server)
     await conformanceChecks(mysqlHarness(flavor, server, { connectTimeoutMs: 20_000 }))
-    cliSmokeTest(flavor, `mysql://root@127.0.0.1:${server.port}/test`)
+    cliSmokeTest(flavor, `mysql://root@127.0.0.1:${server.port}/test?locks=session`)
   })
 }

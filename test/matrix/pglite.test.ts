@@ -41,10 +41,10 @@ test("the table store excludes a second client, and leaves the application's set
   assert.deepEqual(await settings(), original)
 })
 
-for (const query of ['', '&pooler=session', '&fencing=none'])
+for (const query of ['&locks=session', '&pooler=session', '&fencing=none'])
   test(`session locks are refused before any setting changes: trust-restart=yes${query}`, async () => {
     const store = `${url}?trust-restart=yes${query}`
-    const refusal = { code: 'ERR_LEASE_UNSAFE', message: /is PGlite.*locks=table/ }
+    const refusal = { code: 'ERR_LEASE_UNSAFE', message: /is PGlite.*the lease table/ }
     await using leases = await connect(store, options)
     await assert.rejects(leases.check(), refusal)
     await assert.rejects(

@@ -10,5 +10,5 @@ after(() => server.end())
 
 await conformanceChecks(postgresHarness('postgres18', server))
 await conformanceChecks(tableHarness('postgres18 table', openPool(server)))
-cliSmokeTest('postgres18', server.url())
+cliSmokeTest('postgres18', `${server.url()}?locks=session`)
 test('server version', async () => assert.match(String(await server.sql('SHOW server_version')), /^18\./))

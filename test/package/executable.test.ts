@@ -154,7 +154,7 @@ const withServer = (start, urlsOf) => async (t) => {
   t.after(() => server.end())
   return urlsOf(server)
 }
-const sqlUrls = (url: string) => [`${url}?trust-restart=yes`, `${url}?locks=table`]
+const sqlUrls = (url: string) => [`${url}?locks=session&trust-restart=yes`, `${url}?locks=table`]
 const STORES = {
   SQLite: async () => [`sqlite:${cli.db}`],
   Redis: withServer(redisServer, (server) => [`${server.url()}?trust-restart=yes`]),

@@ -112,9 +112,9 @@ export const SITES: Record<Kind, () => Promise<Site>> = {
     return redis(cluster.servers, [`redis+cluster://${hostList(cluster.servers)}`], () => cluster.end())
   },
   redlock: () => redisServers(3),
-  postgres: () => postgres(TRUST),
+  postgres: () => postgres(`locks=session&${TRUST}`),
   'postgres-table': () => postgres(`locks=table&${TRUST}`),
-  mysql: () => mysql(TRUST),
+  mysql: () => mysql(`locks=session&${TRUST}`),
   'mysql-table': () => mysql(`locks=table&${TRUST}`),
   async etcd() {
     const server = await etcdCluster()

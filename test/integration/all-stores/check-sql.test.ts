@@ -26,8 +26,8 @@ const [postgres, mariadb] = await Promise.all([
 ])
 after(() => Promise.all([postgres.end(), mariadb.end()]))
 /** The servers have just started, and this grace period outlasts the file. */
-const KINDS = { session: 'max-ttl=10m', table: 'locks=table' }
-const READY = { session: 'trust-restart=yes', table: 'locks=table' }
+const KINDS = { session: 'locks=session&max-ttl=10m', table: 'locks=table' }
+const READY = { session: 'locks=session&trust-restart=yes', table: 'locks=table' }
 
 /** A table of fencing tokens has a fixed number of rows. In the others, a later check prunes all but its own. */
 async function assertPruned(tables: string[], sql: (text: string) => Promise<string[]>, url: string) {
@@ -122,7 +122,7 @@ describe('PostgreSQL', async () => {
       const message = await refused(app, /Ask an administrator to run: /)
       await sql(/to run: (.*?;)(?: \(|$)/.exec(message)[1], `${kind}_empty`)
       assert.equal((await check(app)).readyInMs > 0, kind === 'session')
-      await sql(`revoke update on all tables in schema holdfast from public, ${kind}_app`, `${kind}_empty`)
+      await sql(`revoke update on all tables in schema holdfast from ${kind}_app`, `${kind}_empty`)
       await refused(app, /grant /i)
     })
 
@@ -134,10 +134,7 @@ describe('PostgreSQL', async () => {
         for (const role of ['first', 'second']) {
           const app = `${postgres.url(`${name}_${role}`, name)}?${READY[kind]}&holdfast-schema=${schema}`
           await assertOneVisit(app, (statements) => sql(statements, name))
-          await sql(
-            `revoke all on all tables in schema ${schema} from public; delete from ${schema}.lease_records`,
-            name,
-          )
+          await sql(`delete from ${schema}.lease_records`, name)
         }
       })
   }

@@ -170,11 +170,12 @@ describe('MariaDB', () => {
     await server.sql("create user reader@'%'", "grant select on test.* to reader@'%'")
   })
   after(() => server.end())
-  const store = (user: string) => server.database.url.replace('app@', `${user}@`)
+  const plain = (user: string) => server.database.url.replace('app@', `${user}@`)
+  const store = (user: string) => `${plain(user)}?locks=session`
 
   test('doctor and ls name the kind of locks that the URL selects', async () => {
     assert.match((await cli.run(['doctor', '--store', store('reader')])).stdout, /selects session locks/)
-    assert.match((await cli.run(['ls', '--store', `${store('app')}?locks=table`])).stderr, /selects table leases/)
+    assert.match((await cli.run(['ls', '--store', plain('app')])).stderr, /selects table leases/)
   })
 
   test('detects a missing fencing table that the user cannot create', async () => {

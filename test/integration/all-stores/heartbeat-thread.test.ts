@@ -25,6 +25,7 @@ import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 import { blockUntil, hostMs } from '../../support/thread/workers.js'
 
 /** With the heartbeat below, this leaves almost 4 s for a stall of the machine. */
@@ -51,6 +52,7 @@ const servers = await Promise.all([
   ...[1, 2, 3].map(() => redisServer()),
 ])
 const [postgres, mysql, etcd, zookeeper, sentinel, cluster, ...redis] = servers
+await Promise.all([allowBothKinds(postgres), allowBothKinds(mysql)])
 const redisUrls = redis.map(({ port }) => `redis://127.0.0.1:${port}?${TRUST}`)
 
 /** The clients of these stores choose their own addresses, or use none, so there is no proxy for them. */
@@ -62,9 +64,9 @@ const DIRECT = {
 const PROXIED = {
   redis: redisUrls.slice(0, 1),
   quorum: redisUrls.map((url) => `${url}&prefix=quorum`),
-  'postgres session': [`${postgres.url()}?${TRUST}`],
+  'postgres session': [`${postgres.url()}?locks=session&${TRUST}`],
   'postgres table': [`${postgres.url()}?locks=table`],
-  'mysql session': [`mysql://root@127.0.0.1:${mysql.port}/test?${TRUST}`],
+  'mysql session': [`mysql://root@127.0.0.1:${mysql.port}/test?locks=session&${TRUST}`],
   'mysql table': [`mysql://root@127.0.0.1:${mysql.port}/test?locks=table`],
   etcd: [`etcd://127.0.0.1:${etcd.port}`],
   zookeeper: [`zookeeper://127.0.0.1:${zookeeper.port}?${MAX_TTL}`],

@@ -25,7 +25,7 @@ for (const [name, start] of Object.entries(SERVERS))
     isolatedTest(`${name}: each command is dead before its key is free if ${fault}`, async (cli) => {
       const { server, url, disconnect } = await start()
       await using _server = { [Symbol.asyncDispose]: () => server.end() }
-      const store = `${url}?trust-restart=yes`
+      const store = `${url}?locks=session&trust-restart=yes`
       const { replica, keys } = await startMany(cli, store, COUNT, ['--retries=1'])
       await disconnect()
       await eventually('the retries run', () => pidsOf(replica).length === 4 * COUNT, 60_000, 100)

@@ -31,6 +31,7 @@ import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 import { until } from '../../support/waiting/until.js'
 import { adoptionChecks } from './adoption-checks.js'
 
@@ -71,6 +72,7 @@ const BACKENDS: Record<string, () => Promise<Backend>> = {
   },
   async postgres() {
     const server = await postgresServer()
+    await allowBothKinds(server)
     return {
       detachableUrl: `${server.url()}?locks=table`,
       open: () => postgresStore(() => server.client(), PATIENT),
@@ -86,6 +88,7 @@ const BACKENDS: Record<string, () => Promise<Backend>> = {
   },
   async mysql() {
     const server = await mariadbServer()
+    await allowBothKinds(server)
     await server.sql("CREATE USER app@'127.0.0.1'", "GRANT ALL ON test.* TO app@'127.0.0.1'")
     return {
       detachableUrl: `mysql://app@127.0.0.1:${server.port}/test?locks=table`,

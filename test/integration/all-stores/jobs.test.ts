@@ -14,12 +14,13 @@ import { postgresServer } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
 import { MINIMUM_ACL } from '../../support/servers/redis-acl.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 import { until } from '../../support/waiting/until.js'
 import { checkJobControl } from './job-control-checks.js'
 
 const TRUST = 'trust-restart=yes'
 const sqlStores = (name: string, url: string) => ({
-  [name]: [`${url}?${TRUST}`],
+  [name]: [`${url}?locks=session&${TRUST}`],
   [`${name} table`]: [`${url}?locks=table`],
 })
 
@@ -34,6 +35,7 @@ const SERVERS = {
   },
   async postgres() {
     const server = await postgresServer()
+    await allowBothKinds(server)
     async function addReader(user: string) {
       const client = server.client()
       await client.connect()
@@ -46,6 +48,7 @@ const SERVERS = {
   },
   async mysql() {
     const server = await mariadbServer()
+    await allowBothKinds(server)
     const url = `mysql://root@127.0.0.1:${server.port}/test`
     async function addReader(user: string) {
       const connection = await (await import('mysql2/promise')).createConnection(url)

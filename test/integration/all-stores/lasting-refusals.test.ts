@@ -75,11 +75,11 @@ describe('a lasting refusal is reported', { concurrency: 3 }, () => {
       $$ begin raise 'could not extend file' using errcode = 'disk_full'; end $$`)
     const sql = (statement: string) => () => server.sql(statement)
     for (const [query, table] of [
-      [TRUST, 'holdfast.fences'],
+      [`locks=session&${TRUST}`, 'holdfast.fences'],
       ['locks=table', 'holdfast.lease_fences'],
     ]) {
       const url = `${server.url('app')}?${query}`
-      const [revoke, grant] = [sql(`revoke all on ${table} from app, public`), sql(`grant all on ${table} to app`)]
+      const [revoke, grant] = [sql(`revoke all on ${table} from app`), sql(`grant all on ${table} to app`)]
       await check(t, `${table}: privileges`, url, /permission denied/, revoke, grant)
       const fill = sql(`create trigger full_disk before insert or update on ${table} execute function refuse()`)
       await check(t, `${table}: a full disk`, url, /could not extend/, fill, sql(`drop trigger full_disk on ${table}`))
@@ -91,7 +91,7 @@ describe('a lasting refusal is reported', { concurrency: 3 }, () => {
     await server.sql("CREATE USER plain@'127.0.0.1'", "GRANT ALL ON test.* TO plain@'127.0.0.1'")
     const sql = (statement: string) => () => server.sql(statement)
     for (const [query, table] of [
-      [TRUST, 'holdfast_lease_fences'],
+      [`locks=session&${TRUST}`, 'holdfast_lease_fences'],
       ['locks=table', 'holdfast_leases'],
     ]) {
       const url = `mysql://plain@127.0.0.1:${server.port}/test?${query}`

@@ -50,7 +50,7 @@ async function holdMutex(key, options) {
 
 describe('Redis', { concurrency: true }, () => {
   test('a new server grants the old lock at once, and a lease only with trustRestart', async () => {
-    for (const url of [urls[0].split('?')[0], postgres.url()]) {
+    for (const url of [urls[0].split('?')[0], `${postgres.url()}?locks=session`]) {
       const warnings = []
       await using wary = await connect(url, { onWarning: (warning) => warnings.push(warning) })
       await assert.rejects(wary.tryAcquire('new'), { code: 'ERR_LEASE_NOT_READY' })
@@ -217,8 +217,8 @@ describe('Redis', { concurrency: true }, () => {
   })
 })
 
-const SESSION = `${postgres.url()}?trust-restart=yes`
-const TABLE = `${postgres.url()}?locks=table`
+const SESSION = `${postgres.url()}?locks=session&trust-restart=yes`
+const TABLE = `${postgres.url()}?locks=table&holdfast-schema=tables`
 
 for (const [name, url] of Object.entries({ Redis: urls[0], 'a quorum': urls, 'a table': TABLE }))
   test(`on ${name}, any client can release a lock by its owner, and spares the next one`, async () => {

@@ -4,6 +4,7 @@ import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 
 const TRUST = 'trust-restart=yes'
 const redisUrl = (port: number) => `redis://127.0.0.1:${port}?${TRUST}`
@@ -20,13 +21,21 @@ export const SERVERS = {
   },
   async postgres() {
     const server = await postgresServer()
-    const stores = { postgres: [`${server.url()}?${TRUST}`], 'postgres table': [`${server.url()}?locks=table`] }
+    await allowBothKinds(server)
+    const stores = {
+      postgres: [`${server.url()}?locks=session&${TRUST}`],
+      'postgres table': [`${server.url()}?locks=table`],
+    }
     return { servers: [server], stores }
   },
   async mysql() {
     const server = await mariadbServer()
+    await allowBothKinds(server)
     const url = mysqlUrl(server.port)
-    return { servers: [server], stores: { mysql: [`${url}?${TRUST}`], 'mysql table': [`${url}?locks=table`] } }
+    return {
+      servers: [server],
+      stores: { mysql: [`${url}?locks=session&${TRUST}`], 'mysql table': [`${url}?locks=table`] },
+    }
   },
   async etcd() {
     const server = await etcdCluster()

@@ -52,14 +52,14 @@ test('PostgreSQL', async (t) => {
   const server = await postgresServer()
   t.after(() => server.end())
   await checkLibrary((options) => postgresStore(() => server.client(), options), 30_000)
-  await checkCli(server.url())
+  await checkCli(`${server.url()}?locks=session`)
 })
 
 test('MariaDB', async (t) => {
   const server = await mariadbServer()
   t.after(() => server.end())
   await checkLibrary((options) => mysqlStore(() => createConnection(server.config), options), 30_000)
-  await checkCli(`mysql://root@127.0.0.1:${server.port}/test`)
+  await checkCli(`mysql://root@127.0.0.1:${server.port}/test?locks=session`)
 })
 
 test('run --wait-for-store reports the outage and the grace period once each, with or without --quiet', async (t) => {

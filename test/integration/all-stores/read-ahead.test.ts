@@ -13,6 +13,7 @@ import { portOf, withPort } from '../../support/servers/loopback-url.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 
 const OPTIONS = { ttlMs: 15_000, callTimeoutMs: 7_000, waitForStore: true, onWarning() {} }
 const key = (name: string) => ({ namespace: 'default', name })
@@ -96,16 +97,19 @@ test('redis', async (t) => {
 test('etcd', async (t) => check(t, 'etcd', [`etcd://127.0.0.1:${(await start(t, etcdCluster())).port}`]))
 
 test('mysql', async (t) => {
-  const url = `mysql://root@127.0.0.1:${(await start(t, mariadbServer())).port}/test`
+  const server = await start(t, mariadbServer())
+  const url = `mysql://root@127.0.0.1:${server.port}/test`
   await check(t, 'table', [`${url}?locks=table`], { hasSide: false })
-  await t.test('session', (each) => assertEachSlotRunsOnce(each, [url], 'session'))
+  await allowBothKinds(server)
+  await t.test('session', (each) => assertEachSlotRunsOnce(each, [`${url}?locks=session`], 'session'))
 })
 
 test('postgres', async (t) => {
   const server = await start(t, postgresServer())
   const urls = [`${server.url()}?locks=table`]
   await check(t, 'table', urls)
-  await check(t, 'session', [server.url()])
+  await allowBothKinds(server)
+  await check(t, 'session', [`${server.url()}?locks=session`])
   const admin = server.client()
   await admin.connect()
   try {

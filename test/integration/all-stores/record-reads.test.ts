@@ -15,6 +15,7 @@ import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 
 const TRUST = 'trust-restart=yes'
 /** About ten are needed. Replies that trickle in from a busy server count as more. */
@@ -114,12 +115,13 @@ describe('a reader lists, peeks at and inspects many keys in a few round trips',
     await server.sql(`create role monitor login; create role strict login in role monitor;
       alter role strict set default_transaction_read_only = on`)
     const urls = (user: string) => [
-      `${server.url(user)}?holdfast-schema=s`,
+      `${server.url(user)}?holdfast-schema=s&locks=session`,
       `${server.url(user)}?holdfast-schema=s&locks=table`,
     ]
     for (const url of [...urls('postgres'), ...urls('monitor')]) await assertEmpty(t, [url])
     assert.deepEqual(await server.sql("select nspname from pg_namespace where nspname in ('s', 'holdfast')"), [])
     const [session, table] = urls('postgres')
+    await allowBothKinds(server, { schema: 's' })
     await writeJobs(await open(t, [table]), [FIRST])
     await server.sql(`insert into s.lease_records
       select sha256(('7:defaultjob ' || n || '#history')::bytea),
@@ -140,16 +142,17 @@ describe('a reader lists, peeks at and inspects many keys in a few round trips',
     const server = await start(t, mariadbServer())
     await server.sql("CREATE USER monitor@'127.0.0.1'", "GRANT SELECT ON test.* TO monitor@'127.0.0.1'")
     const urls = (user: string) =>
-      ['', '?locks=table'].map((query) => `mysql://${user}@127.0.0.1:${server.port}/test${query}`)
+      ['?locks=session', '?locks=table'].map((query) => `mysql://${user}@127.0.0.1:${server.port}/test${query}`)
     for (const url of [...urls('root'), ...urls('monitor')]) await assertEmpty(t, [url])
     assert.deepEqual(await server.sql('SHOW TABLES FROM test'), [])
     const [session, table] = urls('root')
+    await allowBothKinds(server)
     await writeJobs(await open(t, [table]), [FIRST])
     await server.sql(`INSERT INTO test.holdfast_lease_records
       SELECT UNHEX(SHA2(CONCAT('7:defaultjob ', seq, '#history'), 256)),
         CONCAT(IF(seq < 1000, 'job ', 'other '), seq), 9e15
       FROM test.seq_1_to_10000`)
-    await t.test('session', (each) => check(each, [urls('monitor')[0]], [`${session}?${TRUST}`]))
+    await t.test('session', (each) => check(each, [urls('monitor')[0]], [`${session}&${TRUST}`]))
     await t.test('table', (each) => check(each, [urls('monitor')[1]], [table]))
   })
 

@@ -131,12 +131,14 @@ test('doctor notices what jobs lack on each member of a quorum', async () => {
   assert.equal((await recordWarnings(stores[0], '--store', stores[1], '--allow-fewer')).length, 2)
 })
 
-test('a custom schema stays an identifier', async () => {
-  const url = `postgres://${encodeURIComponent(ROLE)}@127.0.0.1:${postgres.port}/postgres?holdfast-schema=A%22%3Bb`
-  await postgres.sql((await cli.run(['schema', '--store', url])).stdout)
-  const { code, stderr } = await cli.run(['run', '--store', url, '--slot', 'a', 'key', '--', 'true'])
-  assert.equal(code, 0, stderr)
-})
+for (const locks of ['session', 'table'])
+  test(`${locks}: a custom schema stays an identifier`, async () => {
+    const query = `locks=${locks}&holdfast-schema=A%22%3Bb${locks}`
+    const url = `postgres://${encodeURIComponent(ROLE)}@127.0.0.1:${postgres.port}/postgres?${query}`
+    await postgres.sql((await cli.run(['schema', '--store', url])).stdout)
+    const { code, stderr } = await cli.run(['run', '--store', url, '--slot', 'a', 'key', '--', 'true'])
+    assert.equal(code, 0, stderr)
+  })
 
 test('wrong arguments get a remedy', async () => {
   for (const [args, message] of [

@@ -25,6 +25,8 @@ describe('the failure of a first call', { concurrency: true }, () => {
     ['a quorum', silent.map((each) => `redis://${each}`), true],
     ['PostgreSQL', `postgres://app@${host}/db?connect-timeout=1s`, true],
     ['MySQL', `mysql://app@${host}/db?connect-timeout=1s`, true],
+    ['PostgreSQL session locks', `postgres://app@${host}/db?locks=session&connect-timeout=1s`, true],
+    ['MySQL session locks', `mysql://app@${host}/db?locks=session&connect-timeout=1s`, true],
     ['etcd', `etcd://${host}`, true],
     ['ZooKeeper', `zookeeper://${host}`, true],
     ['a server that hangs up', `redis://${closing}`, false],

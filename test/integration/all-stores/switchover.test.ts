@@ -10,6 +10,7 @@ import { relay } from '../../support/network/relay.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer, postgresStandby } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 import { until } from '../../support/waiting/until.js'
 
 const OPTIONS = { ttlMs: 30_000, onWarning() {} }
@@ -96,9 +97,12 @@ describe('a switchover', { concurrency: true }, () => {
 
   test('PostgreSQL: after check(), a first call with a finite waitMs outwaits a standby', async (t) => {
     const primary = await postgresServer()
+    await allowBothKinds(primary)
     const { port, cut, open, move } = await deploy(t, primary, await postgresStandby(primary))
     const url = primary.url().replace(`:${primary.port}`, `:${port}`)
-    const clients = await Promise.all(['locks=table', 'trust-restart=yes'].map((query) => open(`${url}?${query}`)))
+    const clients = await Promise.all(
+      ['locks=table', 'locks=session&trust-restart=yes'].map((query) => open(`${url}?${query}`)),
+    )
     move()
     cut()
     const refused = new Set<Leases>()

@@ -8,10 +8,12 @@ import { readSpans, tracedEnv } from '../../support/frameworks/spans.js'
 import { establishedMariadb } from '../../support/servers/mariadb.js'
 import { establishedPostgres } from '../../support/servers/postgres.js'
 import { establishedRedis } from '../../support/servers/redis.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 
 const cli = cliFixture()
 const servers = await Promise.all([establishedPostgres(), establishedMariadb(), establishedRedis()])
 after(() => Promise.all(servers.map((server) => server.end())))
+await Promise.all([allowBothKinds(servers[0]), allowBothKinds(servers[1])])
 const [postgres, mysql, redis] = [servers[0].url(), servers[1].database.url, servers[2].url()]
 
 async function spansOf(kind, url, mode = '') {

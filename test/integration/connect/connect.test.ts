@@ -10,6 +10,7 @@ import { makeCertificates } from '../../support/servers/certificates.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresDirectory, postgresServer } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 
 const directory = postgresDirectory()
 const { caFile, certFile, keyFile } = makeCertificates(directory)
@@ -32,6 +33,8 @@ after(async () => {
   await Promise.all([redis.end(), postgres.end(), mysql.end()])
   rmSync(directory, { recursive: true })
 })
+
+await Promise.all([allowBothKinds(postgres), allowBothKinds(mysql)])
 
 const TRUST = 'trust-restart=yes'
 const postgresTable = `${postgres.url()}?locks=table&holdfast-schema=own&application_name=pooled&${TRUST}`

@@ -72,14 +72,16 @@ test('a quorum gives the advice once', async (t) => {
   await assertGrants(...urls.map((url) => `${url}?trust-restart=yes`))
 })
 
-const TABLE = /For a new setup, add locks=table.* existing setup must follow "Changing stores".*changing-stores\.md/
+const TABLE =
+  /The lease table, which is the default, needs no grace period.* follow "Changing stores".*changing-stores\.md/
 
 async function checkSql(url: string): Promise<void> {
-  for (const message of await messagesOf(url)) assert.match(message, new RegExp(`${HOW_LONG}.*${TABLE.source}`))
+  for (const message of await messagesOf(`${url}?locks=session`))
+    assert.match(message, new RegExp(`${HOW_LONG}.*${TABLE.source}`))
   // The recommendation does not depend on a running grace period.
-  assert.match((await cli.run(['doctor', '--store', `${url}?trust-restart=yes`])).stdout, TABLE)
+  assert.match((await cli.run(['doctor', '--store', `${url}?locks=session&trust-restart=yes`])).stdout, TABLE)
   await assertGrants(`${url}?locks=table`)
-  assert.doesNotMatch((await cli.run(['doctor', '--store', `${url}?locks=table`])).stdout, /For a new setup/)
+  assert.doesNotMatch((await cli.run(['doctor', '--store', `${url}?locks=table`])).stdout, /which is the default/)
 }
 
 test('PostgreSQL recommends the table', async (t) => {

@@ -14,6 +14,7 @@ import { loginGate, NEVER } from '../../support/network/login-gate.js'
 import { relay } from '../../support/network/relay.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer } from '../../support/servers/postgres.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 import { until } from '../../support/waiting/until.js'
 
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-'))
@@ -27,6 +28,7 @@ after(async () => {
   rmSync(directory, { recursive: true })
 })
 
+await allowBothKinds(mysql)
 await mysql.sql("CREATE USER secure IDENTIFIED BY 'secret' REQUIRE SSL", 'GRANT ALL ON test.* TO secure')
 
 /** Makes one request, and returns the warnings about the URL. */

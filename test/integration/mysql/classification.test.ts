@@ -6,9 +6,11 @@ import { createLeases } from '../../../src/index.js'
 import { mysqlStore, mysqlTableStore } from '../../../src/stores/mysql.js'
 import { mysqlFixture } from '../../support/mysql/fixture.js'
 import { rowsOnly } from '../../support/mysql/table-fixture.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 import { verdictOf } from '../../support/sql-session/verdict.js'
 
 const { server } = await mysqlFixture()
+await allowBothKinds(server)
 const pool = createPool(server.config)
 after(() => pool.end().catch(() => {}))
 

@@ -19,7 +19,8 @@ for (const [host, otherHost] of [HOSTS, HOSTS.toReversed()]) {
       server = await mariadbServer([`ssl-cert=${certFile}`, `ssl-key=${keyFile}`])
     })
     after(() => server.end())
-    const runOnOtherHost = (query: string) => runOn(cli, main, `mysql://app@${otherHost}:${server.port}/test?${query}`)
+    const runOnOtherHost = (query: string) =>
+      runOn(cli, main, `mysql://app@${otherHost}:${server.port}/test?locks=session&${query}`)
 
     test('ssl=verify accepts that host, and sends SNI unless it is an address', async (t) => {
       let sent = ''
@@ -29,7 +30,7 @@ for (const [host, otherHost] of [HOSTS, HOSTS.toReversed()]) {
           sent += data.toString('latin1')
         })
       })
-      assertRan(await runOn(cli, main, `mysql://app@${host}:${port}/test?ssl=verify&ssl-ca=${certFile}`))
+      assertRan(await runOn(cli, main, `mysql://app@${host}:${port}/test?locks=session&ssl=verify&ssl-ca=${certFile}`))
       // The ClientHello is not encrypted. The name follows its type and length.
       assert.equal(sent.includes(`\0\0${String.fromCharCode(host.length)}${host}`), host === 'localhost')
     })

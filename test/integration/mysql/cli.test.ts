@@ -10,12 +10,14 @@ import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
 import { findHelpers, waitForHelper } from '../../support/cli/run-losses.js'
 import { assertKillStopsCommand } from '../../support/cli/store-scenarios.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 import { until } from '../../support/waiting/until.js'
 
 const cli = cliFixture()
 const server = await mariadbServer()
 after(() => server.end())
-const store = server.database.url
+await allowBothKinds(server)
+const store = `${server.database.url}?locks=session`
 const env = { HOLDFAST_STORE: store }
 const TRUST_RESTART = '--trust-restart'
 
@@ -104,7 +106,7 @@ describe('mysql://', () => {
       kind,
       at: `127.0.0.1:${(listener.address() as AddressInfo).port}`,
     }))
-    const stores = addresses.flatMap(({ kind, at }) => ['--store', `${kind}://app:secret@${at}/test`])
+    const stores = addresses.flatMap(({ kind, at }) => ['--store', `${kind}://app:secret@${at}/test?locks=session`])
     const { code, stderr } = await cli.run(['show', ...stores, 'k'])
     assert.equal(code, 69, stderr)
     const named = addresses.map(({ kind, at }) => `${kind} at ${at}, database test`)
@@ -129,7 +131,16 @@ describe('mysql://', () => {
   })
 
   test('a dump that locks the lease table is named as the cause of the loss', async (t) => {
-    const args = ['run', '--store', `${store}?locks=table`, '--ttl', '3s', 'dump', '-c', 'echo started; cat']
+    const args = [
+      'run',
+      '--store',
+      `${server.database.url}?locks=table`,
+      '--ttl',
+      '3s',
+      'dump',
+      '-c',
+      'echo started; cat',
+    ]
     const holder = cli.start(args, { stdin: 'open' })
     await holder.waitForOutput(/^started/)
     const locker = await createConnection(server.config)
@@ -145,14 +156,14 @@ describe('mysql://', () => {
   test('the restart grace period and connection errors are reported without the password', async () => {
     const withoutWarning = (stderr: string) => stderr.replace(/^holdfast: --trust-restart.*\n/, '')
     const restarted = await cli.run(['run', '-n', 'young', '--', 'true'], {
-      env: { HOLDFAST_STORE: `${store}?max-ttl=1h` },
+      env: { HOLDFAST_STORE: `${store}&max-ttl=1h` },
     })
     assert.equal(restarted.code, 75, restarted.stderr)
     assert.match(restarted.stderr, /restart grace period/)
     for (const [url, code] of [
       [store.replace('app@', 'app:secret@'), 69],
-      [store.replace(/\/test$/, ''), 64],
-      [`${store}?ssl=verify`, 69],
+      [store.replace('/test?', '?'), 64],
+      [`${store}&ssl=verify`, 69],
     ] as const) {
       const { code: got, stderr } = await cli.run(['run', TRUST_RESTART, '--store', url, 'k', '--', 'true'])
       assert.equal(got, code, stderr)

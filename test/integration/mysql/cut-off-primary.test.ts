@@ -3,6 +3,7 @@ import { createConnection, type Pool } from 'mysql2/promise'
 import { mysqlStore, mysqlTableStore } from '../../../src/stores/mysql.js'
 import { assertLeaves } from '../../support/checks/cut-off-primary.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 
 const CASES = {
   session: [
@@ -20,6 +21,7 @@ const WAITING = "SELECT id FROM information_schema.processlist WHERE state RLIKE
 describe('a client leaves a primary that cannot commit', { concurrency: true }, async () => {
   const promoted = await mariadbServer()
   after(() => promoted.end())
+  await allowBothKinds(promoted)
   for (const locks of ['session', 'table'] as const)
     describe(`${locks} locks`, { concurrency: false }, async () => {
       const server = await mariadbServer(SETTINGS)

@@ -5,12 +5,14 @@ import { createPool } from 'mysql2/promise'
 import { lockOf } from '../../../src/stores/mysql/keys.js'
 import { mysqlTableStore } from '../../../src/stores/mysql.js'
 import { mysqlFixture } from '../../support/mysql/fixture.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 import { mismatchTests, warningsOf } from '../../support/sql-session/mismatch.js'
 
 const fixture = await mysqlFixture()
 const pool = createPool(fixture.server.config)
 after(() => pool.end().catch(() => {}))
 
+await allowBothKinds(fixture.server)
 mismatchTests(
   () => fixture.store({ after() {} }),
   () => mysqlTableStore(pool),

@@ -9,10 +9,12 @@ import { parseMysqlUrl } from '../../../src/connect/mysql-url.js'
 import { cliFixture } from '../../support/cli/fixture.js'
 import { cliBeside, writeFiles } from '../../support/host/packaging.js'
 import { establishedMariadb } from '../../support/servers/mariadb.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 
 const cli = cliFixture()
 const server = await establishedMariadb()
 after(() => server.end())
+await allowBothKinds(server)
 const env = { NODE_OPTIONS: '--disallow-code-generation-from-strings' }
 const library = new URL('../../../src/connect/index.js', import.meta.url).href
 
@@ -47,7 +49,16 @@ test('an installed mysql2 that is too old to do without code generation is passe
     'package.json': '{ "version": "3.12.0" }',
     'index.js': "throw new Error('the old driver was loaded')",
   })
-  const args = [cliBeside(project), 'run', '--store', server.database.url, 'old', '--', 'echo', 'ran']
+  const args = [
+    cliBeside(project),
+    'run',
+    '--store',
+    `${server.database.url}?locks=session`,
+    'old',
+    '--',
+    'echo',
+    'ran',
+  ]
   assert.match((await cli.spawn(process.execPath, args).ended).stderr, /the old driver was loaded/)
   assert.equal((await cli.spawn(process.execPath, args, { env }).ended).stdout, 'ran\n')
 })

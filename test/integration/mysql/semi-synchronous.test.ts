@@ -32,7 +32,10 @@ async function diagnose(query: string): Promise<string> {
 test('doctor names the settings that remove the overlap after a failover', async (t) => {
   t.after(() => server.sql('SET GLOBAL rpl_semi_sync_master_timeout = 4294967295'))
   t.after(() => requireReplica(false))
-  assert.match(await diagnose(''), /^ {2}info: .* for as long as .*locks=table.*never times out.*failover\.md#mysql/)
+  assert.match(
+    await diagnose('?locks=session'),
+    /^ {2}info: .* for as long as .*the lease table.*never times out.*failover\.md#mysql/,
+  )
   await server.sql('SET GLOBAL rpl_semi_sync_master_timeout = 1')
   await requireReplica(true)
   assert.match(await diagnose('?locks=table'), /^ {2}warning: .* for as long as .*never times out.*failover\.md#mysql/)
@@ -48,6 +51,9 @@ test('with those settings, a table lease ends without the replica, and only name
   const risks = async (store: Store) =>
     (await store.probe(call)).findings.flatMap(({ message }) => (message.includes('is promoted') ? [message] : []))
   assert.deepEqual(await risks(table), [])
-  assert.match((await risks(fixture.store(t))).join(), /named locks are not replicated.*locks=table in a URL\)$/)
+  assert.match(
+    (await risks(fixture.store(t))).join(),
+    /named locks are not replicated.*the lease table \(mysqlTableStore\)$/,
+  )
   await until('the lease ends', async () => !lease.held, 5_000)
 })

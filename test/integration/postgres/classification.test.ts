@@ -5,11 +5,13 @@ import { postgresTableStore } from '../../../src/stores/postgres.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
 import { openPool } from '../../support/postgres/table.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 import { verdictOf } from '../../support/sql-session/verdict.js'
 import { until } from '../../support/waiting/until.js'
 
 const fixture = await postgresFixture()
 const { server } = fixture
+await allowBothKinds(server)
 
 for (const [fsync, fullPageWrites, expected] of [
   ['off', 'on', 'volatile, warning'],

@@ -4,6 +4,7 @@ import { tcpProxy } from '../../../src/verification/faults/tcp-proxy.js'
 import { cliFixture } from '../../support/cli/fixture.js'
 import { registerEarlier } from '../../support/cli/jobs.js'
 import { establishedPostgres } from '../../support/servers/postgres.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 
 const cli = cliFixture()
 const server = await establishedPostgres()
@@ -45,12 +46,13 @@ test('at a 60 ms round trip, cron outlasts an outage at startup, and a read-only
 })
 
 test('show warns about the other kind of locks before it calls a key free', async () => {
+  await allowBothKinds(server)
   const holder = cli.start(['run', 'other', '-c', 'echo up; cat'], {
     env: storeAs('postgres', server.port),
     stdin: 'open',
   })
   await holder.waitForOutput(/up/)
-  const { stderr } = await cli.run(['show', 'other'], { env: storeAs('postgres', server.port, '') })
+  const { stderr } = await cli.run(['show', 'other'], { env: storeAs('postgres', server.port, '?locks=session') })
   holder.process.stdin?.end()
   await holder.ended
   assert.match(stderr, /HOLDFAST_CONFIG_MISMATCH.*\n.*"other" is free/)

@@ -28,7 +28,7 @@ for (const [host, otherHost] of [HOSTS, HOSTS.toReversed()]) {
         tls.emit('connection', socket)
       }),
     )
-    const rest = `${port}/postgres?sslmode=verify-full&sslrootcert=${certFile}`
+    const rest = `${port}/postgres?locks=session&sslmode=verify-full&sslrootcert=${certFile}`
     assertRan(await runOn(cli, main, `postgres://postgres@${host}:${rest}`))
     assert.deepEqual([...names], [host === 'localhost' && host])
     assertRejected(await runOn(cli, main, `postgres://postgres@${otherHost}:${rest}`))

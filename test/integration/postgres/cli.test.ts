@@ -21,7 +21,7 @@ import { redisServer } from '../../support/servers/redis.js'
 const cli = cliFixture()
 const server = await postgresServer()
 after(() => server.end())
-const store = server.url()
+const store = `${server.url()}?locks=session`
 const env = { HOLDFAST_STORE: store }
 const TRUST_RESTART = '--trust-restart'
 
@@ -68,7 +68,7 @@ describe('postgres://', () => {
       const ca = secure.useTls()
       await secure.stopNow()
       await secure.start()
-      const url = `postgres://postgres@localhost:${secure.port}/postgres?sslmode=verify-full&sslrootcert=${ca}`
+      const url = `postgres://postgres@localhost:${secure.port}/postgres?locks=session&sslmode=verify-full&sslrootcert=${ca}`
       const holder = cli.start(['run', TRUST_RESTART, 'k', '--', 'sh', '-c', PROCESS_TREE], {
         env: { HOLDFAST_STORE: url },
       })
@@ -101,82 +101,84 @@ describe('postgres://', () => {
   })
 
   test('a newly started server reports its restart grace period', async () => {
-    const { code, stderr } = await cli.run(['run', '--store', `${store}?max-ttl=1h`, '-n', 'young', '--', 'true'])
+    const { code, stderr } = await cli.run(['run', '--store', `${store}&max-ttl=1h`, '-n', 'young', '--', 'true'])
     assert.equal(code, 75)
-    assert.match(stderr, /for another (?:1h|59m).*\d+ s ago.*restart grace period.*locks=table.*--trust-restart/)
-    const short = ['--store', `${store}?max-ttl=6s`, '--ttl', '6s']
+    assert.match(stderr, /for another (?:1h|59m).*\d+ s ago.*restart grace period.*The lease table.*--trust-restart/)
+    const short = ['--store', `${store}&max-ttl=6s`, '--ttl', '6s']
     assert.equal((await cli.run(['run', ...short, 'young', '--', 'true'])).code, 0)
   })
 })
 
-describe('connection errors are reported without the password', { concurrency: 2 }, () => {
-  const refuses = async (url: string, code: number, message: RegExp, allCommands = false) => {
-    const commands = [['run', '-n', 'k', '--', 'touch', 'ran'], ['ls'], ['show', 'k'], ['revoke', 'k'], ['doctor']]
-    for (const args of allCommands ? commands : commands.slice(0, 1)) {
-      const result = await cli.run(args, { env: { HOLDFAST_STORE: url } })
-      const about = `${args.join(' ')}\n${result.stdout}\n${result.stderr}`
-      assert.equal(result.code, code, about)
-      assert.doesNotMatch(result.stdout + result.stderr, /secret/, about)
-      if (args[0] === 'doctor' && code === 78) assert.match(result.stdout, message, about)
-      else {
-        assert.match(result.stderr, message, about)
-        assert.match(result.stderr, ONE_LINE, about)
+for (const kind of ['a plain URL', 'session locks'])
+  describe(`${kind}: connection errors are reported without the password`, { concurrency: 2 }, () => {
+    const refuses = async (plain: string, code: number, message: RegExp, allCommands = false) => {
+      const url = kind === 'a plain URL' ? plain : `${plain}${plain.includes('?') ? '&' : '?'}locks=session`
+      const commands = [['run', '-n', 'k', '--', 'touch', 'ran'], ['ls'], ['show', 'k'], ['revoke', 'k'], ['doctor']]
+      for (const args of allCommands ? commands : commands.slice(0, 1)) {
+        const result = await cli.run(args, { env: { HOLDFAST_STORE: url } })
+        const about = `${args.join(' ')}\n${result.stdout}\n${result.stderr}`
+        assert.equal(result.code, code, about)
+        assert.doesNotMatch(result.stdout + result.stderr, /secret/, about)
+        if (args[0] === 'doctor' && code === 78) assert.match(result.stdout, message, about)
+        else {
+          assert.match(result.stderr, message, about)
+          assert.match(result.stderr, ONE_LINE, about)
+        }
       }
     }
-  }
 
-  test('a server that is down exits with 69', async () => {
-    const port = await freePort()
-    await refuses(
-      `postgres://u:secret@127.0.0.1:${port}/db`,
-      69,
-      new RegExp(`postgres at 127\\.0\\.0\\.1:${port}, database db.*ECONNREFUSED`),
-      true,
-    )
-  })
-
-  test('an unknown database or role exits with 69', async () => {
-    await refuses(`postgres://postgres:secret@127.0.0.1:${server.port}/nowhere`, 69, /the database does not exist/)
-    await refuses(
-      `postgres://nobody:secret@127.0.0.1:${server.port}/postgres`,
-      69,
-      /authentication failed.*role "nobody" does not exist/,
-    )
-  })
-
-  test('a Redis server at the address exits with 69', async () => {
-    const redis = await redisServer()
-    try {
+    test('a server that is down exits with 69', async () => {
+      const port = await freePort()
       await refuses(
-        `postgres://u:secret@127.0.0.1:${redis.port}/db?connect-timeout=500ms`,
+        `postgres://u:secret@127.0.0.1:${port}/db`,
         69,
-        /postgres at .*(?:no response|connection timed out)/,
-      )
-    } finally {
-      await redis.end()
-    }
-  })
-
-  test('a MariaDB server at the address exits with 69', async () => {
-    const mariadb = await mariadbServer()
-    try {
-      await refuses(`postgres://u:secret@127.0.0.1:${mariadb.port}/db`, 69, /is not a PostgreSQL server/)
-    } finally {
-      await mariadb.end()
-    }
-  })
-
-  test('a standby exits with 78', async () => {
-    const standby = await postgresStandby(server)
-    try {
-      await refuses(
-        `postgres://postgres:secret@127.0.0.1:${standby.port}/postgres`,
-        78,
-        /is a standby .*connect to the primary/,
+        new RegExp(`postgres at 127\\.0\\.0\\.1:${port}, database db.*ECONNREFUSED`),
         true,
       )
-    } finally {
-      await standby.end()
-    }
+    })
+
+    test('an unknown database or role exits with 69', async () => {
+      await refuses(`postgres://postgres:secret@127.0.0.1:${server.port}/nowhere`, 69, /the database does not exist/)
+      await refuses(
+        `postgres://nobody:secret@127.0.0.1:${server.port}/postgres`,
+        69,
+        /authentication failed.*role "nobody" does not exist/,
+      )
+    })
+
+    test('a Redis server at the address exits with 69', async () => {
+      const redis = await redisServer()
+      try {
+        await refuses(
+          `postgres://u:secret@127.0.0.1:${redis.port}/db?connect-timeout=500ms`,
+          69,
+          /postgres at .*(?:no response|connection timed out)/,
+        )
+      } finally {
+        await redis.end()
+      }
+    })
+
+    test('a MariaDB server at the address exits with 69', async () => {
+      const mariadb = await mariadbServer()
+      try {
+        await refuses(`postgres://u:secret@127.0.0.1:${mariadb.port}/db`, 69, /is not a PostgreSQL server/)
+      } finally {
+        await mariadb.end()
+      }
+    })
+
+    test('a standby exits with 78', async () => {
+      const standby = await postgresStandby(server)
+      try {
+        await refuses(
+          `postgres://postgres:secret@127.0.0.1:${standby.port}/postgres`,
+          78,
+          /is a standby .*connect to the primary/,
+          true,
+        )
+      } finally {
+        await standby.end()
+      }
+    })
   })
-})

@@ -12,9 +12,10 @@ import { openPool } from '../../support/postgres/table.js'
 import { type PostgresServer, postgresServer, postgresStandby } from '../../support/servers/postgres.js'
 
 const HOUR_MS = 3_600_000
+/** The kinds have separate schemas, because a table store would continue above the tokens of session locks. */
 const KINDS = {
   table: (server: PostgresServer, schema: string, config = {}) =>
-    postgresTableStore(openPool(server, config), { schema }),
+    postgresTableStore(openPool(server, config), { schema: `${schema}_table` }),
   session: (server: PostgresServer, schema: string, config = {}) =>
     postgresStore(() => server.client(config), { schema, trustRestart: true }),
 }
@@ -44,12 +45,12 @@ for (const timeline of [1, 2, 3]) {
 }
 // Releases up to 0.4.0 write no stamps.
 await origin.sql(`update unstamped.fences set step = 0; update twice.fences set step = 0;
-  delete from twice.lease_fences where bucket < 0`)
+  delete from twice_table.lease_fences where bucket < 0`)
 const dump = join(origin.home, 'dump')
 await runTool(origin.program('pg_dump'), ['-Fc', '-f', dump, origin.url()])
 await runTool(origin.program('pg_restore'), ['-d', primary.url(), dump])
-await primary.sql(`create role app login; grant usage on schema twice, floor to app;
-  grant select, insert, update, delete on all tables in schema twice, floor to app`)
+await primary.sql(`create role app login; grant usage on schema twice, floor, twice_table, floor_table to app;
+  grant select, insert, update, delete on all tables in schema twice, floor, twice_table, floor_table to app`)
 const standby = await postgresStandby(primary, 1)
 servers.push(standby)
 await standby.promote()
@@ -92,7 +93,7 @@ test('table: a handover does not bypass the skip', async (t) => {
   const next = leases.run('k', { waitMs: 60_000 }, ({ fence }) => fence)
   // The waiter must not record the timeline with an attempt of its own.
   await leases.inspect('k')
-  await standby.sql('delete from handover.lease_fences where bucket < 0')
+  await standby.sql('delete from handover_table.lease_fences where bucket < 0')
   await holder.release()
   assert.ok((await next) > holder.fence + 1_000_000n)
 })
@@ -118,7 +119,7 @@ test("session: an older release's record of this promotion starts no second grac
 test('vacuuming is not mistaken for a migration', async () => {
   for (const open of Object.values(KINDS)) {
     const fence = await leaseOnce(open(standby, 'floor'))
-    await standby.sql('vacuum (full, freeze) floor.fences, floor.lease_fences')
+    await standby.sql('vacuum (full, freeze) floor.fences, floor_table.lease_fences')
     assert.equal(await leaseOnce(open(standby, 'floor')), fence + 1n)
   }
 })

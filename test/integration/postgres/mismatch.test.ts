@@ -5,6 +5,7 @@ import { postgresTableStore } from '../../../src/stores/postgres.js'
 import { isolatedTest } from '../../support/cli/fixture.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
 import { openPool } from '../../support/postgres/table.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 import { client, findingsOf, mismatchTests, warningsOf } from '../../support/sql-session/mismatch.js'
 import { until } from '../../support/waiting/until.js'
 
@@ -14,6 +15,7 @@ const pool = openPool(server)
 const session = (schema = 'holdfast') => fixture.store({ after() {} }, { schema })
 const table = (schema = 'holdfast') => postgresTableStore(pool, { schema })
 
+await allowBothKinds(server)
 mismatchTests(session, table)
 
 test('table clients warn of another schema only if they share its namespace', async () => {
@@ -75,7 +77,7 @@ test('the search costs one statement, and never fails or waits on tables that it
 isolatedTest('show, run and doctor report a key that is held in a table', async (cli) => {
   const holder = client(table(), 'billing')
   await holder.hold('report')
-  const target = ['--store', `${server.url()}?trust-restart=yes`, '--namespace', 'billing']
+  const target = ['--store', `${server.url()}?locks=session&trust-restart=yes`, '--namespace', 'billing']
   const expected = /other clients hold leases of namespace "billing"/
   assert.match((await cli.run(['show', ...target, 'report'])).stderr, expected)
   assert.match((await cli.run(['run', ...target, 'report', '--', 'true'])).stderr, expected)

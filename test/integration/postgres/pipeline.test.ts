@@ -37,7 +37,7 @@ async function distantServer(t: TestContext, { Client } = pg) {
 
 const storeAt = (port: number, { Client } = pg) =>
   postgresStore(() => new Client({ ...server.config, port, pipeline: true } as object), { trustRestart: true })
-const urlOf = (port: number) => `postgres://postgres@127.0.0.1:${port}/postgres?trust-restart=yes`
+const urlOf = (port: number) => `postgres://postgres@127.0.0.1:${port}/postgres?locks=session&trust-restart=yes`
 
 async function lockTable(t: TestContext, statement: string) {
   const client = server.client()

@@ -5,14 +5,15 @@ import { describe, test } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
 import { cliFixture } from '../../support/cli/fixture.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
+import { until } from '../../support/waiting/until.js'
 
-const READ_ONLY = /read-only by default.*If it has been replaced.*two holders/
+const READ_ONLY = /read-only \(default_transaction_read_only\).*replaced.*two holders/
 const cli = cliFixture()
 const { server } = await postgresFixture()
 
 async function createDatabase(name: string): Promise<string> {
   await server.sql(`create database ${name}`)
-  return `postgres://postgres@127.0.0.1:${server.port}/${name}?trust-restart=yes`
+  return `postgres://postgres@127.0.0.1:${server.port}/${name}?locks=session&trust-restart=yes`
 }
 
 async function retire(name: string): Promise<void> {
@@ -21,33 +22,42 @@ async function retire(name: string): Promise<void> {
 }
 
 describe('a database that becomes read-only by default', { concurrency: true }, () => {
+  const refusal = { code: 'ERR_LEASE_UNSAFE', message: READ_ONLY }
+
   for (const [name, options] of Object.entries({ timer: {}, thread: { heartbeat: 'thread' } } as const))
-    test(`a client with a heartbeat ${name} warns once after it reconnects, and still takes locks`, async (t) => {
-      const codes: string[] = []
-      const leases = await connect(await createDatabase(name), {
-        ...options,
-        ttlMs: 30_000,
-        onWarning: ({ code, message }) => void (/read-only/.test(message) && codes.push(code)),
-      })
+    test(`a client with a heartbeat ${name} can read, but gets no lock until the database is writable`, async (t) => {
+      const leases = await connect(await createDatabase(name), { ...options, ttlMs: 30_000, onWarning() {} })
       t.after(() => leases.close())
       await leases.check()
       const lease = await leases.acquire('k')
-      assert.deepEqual(codes, [])
+
       await Promise.all([once(lease.signal, 'abort'), retire(name)])
       await lease.release()
-      assert.equal(await leases.run('k', () => 'done'), 'done')
-      assert.deepEqual(codes, ['HOLDFAST_READ_ONLY_DEFAULT'])
-      assert.ok((await leases.check()).findings.some(({ message }) => READ_ONLY.test(message)))
-      assert.equal(codes.length, 1)
+      await assert.rejects(
+        leases.run('k', () => assert.fail('the lock was granted')),
+        refusal,
+      )
+      await assert.rejects(leases.check(), refusal)
+      assert.equal(await leases.inspect('k'), null)
+
+      await server.sql(`alter database ${name} reset default_transaction_read_only`)
+      await until('the lock is granted', () => leases.run('k', () => true).catch(() => false))
     })
 
-  test('doctor reports it, and still exits with 0', async () => {
+  test('locks without fencing tokens are refused too, although they write nothing', async () => {
+    const url = await createDatabase('unfenced')
+    await retire('unfenced')
+    await using leases = await connect(`${url}&fencing=none`, { ttlMs: 30_000, onWarning() {} })
+    await assert.rejects(leases.tryAcquire('k'), refusal)
+  })
+
+  test('doctor reports it as unsafe', async () => {
     const command = ['doctor', '--store', await createDatabase('doctor')]
     const before = await cli.run(command)
     assert.doesNotMatch(before.stdout + before.stderr, /read-only/)
     await retire('doctor')
     const { code, stdout } = await cli.run(command)
-    assert.match(stdout, new RegExp(`warning: .*${READ_ONLY.source}`))
-    assert.deepEqual([before.code, code], [0, 0])
+    assert.match(stdout, new RegExp(`unsafe: .*${READ_ONLY.source}`))
+    assert.deepEqual([before.code, code], [0, 78])
   })
 })

@@ -181,7 +181,7 @@ test('doctor warns of an asynchronous standby for both kinds of lock, and still 
       assert.equal(code, 0, stdout)
       return stdout.split('\n').find((line) => line.includes('is promoted')) ?? ''
     })
-  const both = () => Promise.all(['', '?locks=table&holdfast-schema=tables'].map(diagnose))
+  const both = () => Promise.all(['?locks=session', '?locks=table&holdfast-schema=tables'].map(diagnose))
   assert.deepEqual(await both(), ['', ''])
   const standby = await postgresStandby(primary)
   t.after(() => standby.end())

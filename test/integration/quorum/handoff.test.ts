@@ -94,7 +94,7 @@ describe('PostgreSQL members', { concurrency: true }, async () => {
         if (kind === 'session locks') return postgresStore(() => servers[index].client({ port }), TRUST_RESTART)
         const pool = new pg.Pool({ ...servers[index].config, port })
         undo.push(() => pool.end())
-        return postgresTableStore(pool)
+        return postgresTableStore(pool, { schema: 'tables' })
       }
       const processes = await Promise.all(
         PROCESSES.map(async () => {

@@ -19,7 +19,11 @@ const [redis, postgres, tableServer] = await Promise.all([
 ])
 after(() => Promise.all([redis.end(), postgres.end(), tableServer.end()]))
 
-const STORES = { Redis: redis.url(), 'session locks': postgres.url(), table: `${tableServer.url()}?locks=table` }
+const STORES = {
+  Redis: redis.url(),
+  'session locks': `${postgres.url()}?locks=session`,
+  table: `${tableServer.url()}?locks=table`,
+}
 
 const readme = readFileSync(join(ROOT, 'README.md'), 'utf8')
 

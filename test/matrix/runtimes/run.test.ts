@@ -15,6 +15,7 @@ const project = new Project()
 const [redis, postgres] = await Promise.all([establishedRedis(), establishedPostgres()])
 after(() => Promise.all([redis.end(), postgres.end()]))
 
+const SESSION_LOCKS = `${postgres.url()}?locks=session`
 const TTL_MS = 6_000
 let keys = 0
 
@@ -88,7 +89,7 @@ describe('holdfast run', { concurrency: 3 }, () => {
   }
 
   isolatedTest(`${LIMITED_DENO.name}: warns that the watchdog cannot keep a session lock`, async (cli) => {
-    const args = ['run', '--store', postgres.url(), 'warning', '--', 'true']
+    const args = ['run', '--store', SESSION_LOCKS, 'warning', '--', 'true']
     const { code, stderr } = await project.holdfast(cli, LIMITED_DENO, args).ended
     assert.equal(code, 0, stderr)
     assert.match(stderr, /cannot pass the store's connection to the watchdog/)
@@ -104,7 +105,7 @@ describe('holdfast run', { concurrency: 3 }, () => {
     })
 
     isolatedTest(`${runtime.name}: the connection that the watchdog inherits stays non-blocking`, async (cli) => {
-      const { holder, watchdog } = await startJob(cli, runtime, postgres.url(), 30_000)
+      const { holder, watchdog } = await startJob(cli, runtime, SESSION_LOCKS, 30_000)
       const flags = /^flags:\s*(\d+)/m.exec(readFileSync(`/proc/${watchdog}/fdinfo/4`, 'latin1'))?.[1] ?? ''
       assert.ok(Number.parseInt(flags, 8) & constants.O_NONBLOCK, flags)
       assert.equal(holder.stderr(), '')
@@ -113,7 +114,7 @@ describe('holdfast run', { concurrency: 3 }, () => {
     isolatedTest(
       `${runtime.name}: a session lock outlasts a killed holdfast until the command is dead`,
       async (cli) => {
-        const { holder, command, watchdog, successor } = await startJob(cli, runtime, postgres.url(), 30_000)
+        const { holder, command, watchdog, successor } = await startJob(cli, runtime, SESSION_LOCKS, 30_000)
         process.kill(watchdog, 'SIGSTOP')
         holder.process.kill('SIGKILL')
         const verdict = successor()

@@ -35,6 +35,7 @@ import * as ioredis from 'ioredis'
 import * as mysql2 from 'mysql2'
 import manifest from 'mysql2/package.json'
 import * as pg from 'pg'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 
 registerDrivers({ ioredis, mysql2, 'mysql2/package.json': manifest, pg })
 let step = 'idle'
@@ -92,13 +93,14 @@ writeFiles(directory, {
 const get = async (path: string) => (await fetch(`http://127.0.0.1:${port}${path}`)).text()
 
 await mysql.sql("CREATE USER worker IDENTIFIED BY 'secret'", 'GRANT ALL ON test.* TO worker')
+await Promise.all([allowBothKinds(postgres), allowBothKinds(mysql)])
 const mysqlUrl = `mysql://worker:secret@127.0.0.1:${mysql.port}/test`
 const STORES = {
   Redis: `redis://127.0.0.1:${redis.port}`,
   'PostgreSQL table': `${postgres.database.url}?locks=table`,
-  'PostgreSQL session locks': postgres.database.url,
+  'PostgreSQL session locks': `${postgres.database.url}?locks=session`,
   'MySQL table': `${mysqlUrl}?locks=table`,
-  'MySQL session locks': mysqlUrl,
+  'MySQL session locks': `${mysqlUrl}?locks=session`,
 }
 
 test("the README's lock on workerd", async (t) => {

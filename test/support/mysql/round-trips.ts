@@ -31,7 +31,7 @@ export function roundTripTests(server: MariadbServer): void {
     )
 
     for (const [name, open, expected] of [
-      ['session locks', byUrl('trust-restart=yes'), { first: 10, newKey: 3, usedKey: 3, once: 6 }],
+      ['session locks', byUrl('locks=session&trust-restart=yes'), { first: 11, newKey: 3, usedKey: 3, once: 6 }],
       ['a table by URL', byUrl('locks=table'), { first: 11, newKey: 4, usedKey: 3, once: 6 }],
       ["a table on the application's pool", onPool, { first: 12, newKey: 5, usedKey: 4, once: 7 }],
     ] as const)

@@ -81,7 +81,7 @@ async function redis(count: number): Promise<BulkServer> {
 
 async function postgres(isTable: boolean): Promise<BulkServer> {
   const server = await postgresServer()
-  const url = `${server.url()}?${isTable ? 'locks=table' : TRUST}`
+  const url = `${server.url()}?${isTable ? 'locks=table' : `locks=session&${TRUST}`}`
   await createTables(url)
   const insert = (table: string, name: string, columns: string) => (from: number, to: number) =>
     server.sql(`insert into holdfast.${table} select sha256(('7:default' || ${name})::bytea), ${columns},
@@ -97,7 +97,7 @@ async function postgres(isTable: boolean): Promise<BulkServer> {
 
 async function mysql(isTable: boolean): Promise<BulkServer> {
   const server = await mariadbServer()
-  const url = `mysql://root@127.0.0.1:${server.port}/test?${isTable ? 'locks=table' : TRUST}`
+  const url = `mysql://root@127.0.0.1:${server.port}/test?${isTable ? 'locks=table' : `locks=session&${TRUST}`}`
   await createTables(url)
   const insert = (table: string, name: string, columns: string) => (from: number, to: number) =>
     server.sql(`INSERT INTO test.${table} SELECT UNHEX(SHA2(CONCAT('7:default', ${name}), 256)), ${columns},

@@ -16,7 +16,7 @@ const { host } = systemEnvironment()
 export interface Database {
   readonly kind: Job['kind']
   readonly config: DatabaseConfig
-  /** The store URL for the CLI. */
+  /** The URL of the database, without parameters. */
   readonly url: string
 }
 
@@ -52,7 +52,7 @@ async function startRun(url: string): Promise<{ kill(): Promise<unknown> }> {
     '--ttl',
     '120s',
     '--store',
-    `${url}?max-ttl=120s`,
+    `${url}?locks=session&max-ttl=120s`,
     'k',
     '--',
     'sh',

@@ -27,6 +27,7 @@ import { ROOT } from '../../support/host/packaging.js'
 import { slowTest } from '../../support/host/sample.js'
 import { establishedPostgres } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 import { until } from '../../support/waiting/until.js'
 
 const cli = new CliFixture()
@@ -498,7 +499,7 @@ test('a full Redis is shown to a viewer who may only read, and a late start with
   assert.equal(await page.textContent('#store-alert'), '')
 })
 
-test('the banner names missing grants and a missing locks=table, and spares a role that only reads', async (t) => {
+test('the banner names missing grants and the wrong kind of locks, and spares a role that only reads', async (t) => {
   const server = await establishedPostgres()
   const opened = []
   t.after(() => Promise.all(opened.map((leases) => leases.close())).finally(() => server.end()))
@@ -526,32 +527,37 @@ test('the banner names missing grants and a missing locks=table, and spares a ro
   await server.sql('alter role viewer set default_transaction_read_only = on')
   await shows(await view(await join(urlOf('viewer'))), /^Jobs\s+No problems/)
 
-  const wrong = await view(await join(urlOf('app', '')))
-  assert.doesNotMatch(await shows(wrong, /The store has a problem.*locks=table.*Unknown/s), /Failed|hunter2/)
+  await allowBothKinds(server, { roles: ['app'] })
+  const wrong = await view(await join(urlOf('app', '?locks=session')))
+  assert.doesNotMatch(
+    await shows(wrong, /The store has a problem.*other clients hold leases.*Unknown/s),
+    /Failed|hunter2/,
+  )
   await photograph(wrong, 'wrong-locks')
   await wrong.click('a.key')
-  assert.doesNotMatch(await shows(wrong, /locks=table.*may still be running/s), /Rerun|planned-at|nobody/)
+  assert.doesNotMatch(await shows(wrong, /other clients hold leases.*may still be running/s), /Rerun|planned-at|nobody/)
   const plannedAt = (await app.history('export')).runs[0].slot.toJSON()
   const post = { method: 'POST', headers: { 'sec-fetch-site': 'same-origin' } }
   const refusal = await fetch(`${wrong.url()}&action=trigger&planned-at=${plannedAt}`, post)
   assert.match(`${refusal.status} ${await refusal.text()}`, /^409 .*may still be running/s)
   await wrong.click('a:text-is("Leases")')
-  assert.doesNotMatch(await shows(wrong, /locks=table/), /No key is held/)
-  const { stdout, stderr } = await cli.run(['history', 'export', '--store', urlOf('app', '')])
+  assert.doesNotMatch(await shows(wrong, /other clients hold leases/), /No key is held/)
+  const { stdout, stderr } = await cli.run(['history', 'export', '--store', urlOf('app', '?locks=session')])
   assert.match(stdout, /may still be running/)
   assert.doesNotMatch(stdout, /to rerun/)
-  assert.equal(stderr.match(/locks=table/g).length, 1)
-  const check = await cli.run(['jobs', '--check', '--store', urlOf('app', '')])
-  assert.match(`${check.code} ${check.stderr}`, /^1 .*locks=table.*"export": .*may still be running/s)
+  assert.equal(stderr.match(/other clients hold leases/g).length, 1)
+  const check = await cli.run(['jobs', '--check', '--store', urlOf('app', '?locks=session')])
+  assert.match(`${check.code} ${check.stderr}`, /^1 .*other clients hold leases.*"export": .*may still be running/s)
   await app.stopJob('export')
 })
 
 test("a session lock gives a table store a banner, and removes a Rerun, only if it is a listed job's", async (t) => {
   const server = await establishedPostgres()
+  await allowBothKinds(server)
   const [table, session, other] = await Promise.all([
     connect(`${server.url()}?locks=table`, QUIET),
-    connect(server.url(), QUIET),
-    connect(server.url(), { ...QUIET, namespace: 'other' }),
+    connect(`${server.url()}?locks=session`, QUIET),
+    connect(`${server.url()}?locks=session`, { ...QUIET, namespace: 'other' }),
   ])
   t.after(() => Promise.all([table, session, other].map((leases) => leases.close())).finally(() => server.end()))
   await using _foreign = await other.acquire('crashed')

@@ -94,7 +94,7 @@ test("an unsupported duration is rejected with its flag and the store's limit", 
     [
       { lockDelayMs: 1_500 },
       lacking,
-      /^--lock-delay must be 0s on plain, .* but got 1s500ms; omit the option, or use Redis, .*locks=table/,
+      /^--lock-delay must be 0s on plain, .* but got 1s500ms; omit the option, or use Redis, .*the lease table/,
     ],
     [{ minHoldMs: 60_000 }, lacking, /^--min-hold must be 0s on plain, .* but got 1m; omit the option/],
     [{ ttlMs: 500 }, bounded, /^--ttl must be between 1s and 30s on short, but got 500ms$/],

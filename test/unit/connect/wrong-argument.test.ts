@@ -76,6 +76,6 @@ test('every factory sends a URL to connect()', async () => {
     for (const given of [url, new URL(url), [url, url, url]])
       assert.throws(
         () => create(given),
-        naming("connect() from 'holdfast/connect'", name.includes('Table') ? 'locks=table' : ''),
+        naming("connect() from 'holdfast/connect'", /^(?:postgres|mysql)Store$/.test(name) ? 'locks=session' : ''),
       )
 })

@@ -102,7 +102,10 @@ test('examples lead neither to the memory store nor to session locks, and a guar
   const names = (found: typeof examples) => [...new Set(found.map(({ name }) => name))].sort()
   assert.deepEqual(names(matching(/\bmemoryStore\(/)), ['faultyStore', 'memoryStore'])
   assert.deepEqual(names(matching(/\b(?:postgres|mysql)Store\(/)), ['mysqlStore', 'postgresStore'])
-  assert.deepEqual(names(matching(/\bconnect\([\s*]*'(?:postgres|mysql):(?![^']*locks=table)/)), [])
+  assert.deepEqual(
+    names(matching(/\bconnect\([\s*]*'(?:postgres|mysql):[^']*(?:locks=session|fencing=none|pooler=session)/)),
+    [],
+  )
   assert.ok(names(matching(/connect\([\s*]*'postgres:.*connect\('redis:/s)).includes('connect'))
   const writing = matching(/Guard\(.*\.(?:write|update)\(lease/s)
   assert.ok(names(writing).includes('postgresGuard'))

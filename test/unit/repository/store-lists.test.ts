@@ -21,9 +21,9 @@ const stores = factories
   }))
 const isTable = ({ name }) => name.endsWith('TableStore')
 
-/** Returns the stores that a phrase names. A product's name alone means its default store. */
+/** Returns the stores that a phrase names. A product's name alone means a store other than its lease table. */
 function namedIn(phrase: string): string[] {
-  const [, plain, tables = ''] = /^(.*?)(?:(\w+ or \w+) with locks=table)?$/.exec(phrase)
+  const [, plain, tables = ''] = /^(.*?)(?:the lease table of (\w+ or \w+))?$/.exec(phrase)
   const has = (text, entry) => new RegExp(`\\b${entry}(?:ql)?\\b`, 'i').test(text)
   return stores
     .filter((store) => phrase.includes(store.name) || has(isTable(store) ? tables : plain, store.entry))

@@ -9,7 +9,7 @@ import { mysqlTableStore } from '../../../src/stores/mysql.js'
 import { postgresTableStore } from '../../../src/stores/postgres.js'
 import { redisStore } from '../../../src/stores/redis.js'
 
-const TABLE_URL = /pass a URL with locks=table to connect\(\) from 'holdfast\/connect'/
+const TABLE_URL = /pass a URL to connect\(\) from 'holdfast\/connect'/
 
 test('a table store advises a URL that selects the same locks', async () => {
   for (const create of [postgresTableStore, mysqlTableStore])
