@@ -4,6 +4,7 @@ import { ALL_CONTESTANTS } from './contestants/index.js'
 import { type Compared, handoff, uncontended, withWorker } from './support/databases.js'
 import { inRounds, middle, nameOf, ratioToBaseline } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
+import { allowBothKinds } from '../test/support/sql-session/both-kinds.js'
 
 export const summary =
   'PostgreSQL leases compared with plain advisory locks and a lock table: ' +
@@ -35,6 +36,7 @@ export async function run(args: readonly string[]): Promise<void> {
   const ms = values.quick ? 250 : 1_000
   const server = await postgresServer()
   try {
+    await allowBothKinds(server)
     console.log('Compare figures only within one run.\n')
     for (const id of [...COMPARED, NAIVE] as const) console.log(`- ${nameOf(id)}: ${ALL_CONTESTANTS[id].note}`)
     if (parts.includes('uncontended'))

@@ -51,7 +51,7 @@ describe('fencing tokens on PostgreSQL', () => {
     assert.equal(await fixture.number(`select count(*) from pg_namespace where nspname = 'holdfast'`), 0)
   })
 
-  test('the statements suggested to an unprivileged user make the table usable by every role', async (t) => {
+  test('the statements suggested to an unprivileged user make the table usable by that role alone', async (t) => {
     const refused = async (user: string): Promise<string[]> => {
       const error = await fixture
         .leases(t, {}, {}, { user })
@@ -70,8 +70,9 @@ describe('fencing tokens on PostgreSQL', () => {
     await lease.release()
     for (const statement of statements) await fixture.server.sql(statement)
     await fixture.server.sql('create role "o\'dd" login')
+    for (const statement of await refused("o'dd")) await fixture.server.sql(statement)
     for (const user of ['app', "o'dd"]) await (await fixture.leases(t, {}, {}, { user }).acquire('k')).release()
-    await fixture.server.sql('revoke usage on schema holdfast from public')
+    await fixture.server.sql('revoke usage on schema holdfast from app')
     const grants = await refused('app')
     assert.deepEqual(
       grants.map((each) => each.split(' ')[0]),

@@ -41,7 +41,10 @@ describe('session locks', () => {
     table: 'holdfast.lease_records',
     sql,
     open: (t) => fixture.store(t),
-    openLimited: async (t) => fixture.store(t, {}, { user: 'plain' }),
+    async openLimited(t) {
+      await sql('grant usage on schema holdfast to plain; grant select, insert, update on holdfast.fences to plain')
+      return fixture.store(t, {}, { user: 'plain' })
+    },
   })
 
   test('a locked record table does not affect other leases', (t) =>

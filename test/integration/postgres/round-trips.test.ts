@@ -25,6 +25,7 @@ const NAMES = Object.entries({
   facts: /pg_is_in_recovery/,
   version: /server_version_num/,
   settings: /idle_session_timeout/,
+  'kind of locks': /^select json_build_array\(exists/,
   'fence table': /has_table_privilege/,
 })
 
@@ -60,7 +61,7 @@ function leasesOn(t: TestContext, store: Store, namespace: string) {
 const LEASE = ['acquire', 'release']
 
 for (const [name, open, startUp] of [
-  ['session locks', onSession, ['facts', 'settings', 'fence table']],
+  ['session locks', onSession, ['facts', 'settings', 'kind of locks', 'fence table']],
   ['table', onTable, ['version', 'facts']],
   ['table on an earlier pg', (Client: typeof pg.Client) => onTable(withoutStatus(Client)), ['version', 'facts']],
 ] as const)

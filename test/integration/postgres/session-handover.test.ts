@@ -99,7 +99,7 @@ for (const hasLease of [true, false])
   test(`a waiter that cannot leave the queue ${hasLease ? 'tries again' : 'ends its unused session'}`, async (t) => {
     const [holder, name] = [fixture.store(t), `leaves_${hasLease}`]
     const held = await hold(holder, name)
-    await server.sql(`create role ${name} login`)
+    await server.sql(`create role ${name} login in role pg_read_all_data, pg_write_all_data`)
     const proxy = await fixture.proxy(t)
     const store = fixture.store(t, { connectTimeoutMs: 20_000 }, { user: name, port: proxy.port })
     const leaving = await enqueue(store, name)
