@@ -21,7 +21,7 @@ mismatchTests(session, table)
 test('table clients warn of another schema only if they share its namespace', async () => {
   const holder = client(table(`Odd "%s' name`))
   await holder.hold('k')
-  assert.match(await warningsOf(table(), 'k'), /table "Odd ""%s' name".leases .*same schema/)
+  assert.match(await warningsOf(table(), 'k'), /table "Odd ""%s' name".leases\. .*same schema/)
   assert.equal(await warningsOf(table(), 'k', 'shop'), '')
   await holder.warnings()
   assert.equal(await warningsOf(table(), 'k'), '')

@@ -25,7 +25,7 @@ const NAMES = Object.entries({
   facts: /pg_is_in_recovery/,
   version: /server_version_num/,
   settings: /idle_session_timeout/,
-  'kind of locks': /^select json_build_array\(exists/,
+  'kind of locks': /relname in \('fences'\)/,
   'fence table': /has_table_privilege/,
 })
 

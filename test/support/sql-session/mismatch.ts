@@ -44,7 +44,7 @@ export function mismatchTests(session: () => Store, table: () => Store) {
   test('session clients warn of a live table lease in their namespace, and of nothing else', async () => {
     const holder = client(table(), 'billing')
     const lease = await holder.hold('report')
-    const expected = /namespace "billing" in the table holdfast.leases .*two holders/
+    const expected = /namespace "billing" in the table holdfast.leases\. .*two holders/
     assert.match(await warningsOf(session(), 'other', 'billing'), expected)
     assert.match(await findingsOf(session()), expected)
     const operator = client(session(), 'billing')
