@@ -5,7 +5,6 @@ import { describe, test } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
 import { cliFixture } from '../../support/cli/fixture.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
-import { until } from '../../support/waiting/until.js'
 
 const READ_ONLY = /read-only \(default_transaction_read_only\).*replaced.*two holders/
 const cli = cliFixture()
@@ -33,15 +32,12 @@ describe('a database that becomes read-only by default', { concurrency: true }, 
 
       await Promise.all([once(lease.signal, 'abort'), retire(name)])
       await lease.release()
-      await assert.rejects(
-        leases.run('k', () => assert.fail('the lock was granted')),
-        refusal,
-      )
+      await assert.rejects(leases.tryAcquire('k'), refusal)
       await assert.rejects(leases.check(), refusal)
       assert.equal(await leases.inspect('k'), null)
 
       await server.sql(`alter database ${name} reset default_transaction_read_only`)
-      await until('the lock is granted', () => leases.run('k', () => true).catch(() => false))
+      assert.equal(await leases.run('k', { waitMs: 60_000 }, () => 'done'), 'done')
     })
 
   test('locks without fencing tokens are refused too, although they write nothing', async () => {
