@@ -1,10 +1,10 @@
 import { parseArgs } from 'node:util'
 import { type PostgresServer, postgresServer } from '../test/support/servers/postgres.js'
+import { allowBothKinds } from '../test/support/sql-session/both-kinds.js'
 import { ALL_CONTESTANTS } from './contestants/index.js'
 import { type Compared, handoff, uncontended, withWorker } from './support/databases.js'
 import { inRounds, middle, nameOf, ratioToBaseline } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
-import { allowBothKinds } from '../test/support/sql-session/both-kinds.js'
 
 export const summary =
   'PostgreSQL leases compared with plain advisory locks and a lock table: ' +
