@@ -43,7 +43,7 @@ for (const timeline of [1, 2, 3]) {
     for (const open of timeline === 1 || timeline === last ? Object.values(KINDS) : [])
       await leaseOnce(open(origin, schema), schema === 'floor' ? FLOOR : 0n)
 }
-// Releases up to 0.4.0 write no stamps.
+// A stored row can lack the stamp.
 await origin.sql(`update unstamped.fences set step = 0; update twice.fences set step = 0;
   delete from twice_table.lease_fences where bucket < 0`)
 const dump = join(origin.home, 'dump')

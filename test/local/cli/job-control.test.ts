@@ -141,7 +141,7 @@ describe('pause, resume and trigger', { concurrency: 2 }, () => {
     const job = schedule(leases, 'k', { cron: '0 0 29 2 *' }, () => {})
     await waitForStatus(cli, 'k', () => true, env)
     await job.stop()
-    // A caller without a history ignores triggers, as an old release does.
+    // A caller without a history ignores triggers.
     await leases.once('k', { slot: 'bare', history: false, waitMs: 30_000 }, () => {})
     const pending = await cli.run(['trigger', '--wait', '100ms', '--label', 'ann\x1b', 'k'], { env })
     assert.match(pending.stderr, /triggered "k" for .*\n.*no replica is .*\n.*is still pending, and can start until/)

@@ -12,7 +12,7 @@ describe('store selection', () => {
     for (const [store, message] of [
       ['mysql://h/db?password=secret', /user and password before the host/],
       ['mysql://user:secret@h', /missing database/],
-      ['redsi://user:secret@h', /did you mean redis\?/],
+      ['redsi://user:secret@h', /valid schemes: sqlite, redis,/],
       ['redis://user:sec/ret@h', /invalid store URL redis:\/\/\*\*\*@h:/],
     ] as const) {
       for (const { code, stderr } of [

@@ -299,22 +299,6 @@ test('a record survives a wall clock jump and a reboot, then expires and is prun
   })
 })
 
-test("a row that counts from its writer's start under the host's identity lasts its term", async () => {
-  await withHosts(async (path, open) => {
-    // 0.3.0 under Bun or Deno, which started 50 ms ago.
-    const [writer, host] = [new Host('one', 50), new Host('one')]
-    writer.wallOffset += host.at - writer.at
-    const [a, b] = [open(writer), open(host)]
-    await a.acquire(longClaim({ ttlMs: 10_000 }), call())
-    withRaw(path, (database) => void database.exec('UPDATE holdfast_leases SET renewals = 0'))
-    assert.equal(await retryAfter(b), 10_000)
-    host.at += 9_999
-    assert.equal(await retryAfter(b), 1)
-    host.at += 1
-    assert.equal(await kind(b), 'granted')
-  })
-})
-
 test('neither a fence floor ahead of the clock nor a wall clock that is set back prolongs a lease', async () => {
   const MINUTE = 60_000
   for (const cause of ['floor', 'step'])

@@ -211,7 +211,3 @@ test('commands that come and go leave the helpers, and the orders of the others,
   void link.stop()
   assert.deepEqual([slotOf('c'), slotOf('d'), watchdogs[0].signalCode], [0, 2, null])
 })
-
-test('the reply of a watchdog that is too old to follow the orders is fatal', (t) => {
-  assert.throws(() => supervise(t).watchdogs[0].say(''), /downgraded/)
-})

@@ -14,22 +14,20 @@ function refusalOf(url: string): string {
   return assert.fail(`${url} was accepted`)
 }
 
-test('the advice on a socket keeps the user, the database and the kind of lock', () => {
-  for (const [url, meant] of Object.entries({
-    'postgres://app@//run/postgresql/shop?locks=table': 'postgres://app@/shop?locks=table&host=/run/postgresql',
-    'postgres://app:secret@//cloudsql/p:r:i/shop': 'postgres://app:secret@/shop?host=/cloudsql/p:r:i',
-    'postgres:///var/run/postgresql/shop': 'postgres:///shop?host=/var/run/postgresql',
-    'postgres:///run/postgresql/shop/': 'postgres:///shop?host=/run/postgresql',
-    'postgres:///run/postgresql:5433/shop': 'postgres:///shop?host=/run/postgresql&port=5433',
-    'postgres:///tmp/.s.PGSQL.5433/shop': 'postgres:///shop?host=/tmp&port=5433',
-    'postgres:////tmp/.s.PGSQL.5433/shop': 'postgres:///shop?host=/tmp&port=5433',
-    'postgres://app@%2Ftmp:5433/shop?locks=table': 'postgres://app@/shop?host=/tmp&port=5433&locks=table',
-    'mysql://app:secret@//cloudsql/p:r:i/shop': 'mysql://app:secret@/shop?socket=/cloudsql/p:r:i',
-    'mysql://app@localhost/tmp/mysql.sock/shop': 'mysql://app@/shop?socket=/tmp/mysql.sock',
-  })) {
-    const [, from = '', to = ''] = /replace "(.*)" with "(.*)"/.exec(refusalOf(url)) ?? []
-    assert.deepEqual(parseStoreUrl(url.replace(from, to)), parseStoreUrl(meant))
-  }
+test('a socket in the host or the path is refused, with the parameter that it belongs in', () => {
+  for (const url of [
+    'postgres://app@//run/postgresql/shop?locks=table',
+    'postgres://app:secret@//cloudsql/p:r:i/shop',
+    'postgres:///var/run/postgresql/shop',
+    'postgres:///run/postgresql/shop/',
+    'postgres:///run/postgresql:5433/shop',
+    'postgres:///tmp/.s.PGSQL.5433/shop',
+    'postgres:////tmp/.s.PGSQL.5433/shop',
+    'postgres://app@%2Ftmp:5433/shop?locks=table',
+  ])
+    assert.match(refusalOf(url), /Unix socket belongs in the parameter host/)
+  for (const url of ['mysql://app:secret@//cloudsql/p:r:i/shop', 'mysql://app@localhost/tmp/mysql.sock/shop'])
+    assert.match(refusalOf(url), /Unix socket belongs in the parameter socket/)
 })
 
 test('the advice on a socket quotes no password whose @ is missing or encoded', () => {
@@ -58,10 +56,6 @@ test('a suggested scheme keeps TLS and the topology', () => {
     'redis+sentinel://h/m?ca=/ca.pem': 'rediss+sentinel',
     'redis+cluster://h?tls-server-name=x': 'rediss+cluster',
     'rediss://h1,h2/m': 'rediss+sentinel',
-    'etcd+https://h': 'etcds',
-    'tls://h:6379': 'rediss',
-    'zk://h1,h2/app': 'zookeeper',
-    'pgsql://h/shop': 'postgres',
   })) {
     const scheme = /(?:use|write|did you mean) ([a-z+]+)[:?]/.exec(refusalOf(url))?.[1]
     assert.equal(scheme, meant)
@@ -81,25 +75,35 @@ test("another driver's parameter works under the suggested name", () => {
   }
 })
 
-test('other connection strings get advice for their own form', () => {
-  for (const [text, advice] of [
-    ["psql 'postgresql://app:secret@h/db'", /only the URL/],
-    ['redis-cli --tls -u redis://default:secret@h', /only the URL.*rediss:/],
-    ['host=h dbname=db password=secret', /scheme:\/\/user:password@host/],
-    ['h.example:6380,password=secret,ssl=True', /scheme:\/\/user:password@host.*rediss/],
-    ['app:secret@tcp(h:3306)/db', /remove tcp\(.*keep the rest/],
-    ['pg://app:secret@h/db?locks=table', /write postgres:\/\/ /],
-    ['redis://:secret@%2Frun%2Fredis.sock/2', /:password@\/run.*db=/],
+test('other connection strings are refused with the valid schemes, and without their password', () => {
+  for (const text of [
+    "psql 'postgresql://app:secret@h/db'",
+    'redis-cli --tls -u redis://default:secret@h',
+    'DATABASE_URL="postgres://app:secret@h/db"',
+    'host=h dbname=db password=secret',
+    'h.example:6380,password=secret,ssl=True',
+    'app:secret@tcp(h:3306)/db',
+    'pg://app:secret@h/db',
+    'etcd+https://h',
+    '//app:secret@h/db',
+    '10.0.0.1',
+    'mssql://app:secret@h/db',
+  ])
+    assert.match(refusalOf(text), /scheme.* \(valid schemes: sqlite, redis, rediss, .*postgres, /)
+})
+
+test('a URL with a known scheme is refused with the part that is wrong', () => {
+  for (const [text, fault] of [
+    ['redis://:secret@%2Frun%2Fredis.sock/2', /must be host or host:port/],
+    ['mongodb://%2Ftmp%2Fmongodb.sock/db', /must be host or host:port/],
+    ['mysql://app:secret@tcp(h:3306)/db', /must be host or host:port/],
+    ['redis://$HOST:6379', /must be host or host:port/],
+    ['rediss://:secret@h/0#insecure', /expected scheme:/],
+    ['redis+sentinel://h/0#master', /expected scheme:/],
     ['postgres:///db?unix_sock=/tmp/.s.PGSQL.5433', /parameter port/],
-    ['//app:secret@h/db', /scheme:\/\/user:password@host/],
-    ['10.0.0.1', /scheme:\/\/user:password@host/],
-    ['mssql://app:secret@h/db', /no store for that database/],
-    ['redis://$HOST:6379', /not expanded/],
-    ['rediss://:secret@h/0#insecure', /tls-verify=no/],
-    ['mongodb://%2Ftmp%2Fmongodb.sock/db', /socket is not supported/],
     ['sqlite:a.db?mode=rwc', /remove the \? and what follows/],
   ] as const)
-    assert.match(refusalOf(text), advice)
+    assert.match(refusalOf(text), fault)
 })
 
 test("the refusal of another MySQL driver's TLS parameter lists the values of ssl, and each of them works", () => {

@@ -19,13 +19,12 @@ test('a Kubernetes URL survives formatting', () => {
 
 test('an invalid Kubernetes URL gets advice', () => {
   for (const [url, message] of [
-    ['k8s://jobs', /write kubernetes:\/\//],
     ['kubernetes://api:6443', /use \?server=host:port/],
     ['kubernetes://api.example.com', /use \?server=host:port/],
     ['kubernetes://a,b', /only a lowercase namespace/],
     ['kubernetes:///jobs', /only a lowercase namespace/],
     ['kubernetes://secret@jobs', /^(?!.*secret).*token-file=PATH/],
-    ['kubernetes://jobs?server=https://api', /leave out https/],
+    ['kubernetes://jobs?server=https%3A%2F%2Fapi', /host or host:port/],
     ['kubernetes://jobs?server=api:port', /host or host:port/],
     ['kubernetes://?server=api', /requires a namespace/],
     ['kubernetes://?context=test', /context requires kubeconfig/],

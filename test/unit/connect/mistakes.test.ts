@@ -25,10 +25,6 @@ test('a parameter appended with the wrong separator is rejected instead of ignor
   }
 })
 
-test('a pasted .env line is named as the cause', () => {
-  assert.throws(() => parseStoreUrl('DATABASE_URL="postgres://db/app"'), /variable assignment/)
-})
-
 test('connect() gives the URL parameter for a store option', async () => {
   await assert.rejects(connect('redis://db', { trustRestart: true }), /trust-restart=yes/)
   await assert.rejects(connect('redis://db', { maxTtlMs: 60_000 }), /max-ttl=1m/)

@@ -47,7 +47,7 @@ test('an invalid URL is refused before any connection', async () => {
     ['mongodb://127.0.0.1:1/app?holdfast-colection=x', /did you mean holdfast-collection/],
     ['mongodb://127.0.0.1:1/app?holdfast-collection=a$b', /collection name/],
     ['mongodb://127.0.0.1:1/app?proxyPassword=s3cret', /invalid URL for mongodb at/],
-    ['mongo://127.0.0.1:1/app', /write mongodb:/],
+    ['mongo://127.0.0.1:1/app', /valid schemes: .*mongodb/],
     [['mongodb://127.0.0.1:1/app', 'mongodb://127.0.0.1:2/app', 'mongodb://127.0.0.1:3/app'], /quorum member/],
   ] as const)
     await assert.rejects(connect(url), ({ message }) => expected.test(message) && !/s3cret/.test(message), `${url}`)

@@ -229,9 +229,9 @@ describe('parses store URLs', () => {
 describe('rejects invalid URLs with exit code 64 and hides the password', () => {
   const cases: [string, RegExp][] = [
     ['', /is not a URL: it is empty/],
-    ['leases.db', /is not a URL.*sqlite:path/],
+    ['leases.db', /is not a URL.*valid schemes: sqlite/],
     ['secret@h:6379', /is not a URL/],
-    ['redsi://secret@h', /unknown store URL scheme "redsi"; did you mean redis\?/],
+    ['redsi://secret@h', /unknown store URL scheme "redsi" \(valid schemes: sqlite, redis,/],
     ['constructor://h', /unknown store URL scheme "constructor"/],
     ['http://secret@h', /valid schemes: sqlite, redis,/],
     ['sqlite:', /missing file name/],

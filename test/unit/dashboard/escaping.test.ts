@@ -3,6 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Dashboard } from '../../../src/dashboard/dashboard.js'
 import { resolveSettings } from '../../../src/dashboard/options.js'
+import { JOBS } from '../../../src/jobs/shared.js'
+import { PACKAGE_VERSION } from '../../../src/util/package-version.js'
 import { type PageElement, parsePage } from '../../support/dashboard/parse-page.js'
 
 const NOW = Date.parse('2030-01-10T12:00Z')
@@ -90,7 +92,7 @@ function visitsWith(input: Input) {
 /** Replaces the reads of the store, which have real timeouts. */
 function respond(input: Input, query, data?, method = 'GET') {
   const texts = { title: input('title'), prefix: input('prefix'), expect: [input('key')], commandArgs: [input('flag')] }
-  const leases = { jobs() {}, stopJob() {}, async pauseJob() {} }
+  const leases = { [JOBS]: { version: PACKAGE_VERSION }, async pauseJob() {} }
   const dashboard = new Dashboard(leases, resolveSettings('test', { ...texts, authorize() {} }))
   const read = async () => (data instanceof Error ? Promise.reject(data) : data)
   Object.assign(dashboard.snapshots, { job: read, jobs: read, lease: read, leases: read, rows: async () => ({}) })

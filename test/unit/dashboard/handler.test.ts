@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fetchDashboard } from '../../../src/dashboard/index.js'
-import { MAX_LISTED } from '../../../src/dashboard/snapshots.js'
 import { createLeases } from '../../../src/index.js'
 import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
@@ -137,17 +136,6 @@ test('a store without histories still shows its leases', async (t) => {
   const { leases, send, keys } = await setUp(t, {}, { without: ['peekRecord', 'listRecords'] })
   await using _held = await leases.acquire('b')
   assert.deepEqual([(await send('view=leases')).status, await keys('view=leases')], [200, ['b']])
-})
-
-test('an endless list of a version without surveys is cut, and does not look healthy', async (t) => {
-  const { leases, get } = await setUp(t)
-  const job = await leases.history('a')
-  Object.defineProperty(leases, OPERATOR_API, { value: undefined })
-  leases.jobs = async function* () {
-    while (true) yield job
-  }
-  await until('it is read', async () => (await get()).includes(`Only ${MAX_LISTED} of the jobs`))
-  assert.doesNotMatch(await get(), /No problems/)
 })
 
 test('wrong arguments are refused', async (t) => {
@@ -287,10 +275,8 @@ test('no rerun is offered while a withdrawn trigger may still run', async (t) =>
   const job = { schedule: { cron: '0 2 * * *', timeZone: 'UTC' }, state: 'failed', problem: 'failed' }
   const runs = [plannedAt, new Date('2026-02-28T02:00:00Z')].map((slot) => ({ slot, outcome: 'failed', attempt: 1 }))
   const trigger = { id: 't', by: 'ada', plannedAt, expiresAt: plannedAt, withdrawn: true }
-  leases.history = async (key) => ({ ...job, key, runs, triggers: [{ ...trigger, mayStillRun: key }] })
-  for (const cause of ['starting', 'old-replica']) {
-    const page = await get({ job: cause })
-    assert.match(page, /was withdrawn, but may still/)
-    assert.doesNotMatch(page, /planned-at|Withdraw triggers/)
-  }
+  leases.history = async (key) => ({ ...job, key, runs, triggers: [{ ...trigger, mayStillRun: 'starting' }] })
+  const page = await get({ job: 'a' })
+  assert.match(page, /was withdrawn, but may still/)
+  assert.doesNotMatch(page, /planned-at|Withdraw triggers/)
 })
