@@ -91,6 +91,7 @@ export class Session implements Executor {
   refuse(refusal: Error): void {
     const findings = [{ level: 'unsafe', message: refusal.message } as const, ...this.server.findings]
     this.#server = { ...this.server, refusal, findings }
+    this.retire()
   }
 
   /** Starts or joins the preparation for granting leases. `null` if it is complete. */
