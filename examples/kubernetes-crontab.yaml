@@ -1,5 +1,5 @@
 # Two replicas share a crontab, and one of them runs each planned time. First create the secret:
-#   kubectl create secret generic holdfast --from-literal=store='postgres://app:PASSWORD@db/app?locks=table'
+#   kubectl create secret generic holdfast --from-literal=store='postgres://app:PASSWORD@db/app'
 apiVersion: v1
 kind: ConfigMap
 metadata:

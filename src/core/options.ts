@@ -82,9 +82,9 @@ export interface LeasesOptions {
    * `lease.fence + 3_600_000_000n`.
    *
    * If you need a new floor and cannot read the highest token anywhere, make a generous estimate. If you had set a
-   * floor, add the number of leases granted since then to it. If PostgreSQL or MySQL has had failovers, take
-   * `Date.now() * 1000` and add 2³⁶ (19 hours) for each, and once more for session locks. If both apply, use the higher
-   * result.
+   * floor, add the number of leases granted since then to it. On PostgreSQL or MySQL, take `Date.now() * 1000` and add
+   * 2³⁶ (19 hours) for each failover, and once more if PostgreSQL's session locks were in use in the last 19 hours. If
+   * both apply, use the higher result.
    *
    * Do not choose a higher floor than the move requires. A store that has lost its data starts its tokens again from
    * its clock or from your floor, whichever is higher. A floor above `Date.now() * 1000` is ahead of the clock. With

@@ -70,7 +70,7 @@ const leases = createLeases(memoryStore(), {
 `
 const SCHEDULE = `import { schedule } from 'holdfast/cron'\n${LEASES}`
 const connected = (declaration: string) => `import { connect as connectForTest } from 'holdfast/connect'
-${declaration} leases = await connectForTest('postgres://postgres@localhost:5432/postgres?locks=table', {
+${declaration} leases = await connectForTest('postgres://postgres@localhost:5432/postgres', {
   namespace: crypto.randomUUID(),
   onWarning({ code, message }) {
     console.error(message)
@@ -113,6 +113,9 @@ const pages = new Map(
     .map((path) => [path, readFileSync(join(root, path), 'utf8')] as const),
 )
 const postgres = await establishedPostgres()
+const mariadb = await establishedMariadb()
+// The examples of session locks use this database, because the two kinds of locks refuse each other.
+for (const server of [postgres, mariadb]) await server.sql('CREATE DATABASE shop')
 /** Test servers that replace the default addresses in the examples. */
 const SERVERS = [
   ['localhost:6379', await establishedRedis()],
@@ -120,7 +123,7 @@ const SERVERS = [
   ['localhost:6381', await establishedRedis()],
   ['localhost:5432', postgres],
   ['localhost:2379', await etcdCluster()],
-  ['localhost:3306', await establishedMariadb()],
+  ['localhost:3306', mariadb],
   ['localhost:2181', await zookeeperServer()],
   ['localhost:27017', await mongodbServer()],
 ] as const

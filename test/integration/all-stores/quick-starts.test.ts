@@ -14,7 +14,7 @@ describe('the quick start works from top to bottom', { concurrency: true }, () =
     const text = pageFor('PostgreSQL', server.port)
     const { code } = codeBlocks('', text).find(({ language }) => language === 'sql')
     for (const statement of code.trim().split('\n')) await server.sql(statement)
-    const url = `postgres://app:secret@127.0.0.1:${server.port}/shop?locks=table`
+    const url = `postgres://app:secret@127.0.0.1:${server.port}/shop`
     await follow(t, text, url, [
       { command: `export HOLDFAST_STORE='${url}'` },
       { command: 'node check.mjs', prints: /^ready$/m },
