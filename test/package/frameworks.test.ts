@@ -92,8 +92,8 @@ test('node-cron: a task that throws or whose process dies has failed, and its ke
   ]
   for (const [name, work, expected, more] of cases) {
     const task = cron.schedule('* * * * * *', work, { ...options, name, ...more })
-    // After an exit that node-cron has not noticed, it would send a message to the dead process.
-    t.after(() => task.forkProcess?.connected === false || task.destroy())
+    // destroy() of a background task times out if node-cron ends the process before that has replied.
+    t.after(() => (task.forkProcess ? task.forkProcess.kill() : task.destroy()))
     const ended = async () => (await leases.history(`cron:${name}`))?.runs.findLast((run) => run.outcome !== 'running')
     await until(`${name} has ended`, async () => Boolean(await ended()) && !(await leases.inspect(`cron:${name}`)))
     assert.equal((await ended()).outcome, expected, name)
