@@ -28,7 +28,7 @@ const GUESSES: readonly Guess[] = [
   {
     names: 'retry retries retryCount retryLimit retryDelay retryInterval maxRetries attempts maxAttempts',
     meant: {
-      retries: 'To repeat a run that fails, set retries to a number',
+      retries: 'To repeat a run that fails, set retries to a number, and retryDelayMs for the pause',
       retry: 'To let a later call repeat work that fails, set retry: true',
       waitMs: 'To keep trying while the key is held, set waitMs',
     },

@@ -317,7 +317,8 @@ export function checkCallOptions(method: string, options: unknown, names: readon
 export function describeUnknownOption(name: string, valid: readonly string[], mayBeForStore = false): string {
   if (LEASES_OPTIONS.includes(name) && !ACQUIRE_OPTIONS.includes(name))
     return 'It is an option of the Leases instance: pass it to connect() or createLeases()'
-  const advice = nearest(name, valid) === null ? adviseOnGuess(name, valid) : undefined
+  // `retry` begins `retryDelayMs`, but means `retries`.
+  const advice = name === 'retry' || nearest(name, valid) === null ? adviseOnGuess(name, valid) : undefined
   if (advice) return `${advice}. Valid options: ${valid.join(', ')}`
   if (ACQUIRE_OPTIONS.includes(name))
     return check.listOptions(name, valid, 'It is an option of a call that acquires a lease, such as run()')

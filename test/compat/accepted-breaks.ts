@@ -3,6 +3,8 @@
  * comparison prints. A break that affects a documented use also needs an upgrade step in the changelog.
  */
 const ACCEPTED_BREAKS: Readonly<Record<string, string>> = {
+  'holdfast.LeaseErrorCode: may now be "ERR_LEASE_SLOT_FAILED"':
+    'once() rejects for a named slot whose run has failed, instead of reporting it as done.',
   'holdfast.createLeases().history().triggers.mayStillRun: no longer includes "old-replica"':
     'Only a replica older than 0.7.0 caused this value, and none runs beside the current version.',
   ...Object.fromEntries(

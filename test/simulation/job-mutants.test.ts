@@ -42,7 +42,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'silent',
     'a slot without an entry is trusted',
     ['crash at once', 'history outage', 'kill at a request'],
-    history('status', 'slots.fenceOf(id)', 'undefined'),
+    history('status', 'fence = slots.fenceOf(id)', 'fence = undefined'),
     4,
   ],
   [

@@ -1,5 +1,7 @@
 /** Reads the command of a line in a crontab. */
+
 import { createHash } from 'node:crypto'
+import type { ScheduleOptions } from '../../jobs/schedule/options.js'
 import type { Leftovers } from '../run/leftovers.js'
 
 /**
@@ -29,7 +31,7 @@ export function deriveKey(command: string, times = ''): string {
 }
 
 /** The options that decide which warnings and errors apply to a command. */
-export interface Supervision {
+export interface Supervision extends Pick<ScheduleOptions, 'retries' | 'retryDelayMs' | 'catchUpMs'> {
   readonly leftovers?: Leftovers | undefined
   readonly maxHoldMs?: number | undefined
   readonly skipWhileRunning?: boolean | undefined

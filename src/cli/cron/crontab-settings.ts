@@ -5,7 +5,7 @@ import { CRON_FLAGS, CRON_PROCESS_FLAGS } from '../specs/jobs.js'
 import { SUPERVISE_FLAGS } from '../specs/run.js'
 import type { OptionSpec } from '../specs/spec.js'
 
-const { retries, catchUpMs, jitterMs } = CRON_FLAGS
+const { retries, retryDelayMs, catchUpMs, jitterMs } = CRON_FLAGS
 const { directory, leftovers } = CRON_PROCESS_FLAGS
 const { maxHoldMs } = SUPERVISE_FLAGS
 const BOOLEANS = ['true', 'false']
@@ -15,7 +15,16 @@ const skipWhileRunning = {
   choice: BOOLEANS,
   parse: (flag: string, text: string): boolean => oneOf(BOOLEANS)(flag, text) === 'true',
 }
-export const SETTING_FLAGS = { retries, catchUpMs, jitterMs, maxHoldMs, skipWhileRunning, directory, leftovers }
+export const SETTING_FLAGS = {
+  retries,
+  retryDelayMs,
+  catchUpMs,
+  jitterMs,
+  maxHoldMs,
+  skipWhileRunning,
+  directory,
+  leftovers,
+}
 const NAMES: string[] = Object.values(SETTING_FLAGS).map(({ name }) => name)
 
 /** Each overrides its flag for one job. */

@@ -21,7 +21,7 @@ export interface Job {
   /** Overrides `--max-hold`. */
   readonly maxHoldMs?: number | undefined
   /** Overrides the flags of the schedule. */
-  readonly schedule?: Pick<ScheduleOptions, 'retries' | 'catchUpMs' | 'jitterMs' | 'skipWhileRunning'>
+  readonly schedule?: Pick<ScheduleOptions, 'retries' | 'retryDelayMs' | 'catchUpMs' | 'jitterMs' | 'skipWhileRunning'>
 }
 
 export interface JobList {

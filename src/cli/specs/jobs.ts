@@ -43,6 +43,12 @@ export const CRON_FLAGS = {
     parse: integer(0, MAX_RETRIES),
     help: 'how often a run that failed or died is started again (default: 0)',
   },
+  retryDelayMs: {
+    name: 'retry-delay',
+    value: 'DURATION',
+    parse: (flag: string, text: string) => positiveDuration(flag, text),
+    help: 'with --retries: the shortest pause before a retry, which doubles up to 30s (default: 1s)',
+  },
   jitterMs: {
     name: 'jitter',
     value: 'DURATION',

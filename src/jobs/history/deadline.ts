@@ -1,5 +1,4 @@
 /** Decides which of a job's registrations are in force, and by when its next run must start. */
-import { backoff } from '../../util/backoff.js'
 import type { SlotRecord } from '../slot-record.js'
 import type { Confirmation, Registration, StoredRun } from './format.js'
 import { MAX_SKEW_MS } from './record.js'
@@ -8,10 +7,6 @@ import { MAX_SKEW_MS } from './record.js'
 export const DEPLOY_MS = 3_600_000
 /** A stored registration can lack `confirmed`, and so the time of its next write. It then gets the usual time. */
 export const DEFAULT_SILENCE_MS = 1_500_000
-
-export const RETRY_BACKOFF = { baseMs: 2_000, capMs: 60_000 }
-
-export const longestRetryPauseMs = (attempt: number): number => backoff(attempt - 1, 1, RETRY_BACKOFF)
 
 export interface Deadline {
   readonly registration: Registration

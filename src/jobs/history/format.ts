@@ -55,6 +55,8 @@ export interface StoredRun extends Ordered {
   readonly stoppedBy?: string
   /** Set if a schedule would retry the run: the most attempts, and the latest start of the next. */
   readonly retry?: readonly [maxAttempts: number, until: number]
+  /** The option of the schedule that would retry the run, if it was set. */
+  readonly retryDelayMs?: number
   /** Set if the run has used up a named slot before its work: how long the store must keep it, unless it succeeds. */
   readonly keepMs?: number
   /** The request, if the slot is that of a trigger. */
@@ -222,7 +224,7 @@ export const isRun = objectOf(
   {
     ...{ digest: isText, label: isText, fence: isText, stoppedBy: isText, error: isText, holder: isText },
     ...{ revised: isTime, startedAt: isTime, endedAt: isTime, aliveAt: isTime },
-    ...{ count: isNumber, keepMs: isNumber, first: isTime, previous: isTime },
+    ...{ count: isNumber, keepMs: isNumber, retryDelayMs: isNumber, first: isTime, previous: isTime },
     retry: tupleOf(isNumber, nullable(isTimeOrNever)),
     trigger: objectOf({ id: isText, by: isText, plannedAt: isTime }),
   },

@@ -106,6 +106,10 @@ class Time {
     this.isSlotUsed ||= isSlotUsed
   }
 
+  get hasRecordedEnd(): boolean {
+    return this.#runner === undefined
+  }
+
   /** Returns how long ago the last attempt recorded its end. Its host's clock counts only as far as this one saw. */
   sinceEndMs(clock: Clock): number {
     if (this.#runner !== undefined || this.#heldAt === undefined) return 0

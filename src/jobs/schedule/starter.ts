@@ -1,11 +1,10 @@
 /** Decides, under the job's lease, whether a planned time starts, and records that it does. */
 
 import type { ActiveLease } from '../../core/active-lease.js'
-import { backoff } from '../../util/backoff.js'
 import { within } from '../../util/within.js'
 import { controlRecord, wasPaused } from '../control/format.js'
-import { RETRY_BACKOFF } from '../history/deadline.js'
 import { historyRecord } from '../history/format.js'
+import { retryPauseMs } from '../retry-delay.js'
 import { type SlotRun, slotText } from '../run/finish.js'
 import { type RunPlan, startRun } from '../run/start.js'
 import { DAY_MS, DEFAULT_RETAIN_MS, MAX_RETAIN_MS, type SlotRecord } from '../slot-record.js'
@@ -13,6 +12,7 @@ import type { ScheduleContext } from './context.js'
 import { decideStart, START_MS } from './decisions.js'
 import type { PlannedTime } from './planned-time.js'
 import { type Schedule, windowEnd } from './schedule.js'
+import { START_POLL } from './waiting.js'
 
 /** How long a job that has not used retries lately waits for its history, after its slots have been read. */
 const HISTORY_PATIENCE_MS = 50
@@ -83,11 +83,15 @@ function planIfDue(context: ScheduleContext, time: PlannedTime, slots: SlotRecor
 export function delayRetry(schedule: Schedule, time: PlannedTime, isOwn: boolean): void {
   const { clock, random } = schedule.jobs.host.settings.environment
   const share = random.next() * RETRY_SHARE
-  const earlyMs = backoff(time.attempts - 1, share, RETRY_BACKOFF)
-  const lateMs = backoff(time.attempts - 1, 1 - share, RETRY_BACKOFF)
+  const earlyMs = retryPauseMs(time.attempts, share, schedule.retryDelayMs)
+  const lateMs = retryPauseMs(time.attempts, 1 - share, schedule.retryDelayMs)
   const spareMs = windowEnd(schedule, time.at, time.aliveAt) - START_MS - clock.wall()
-  const pauseMs = isOwn ? Math.max(Math.min(lateMs, spareMs), earlyMs) : earlyMs - time.sinceEndMs(clock)
-  time.awaitRetry(clock.now() + pauseMs)
+  if (isOwn) return time.awaitRetry(clock.now() + Math.max(Math.min(lateMs, spareMs), earlyMs))
+  // A replica that comes late must not begin a long pause anew, so it trusts the other host's clock for all but the
+  // default pause. The time of a crash is unknown, so it then waits as long as the window allows.
+  const restMs = Math.max(time.aliveAt + earlyMs - clock.wall(), retryPauseMs(time.attempts, share))
+  const limitMs = time.hasRecordedEnd ? restMs : Math.max(restMs, spareMs - 2 * START_POLL.capMs)
+  time.awaitRetry(clock.now() + Math.min(earlyMs - time.sinceEndMs(clock), limitMs))
 }
 
 /** Starts to read the history, and returns a function that waits for it. Counted attempts and skips depend on it. */
@@ -119,6 +123,7 @@ function planRun(context: ScheduleContext, time: PlannedTime, slots: SlotRecord)
     retainMs: Math.min(Math.max(DEFAULT_RETAIN_MS, twoPeriodsMs + DAY_MS), MAX_RETAIN_MS),
     usesSlotOnSuccess: mayBeRetried,
     retryTerms: mayBeRetried ? (aliveAt) => [retries + 1, windowEnd(context, time.at, aliveAt)] : undefined,
+    retryDelayMs: context.retryDelayMs,
     countsAttempt: retries > 0,
     repeatsWrites: true,
     reportLifeMs: mayBeRetried ? reportLifeMs : undefined,

@@ -145,6 +145,14 @@ async function checkHistory(t, { open, openReader, canList }): Promise<void> {
   assert.deepEqual([await second.clearHistory('once'), await reader.history('once')], [true, null])
 }
 
+async function checkOlderNames({ open }): Promise<void> {
+  await using leases = await open()
+  const ran = async (n: number) =>
+    (await leases.once('names', { slot: `name ${n}`, history: false, waitMs: 30_000 }, () => {})).ran
+  for (let n = 0; n < 66; n++) assert.equal(await ran(n), true)
+  assert.deepEqual([await ran(0), await ran(1)], [false, false])
+}
+
 const checksControl = (name: string) => !IS_SAMPLE || ['redis', 'postgres', 'mysql table', 'mongodb'].includes(name)
 
 describe('at 60 ms, jobs run once, can be paused and triggered, and any account that can read sees their history', {
@@ -160,6 +168,7 @@ describe('at 60 ms, jobs run once, can be paused and triggered, and any account 
           t.test(title, () => checkJobControl({ ...within(title), replicaOptions }))
         await Promise.all([
           t.test(name, (each) => checkHistory(each, within(name))),
+          checksControl(name) && t.test(`${name} names`, () => checkOlderNames(within(`${name} names`))),
           checksControl(name) && control(`${name} control`),
           name === 'redis' && control('redis control with the heartbeat thread', { heartbeat: 'thread' }),
         ])

@@ -187,13 +187,13 @@ isolatedTest('--dry-run prints the settings in effect, and --strict fails on any
       .trim()
       .split('\n')
       .map((row) => row.split(/ {2,}/)[6])
-  const settings = 'retries=2 catch-up=forever jitter=90s max-hold=1h chdir="my app" leftovers=kill'
+  const settings = 'retries=2 retry-delay=2h catch-up=forever jitter=90s max-hold=1h chdir="my app" leftovers=kill'
   const good = `# name: a\n# holdfast: ${settings}\n@daily a\n# name: b\n## holdfast: retries=2\n@daily b\n`
   const clean = await check(good, '--strict', '--retries=1', '--max-hold=5m')
   assert.deepEqual([clean.code, clean.stderr], [0, ''])
   assert.deepEqual(settingsIn(clean.stdout), [
     'SETTINGS',
-    `retries=2 catch-up=forever jitter=1m30s max-hold=1h chdir="${cli.directory}/my app" leftovers=kill`,
+    `retries=2 retry-delay=2h catch-up=forever jitter=1m30s max-hold=1h chdir="${cli.directory}/my app" leftovers=kill`,
     'retries=1 max-hold=5m',
   ])
   const bad = '# name: a\n# holdfast: chdir=my app retries=1\n@daily a\n@reboot b\n'
@@ -291,4 +291,29 @@ isolatedTest('an interval runs at its multiples since 1970, from arguments and f
     )
     assert.match(replica.stderr(), /for "@every 2s" in UTC/)
   }
+})
+
+isolatedTest('--retry-delay delays a retry, and a setting overrides it', async (cli) => {
+  const second = '[ $HOLDFAST_ATTEMPT = 2 ]'
+  await crontabDueNow(cli, { patient: second, quick: second })
+  addSettings(cli, { patient: 'retries=1', quick: 'retries=1 retry-delay=3s' })
+  const replica = cli.start(['cron', '--file=tab', '--retry-delay=30m'])
+  await replica.waitForOutput(/"patient" .*attempt 1 of 2\) failed/)
+  await replica.waitForOutput(/"quick" .*attempt 2 of 2\) succeeded/)
+  const { runs, retry } = JSON.parse((await cli.run(['history', '--json', 'patient'])).stdout)
+  assert.deepEqual([runs.length, retry.attempt], [1, 2])
+})
+
+isolatedTest('a retry delay that could never take effect is refused, also in a dry run', async (cli) => {
+  writeFileSync(join(cli.directory, 'tab'), '# name: a\n# holdfast: retry-delay=2h\n@daily true\n')
+  for (const [flags, message] of [
+    [['--retry-delay=1m', 'k', '@daily'], /--retry-delay requires --retries/],
+    [['--retries=1', '--retry-delay=1h', 'k', '@daily'], /--retry-delay \(1h\) must be less than --catch-up \(1h\)/],
+    [['--retries=1', '--file=tab'], /--retry-delay \(2h\) must be less than --catch-up/],
+  ] as const) {
+    const { code, stderr } = await cli.run(['cron', '--dry-run', ...flags])
+    assert.equal(code, 64)
+    assert.match(stderr, message)
+  }
+  assert.equal((await cli.run(['cron', '--dry-run', '--retries=1', '--catch-up=3h', '--file=tab'])).code, 0)
 })

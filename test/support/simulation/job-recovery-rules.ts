@@ -44,7 +44,7 @@ export function* retryRules(world) {
     const unpausedAt = isUndisturbed ? Math.max(knownAt, run.to - RESUME_REPORT_MS) : knownAt
     const hasChance = (life, from: number) => {
       const looksAt = options.jitterMs && life !== run.life ? at + SKEW_MS + world.jitterOf(calendar) : 0
-      const to = Math.max(from, looksAt) + RETRY_MS
+      const to = Math.max(from, looksAt) + RETRY_MS + world.retryDelayMs
       const closes = (life === run.life ? run.to : knownAt - 2 * SKEW_MS) + options.catchUpMs
       return (
         from > Math.max(run.to, life.from) &&

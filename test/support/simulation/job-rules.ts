@@ -334,7 +334,7 @@ function* stalls(world, tally) {
       const retry = own.find(({ attempt }) => attempt === run.attempt + 1)
       // If the runner has died, a survivor first looks after its own jitter.
       const looksAt = options.jitterMs && run.outcome === 'died' ? at + SKEW_MS + world.jitterOf(calendar) : 0
-      const until = Math.max(run.to, looksAt) + START_MS + 10 * SECOND
+      const until = Math.max(run.to, looksAt) + START_MS + 10 * SECOND + world.retryDelayMs
       const hasRoom = run.attempt <= options.retries && until < at + calendar.periodMs - SKEW_MS
       const isAlone = !runs.some((other) => other.plannedAt !== at && overlaps([other], run.to, until))
       if (
@@ -352,6 +352,14 @@ function* stalls(world, tally) {
       }
       if (retry?.from > run.to + options.catchUpMs + DEATH_MS + 2 * SKEW_MS && !overlaps(wrongClocks, 0, retry.from))
         yield `late retry: attempt ${run.attempt} at ${time(at)} ended at ${time(run.to)}`
+      const isEarly = run.outcome === 'failed' && retry?.from < run.to + (options.retryDelayMs ?? 0) - 2 * SKEW_MS
+      if (
+        options.retryDelayMs &&
+        isEarly &&
+        !isDisturbed(run.from, retry.from) &&
+        !overlaps(wrongClocks, 0, retry.from)
+      )
+        yield `early retry: attempt ${run.attempt} at ${time(at)} ended at ${time(run.to)}`
       const isReported = errors.some(
         (each) => each.plannedAt === at && each.at >= run.to && each.at < run.to + 10 * SECOND,
       )

@@ -112,6 +112,7 @@ export async function playJob(
     operations.push(pick(['pause', 'pause for a time', 'run now']))
     options.retries = pick([0, 2, 3])
   }
+  if (takes('retry delay', seed % 4 === 1)) options.retryDelayMs = options.catchUpMs === HOUR ? 3 * MINUTE : 20 * SECOND
   const failureRate = presses ? 0.5 : pick(recovers || options.skipWhileRunning ? [0.5, 1] : [0.2, 0.5, 1])
   const truth = {
     from: now(),
@@ -119,6 +120,8 @@ export async function playJob(
     faults: [...endings, ...faults, ...operations],
     /** The longest delay that jitter may add to a start. */
     jitterOf: ({ periodMs }) => Math.min(options.jitterMs ?? 0, options.catchUpMs / 2, periodMs / 2),
+    /** The most that `retryDelayMs` adds to a pause. */
+    retryDelayMs: options.retryDelayMs ? options.retryDelayMs + 45 * SECOND : 0,
     isOperated: operations.length > 0 || pausesInRuns,
     /** The schedule that the operator wants, from each time on. */
     intended: [{ from: now(), calendar: pick(calendars) }],

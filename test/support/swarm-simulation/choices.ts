@@ -115,6 +115,7 @@ export const EXCLUDED: Record<string, string> = {
   environment: 'Every client gets its own virtual environment.',
   onWarning: 'Every client sets it, to count the warnings.',
   allowUnusualNames: 'It only lifts a check of the namespace. unit/core/namespace-slips tests that.',
+  retryDelayMs: 'It needs minutes between runs. The simulation of job health draws it.',
   jitterMs: 'It needs a window of minutes. The simulation of job health draws it.',
   skipWhileRunning: 'It needs runs that outlast their period. The simulation of job health draws it.',
   idlePollMs: 'It needs minutes between runs. The simulation of job health draws it.',
