@@ -5,7 +5,8 @@ import { after, describe, test } from 'node:test'
 import { promisify } from 'node:util'
 import { connect } from '../../../src/connect/index.js'
 import { plainUrlChecks, sessionStoreChecks, switchChecks } from '../../support/checks/lock-kinds.js'
-import { cliFixture } from '../../support/cli/fixture.js'
+import { cliFixture, MAIN } from '../../support/cli/fixture.js'
+import { edited, example } from '../../support/repository/manual.js'
 import { establishedMariadb } from '../../support/servers/mariadb.js'
 import { pgbouncer } from '../../support/servers/pgbouncer.js'
 import { establishedPostgres } from '../../support/servers/postgres.js'
@@ -27,6 +28,23 @@ for (const server of [postgres, mariadb])
     plainUrlChecks(server)
     sessionStoreChecks(server)
     switchChecks(server)
+
+    test("the manual's way to a plain URL keeps the tokens and the slots", async (t) => {
+      const db = await newDatabase(t, server)
+      const step = (language, index) =>
+        example('stores/changing-stores', 'From session locks to the table', language, index)
+      const session = await db.open('locks=session')
+      const { value: before } = await session.once('k', { slot: 'a' }, ({ fence }) => fence)
+      await session.close()
+      const script = edited(step('sh'), /postgres:[^?]*/, db.url())
+      const holdfast = `holdfast() { '${process.execPath}' '${MAIN}' "$@"; }`
+      const { code, stderr } = await cli.spawn('sh', ['-c', `${holdfast}\n${script}`]).ended
+      assert.equal(code, 0, stderr)
+      await db.sql(step('sql', server === postgres ? 0 : 1))
+      const plain = await db.open()
+      assert.equal((await plain.once('k', { slot: 'a' }, assert.fail)).reason, 'done')
+      await plain.run('k', ({ fence }) => assert.ok(fence > before))
+    })
 
     test('the commands refuse a plain URL beside a token table, except for a lease that is held', async (t) => {
       const db = await newDatabase(t, server)
