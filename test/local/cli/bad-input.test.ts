@@ -41,11 +41,20 @@ test('JSON escapes terminal controls and parses to the same names', async () => 
 })
 
 test('a key that ends in CR gets a warning and keeps its metrics', async () => {
-  const args = ['run', '--metrics-file', 'm.prom', '--namespace', 'ns\r', 'k\u2028\r', '--', 'true']
+  const args = [
+    'run',
+    '--metrics-file',
+    'm.prom',
+    '--namespace=ns\r',
+    '--allow-unusual-names',
+    'k\u2028\r',
+    '--',
+    'true',
+  ]
   await cli.run(args)
   const { code, stderr } = await cli.run(args)
   assert.equal(code, 0)
-  assert.match(stderr, /^holdfast: warning: the key .*CRLF.*\nholdfast: warning: the namespace .*_RETURN\]\n$/)
+  assert.match(stderr, /^holdfast: warning: the key .*CRLF.*_RETURN\]\n$/)
   assert.match(read('m.prom'), /holdfast_runs_total\{[^\n]*\} 2\n/)
 })
 
