@@ -414,6 +414,10 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     else retireAndRelease(this, this.#owner as Owner)
   }
 
+  get isWaiting(): boolean {
+    return this.#state === 'attempting' ? this.attempts > 1 : this.#state !== 'done'
+  }
+
   get context(): AsyncResource {
     return this.request.contextOf?.() ?? this.#context
   }

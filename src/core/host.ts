@@ -1,10 +1,10 @@
 /** What the patterns and the jobs need from `Leases`, and the helpers that they share. */
 import type { Holding, StoreTraits } from '../store.js'
-import { deferred } from '../util/async.js'
 import { onAbort } from '../util/cancellation.js'
 import * as check from '../util/validate.js'
 import type { Refusal } from './acquisition.js'
 import type { ActiveLease } from './active-lease.js'
+import type { CallGate, Waiter } from './call-gate.js'
 import { ACQUIRE_OPTIONS, type AcquireRequest, checkCallOptions, type Settings } from './options.js'
 import type { WorkRunner } from './reentrancy.js'
 import type { OptionsResolver } from './resolve-options.js'
@@ -34,7 +34,8 @@ export interface PatternHost {
   readonly options: OptionsResolver
   readonly runner: WorkRunner
   readonly timeouts: Timeouts
-  /** Throws once `close()` refuses calls. With `acceptCalls`, that is when the running work has ended. */
+  readonly gate: CallGate
+  /** Throws once `close()` refuses calls. In a drain, that can be as late as the end of the running work. */
   assertOpen(): void
   /** Throws once `close()` has been called. */
   assertNotClosing(): void
@@ -42,12 +43,7 @@ export interface PatternHost {
    * Starts an acquisition, or throws if it is invalid or already cancelled. `onResult` is called synchronously with the
    * grant, so it can cancel other acquisitions before they become leases.
    */
-  start(
-    key: string,
-    request: AcquireRequest,
-    keepAlive: boolean,
-    onResult: (result: AcquireResult) => void,
-  ): Cancellable
+  start(key: string, request: AcquireRequest, keepAlive: boolean, onResult: (result: AcquireResult) => void): Waiter
   inspect(key: string): Promise<Holding | null>
   hasStoreResponded(): boolean
   plainKeyOf(key: string): string | undefined
@@ -69,22 +65,33 @@ export function acquire(
   request: AcquireRequest,
   keepAlive: boolean,
 ): Promise<AcquireResult> {
-  const { promise, resolve, reject } = deferred<AcquireResult>()
-  try {
-    host.start(key, request, keepAlive, resolve)
-  } catch (error) {
-    reject(error)
-  }
-  return promise
+  return host.gate.admit<AcquireResult>(key, request, (settle) => host.start(key, request, keepAlive, settle))
 }
 
-/** Like `acquire`, for a lease that would start a new job. `acceptCalls` does not apply to it. */
-export function acquireUnlessClosing(host: PatternHost, key: string, request: AcquireRequest): Promise<AcquireResult> {
+/** Acquires the key for a run of a job. Once `close()` has been called, only a running job's own `once()` gets one. */
+export function acquireForJob(host: PatternHost, key: string, request: AcquireRequest): Promise<AcquireResult> {
+  host.assertOpen()
+  const begin = (settle: (result: AcquireResult) => void) =>
+    host.start(key, request, true, (result) => {
+      if (!('isBusy' in result)) host.gate.addJob(result)
+      settle(result)
+    })
+  return request.isOnce ? host.gate.admit(key, request, begin) : unlessClosing(host, begin)
+}
+
+/** Like `acquire`, but is cancelled as soon as `close()` is called. */
+export const acquireUnlessClosing = (host: PatternHost, key: string, request: AcquireRequest): Promise<AcquireResult> =>
+  unlessClosing(host, (settle) => host.start(key, request, true, settle))
+
+function unlessClosing(
+  host: PatternHost,
+  begin: (settle: (result: AcquireResult) => void) => Cancellable,
+): Promise<AcquireResult> {
   host.assertNotClosing()
   let acquisition: Cancellable | undefined
   const registration = host.cancelOnClosing({ cancel: (reason) => acquisition?.cancel(reason) })
   return new Promise<AcquireResult>((resolve) => {
-    acquisition = host.start(key, request, true, resolve)
+    acquisition = begin(resolve)
   }).finally(() => registration.remove())
 }
 

@@ -1,6 +1,7 @@
 import { AsyncResource } from 'node:async_hooks'
 import type { Refusal } from '../core/acquisition.js'
 import { ActiveLease } from '../core/active-lease.js'
+import type { Waiter } from '../core/call-gate.js'
 import { emit, type LeaseEvent, PartObservers } from '../core/events.js'
 import { FailureStreak } from '../core/failure-streak.js'
 import { type AcquireResult, onCancel, type PatternHost } from '../core/host.js'
@@ -44,7 +45,7 @@ export function acquirePart(host: PatternHost, key: string, request: AcquireRequ
 export const failure = (error: unknown): Refusal => ({ isBusy: false, toError: () => error })
 
 /** One call that waits for a `CompositeLease`: its `waitMs`, its cancellation, and its events and span. */
-export class CompositeCall implements CompositeOrigin {
+export class CompositeCall implements CompositeOrigin, Waiter {
   readonly host: PatternHost
   readonly key: string
   readonly keepAlive: boolean
@@ -54,6 +55,8 @@ export class CompositeCall implements CompositeOrigin {
   readonly request: AcquireRequest
   /** The request for a part of the lease. */
   readonly partRequest: AcquireRequest
+  /** Set once a step has failed, or the call has joined a queue. */
+  isWaiting = false
   readonly #cancelled = new AbortController()
   readonly #startedAt: number
   #waitMs: number
@@ -92,6 +95,10 @@ export class CompositeCall implements CompositeOrigin {
     return this.now() >= this.#startedAt + this.request.waitMs
   }
 
+  cancel(reason: unknown): void {
+    this.#cancelled.abort(reason)
+  }
+
   extendWait(waitMs: number): void {
     this.#waitMs = waitMs
   }
@@ -111,14 +118,22 @@ export class CompositeCall implements CompositeOrigin {
     return { ...this.partRequest, options, waitMs: this.remainingMs }
   }
 
-  /** `acquire` must hold nothing when it fails. `describe` completes "could not acquire KEY" if the key is busy. */
+  /**
+   * `acquire` must hold nothing when it fails. `describe` completes "could not acquire KEY" if the key is busy.
+   * The call cannot succeed while a plain lease on one of `keys` is held.
+   */
   async run(
     acquire: () => Promise<Parts | Refusal>,
     describe: (holder: string | undefined) => string,
+    keys: readonly string[] = [this.key],
   ): Promise<CompositeResult> {
     const trace = this.host.traceWait(this.key)
-    const unsubscribe = onCancel(this.host, this.request.signal, (reason) => this.#cancelled.abort(reason))
-    let result = await acquire().catch(failure)
+    const unsubscribe = onCancel(this.host, this.request.signal, (reason) => this.cancel(reason))
+    const acquireUnlessCancelled = () => {
+      this.signal.throwIfAborted()
+      return acquire()
+    }
+    let result = await this.host.gate.admitAsync(keys, this.request, this, acquireUnlessCancelled).catch(failure)
     unsubscribe()
     this.#failures?.end()
     this.observers.clear()
@@ -162,6 +177,7 @@ export class CompositeCall implements CompositeOrigin {
   }
 
   reportAttempt(details: Pick<AttemptEvent, 'outcome'> & Partial<AttemptEvent>): void {
+    this.isWaiting = true
     const { settings, storeName: store } = this.host
     const common = { namespace: settings.namespace, store, durationMs: this.now() - this.#attemptedAt }
     const event = { type: 'attempt' as const, ...common, ...details, key: this.key, attempt: ++this.#attempts }

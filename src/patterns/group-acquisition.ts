@@ -1,5 +1,6 @@
 import type { Refusal } from '../core/acquisition.js'
 import { ActiveLease } from '../core/active-lease.js'
+import type { Waiter } from '../core/call-gate.js'
 import { type AcquireResult, onCancel, type PatternHost } from '../core/host.js'
 import { releasedError } from '../core/messages.js'
 import type { AcquireRequest } from '../core/options.js'
@@ -38,7 +39,7 @@ export function canonicalOrder(keys: readonly string[]): string[] {
  * It tries keys in batches without waiting, and waits for a key only while it holds no later one, so callers cannot
  * deadlock. The first key is acquired alone, which decides between callers with the same keys.
  */
-export class GroupAcquisition {
+export class GroupAcquisition implements Waiter {
   readonly #host: PatternHost
   readonly #keys: readonly string[]
   readonly #request: AcquireRequest
@@ -50,6 +51,7 @@ export class GroupAcquisition {
   readonly #onEnded = (lease: ActiveLease): void => this.#cancelled.abort(lease.lost ?? releasedError(lease))
   /** How much longer it may wait regardless of `waitMs`. Set by the first batch that took keys out of order. */
   #graceMs: number | undefined
+  #latest: Waiter | undefined
 
   constructor(host: PatternHost, keys: readonly string[], request: AcquireRequest, keepAlive: boolean) {
     this.#host = host
@@ -63,10 +65,10 @@ export class GroupAcquisition {
   async run(shared: readonly ActiveLease[]): Promise<ActiveLease[]> {
     const leases = this.#leases
     for (const lease of shared) lease.addEndListener(this.#onEnded)
-    const unsubscribe = onCancel(this.#host, this.#request.signal, (reason) => this.#cancelled.abort(reason))
+    const unsubscribe = onCancel(this.#host, this.#request.signal, (reason) => this.cancel(reason))
     const stopRenewing = renewWhileWaiting(leases, this.#request.options)
     try {
-      await this.#acquireKeys().finally(stopRenewing)
+      await this.#host.gate.admitAsync(this.#keys, this.#request, this, () => this.#acquireKeys()).finally(stopRenewing)
       for (const lease of [...shared, ...leases]) lease.checkExpiry()
       this.#cancelled.signal.throwIfAborted()
       for (const lease of leases) lease.beginUse()
@@ -78,6 +80,14 @@ export class GroupAcquisition {
       unsubscribe()
       for (const lease of [...shared, ...leases]) lease.removeEndListener(this.#onEnded)
     }
+  }
+
+  get isWaiting(): boolean {
+    return this.#latest?.isWaiting ?? false
+  }
+
+  cancel(reason: unknown): void {
+    this.#cancelled.abort(reason)
   }
 
   async #acquireKeys(): Promise<void> {
@@ -129,7 +139,7 @@ export class GroupAcquisition {
     return new Promise((resolve) => {
       const request = { ...this.#request, waitMs, isInGroup: true, signal: this.#cancelled.signal }
       try {
-        this.#host.start(key, request, this.#keepAlive, (result) => {
+        this.#latest = this.#host.start(key, request, this.#keepAlive, (result) => {
           if (result instanceof ActiveLease) result.reserve()
           resolve(result)
         })

@@ -47,6 +47,7 @@ export function acquirePermits(call: CompositeCall, count: number, limit: number
   const gatherInTurn = async (collection: Collection, graceEndsAt: number) => {
     const waitMs = () => Math.max(call.remainingMs, Math.ceil(graceEndsAt - call.now()))
     call.nextStep()
+    call.isWaiting = true
     // As a semaphore, the key goes to other processes too on a store without a wait queue.
     const turn = await queueOf(host, turnKey, 1).acquire({ ...call.turnRequest, waitMs: waitMs() }, false)
     hasTurn = turn instanceof ActiveLease
@@ -78,10 +79,14 @@ export function acquirePermits(call: CompositeCall, count: number, limit: number
 
   const describe = () =>
     hasTurn ? `: fewer than ${count} of its ${limit} permits are free` : ': another caller is waiting for its permits'
-  return call.run(async () => {
-    const leases = await acquire()
-    return 'isBusy' in leases ? leases : ownParts(leases, call.observers, 0n)
-  }, describe)
+  return call.run(
+    async () => {
+      const leases = await acquire()
+      return 'isBusy' in leases ? leases : ownParts(leases, call.observers, 0n)
+    },
+    describe,
+    count === limit ? [key] : [],
+  )
 }
 
 /** Rejects only if the inspection has used up both the wait and a call timeout. */

@@ -1,6 +1,7 @@
 import { AsyncResource } from 'node:async_hooks'
 import type { Refusal } from '../../core/acquisition.js'
 import type { ActiveLease } from '../../core/active-lease.js'
+import type { Waiter as GateWaiter } from '../../core/call-gate.js'
 import { PartObservers } from '../../core/events.js'
 import { type AcquireResult, onCancel, type PatternHost } from '../../core/host.js'
 import type { AcquireRequest } from '../../core/options.js'
@@ -36,6 +37,20 @@ export function queueOf(host: PatternHost, key: string, limit: number): PermitQu
 export const isYielding = (host: PatternHost, key: string, limit: number): boolean =>
   queuesByHost.get(host)?.get(queueId(key, limit))?.isYielding ?? false
 
+class QueuedCall implements GateWaiter {
+  readonly #queue: PermitQueue
+  readonly cancel: GateWaiter['cancel']
+
+  constructor(queue: PermitQueue, cancel: GateWaiter['cancel']) {
+    this.#queue = queue
+    this.cancel = cancel
+  }
+
+  get isWaiting(): boolean {
+    return this.#queue.isBlocked
+  }
+}
+
 /** The callers of one semaphore in one `Leases`, in order of arrival, and the limits on their waits. */
 class PermitQueue {
   readonly #host: PatternHost
@@ -50,6 +65,8 @@ class PermitQueue {
   #expirations = 0
   #search: PermitSearch | undefined
   #isServing = false
+  /** Whether a scan has left callers without a permit since the queue was last empty. */
+  isBlocked = false
   #lingering: LazyAbortController | undefined
 
   constructor(host: PatternHost, key: string, limit: number, onUnused: () => void) {
@@ -65,39 +82,43 @@ class PermitQueue {
   }
 
   acquire(request: AcquireRequest, keepAlive: boolean): Promise<AcquireResult> {
+    return new Promise((resolve) => this.enqueue(request, keepAlive, resolve))
+  }
+
+  enqueue(request: AcquireRequest, keepAlive: boolean, resolve: (result: AcquireResult) => void): GateWaiter {
     const { clock } = this.#host.settings.environment
     const { waitMs, signal } = request
     this.#lingering?.abort()
     const isPart = request.options.observers instanceof PartObservers
     if (isPart) this.#collecting++
     let trace = isPart ? undefined : this.#host.traceWait(this.#permits.key)
-    return new Promise((resolve) => {
-      const settle = (result: AcquireResult) => {
-        trace?.end(waiter.attempts, 'isBusy' in result ? result : undefined)
-        trace = undefined
-        const wasWaiting = position.remove()
-        if (wasWaiting && isPart) this.#collecting--
-        else if (wasWaiting && 'isBusy' in result) this.#host.timeouts.noteRefusal(this.#permits.key, request, result)
-        timer?.cancel()
-        waiter.lastScanLimit?.cancel()
-        unsubscribe()
-        this.#expired.delete(waiter)
-        this.#search?.onWaiterLeft()
-        resolve(result)
-      }
-      const expire = () => {
-        this.#expired.set(waiter, ++this.#expirations)
-        if (this.#search && waitMs > 0) this.#search.isOverdue = true
-        this.#search?.wake()
-      }
-      const context = new AsyncResource('HoldfastPermit')
-      const waiter: Waiter = { request, keepAlive, startedAt: clock.now(), context, attempts: 0, settle }
-      const position = this.#waiters.push(waiter)
-      const unsubscribe = onCancel(this.#host, signal, (reason) => settle({ isBusy: false, toError: () => reason }))
-      const timer = waitMs > 0 && Number.isFinite(waitMs) ? clock.timer(waitMs, expire) : undefined
-      if (waitMs === 0) expire()
-      if (!this.#isServing) void this.#serve()
-    })
+    const settle = (result: AcquireResult) => {
+      trace?.end(waiter.attempts, 'isBusy' in result ? result : undefined)
+      trace = undefined
+      const wasWaiting = position.remove()
+      if (wasWaiting && isPart) this.#collecting--
+      else if (wasWaiting && 'isBusy' in result) this.#host.timeouts.noteRefusal(this.#permits.key, request, result)
+      timer?.cancel()
+      waiter.lastScanLimit?.cancel()
+      unsubscribe()
+      this.#expired.delete(waiter)
+      this.#search?.onWaiterLeft()
+      resolve(result)
+    }
+    const expire = () => {
+      this.#expired.set(waiter, ++this.#expirations)
+      if (this.#search && waitMs > 0) this.#search.isOverdue = true
+      this.#search?.wake()
+    }
+    const context = new AsyncResource('HoldfastPermit')
+    const waiter: Waiter = { request, keepAlive, startedAt: clock.now(), context, attempts: 0, settle }
+    const position = this.#waiters.push(waiter)
+    const cancel = (reason: unknown) => settle({ isBusy: false, toError: () => reason })
+    const unsubscribe = onCancel(this.#host, signal, cancel)
+    const timer = waitMs > 0 && Number.isFinite(waitMs) ? clock.timer(waitMs, expire) : undefined
+    if (waitMs === 0) expire()
+    if (!this.#isServing) void this.#serve()
+    return new QueuedCall(this, cancel)
   }
 
   async #serve(): Promise<void> {
@@ -106,7 +127,7 @@ class PermitQueue {
     await Promise.resolve()
     while (this.#waiters.size > 0) await this.#findPermits()
     this.#search = undefined
-    this.#isServing = false
+    this.#isServing = this.isBlocked = false
     await this.#discardIfUnused()
   }
 
@@ -125,6 +146,7 @@ class PermitQueue {
       if (search.isStopped) return
       if (result !== 'partial') this.#refuseExpired(expirations, result)
       if (search.isStopped) return
+      if (result !== 'partial') this.isBlocked = true
       await search.wait()
     }
   }

@@ -123,7 +123,10 @@ function checkStop(world: World, call: Call): void {
   // A schedule that has recorded its slot still starts the work.
   const late = holds.find(({ from }) => from > stoppedAt + (action.pattern === 'schedule' ? storeMs + HISTORY_MS : 0))
   tally.expect(promise, call, !late, () => `it was stopped at ${ms(stoppedAt)}, but started work at ${ms(late?.from)}`)
-  if (action.pattern === 'leaders' && (promise !== 'close ends calls' || !client.closing?.options.acceptCalls))
+  if (
+    action.pattern === 'leaders' &&
+    (promise !== 'close ends calls' || !(client.closing?.options.acceptCalls || mayDrainJob(world, client)))
+  )
     tally.expect(promise, call, settledAt <= stoppedAt, () => `it was stopped at ${ms(stoppedAt)}, but went on`)
   if (action.pattern !== 'elect') return
   const term = holds.find((hold) => hold.from <= stoppedAt && hold.until() > stoppedAt)
@@ -169,6 +172,14 @@ function drainedAt(world: World, client: Client): number {
   return Math.max(at, ...ends)
 }
 
+/** Whether `close()` may have found a job running, whose call was made by `startedBy`. */
+function mayDrainJob(world: World, client: Client, startedBy = Number.POSITIVE_INFINITY): boolean {
+  const { at, options } = client.closing ?? {}
+  const isJob = (call: Call) => call.client === client && /^(once|schedule)$/.test(call.action.pattern)
+  const isOpen = ({ startedAt, settledAt = world.now }: Call) => startedAt <= Math.min(at, startedBy) && settledAt >= at
+  return options?.drainMs > 0 && world.calls.some((call) => isJob(call) && isOpen(call))
+}
+
 /** No lease begins once `close()` refuses calls, and with `acceptCalls` none is refused while earlier work runs. */
 function checkRefusalAfterClose(world: World, call: Call): void {
   const { client, action, error } = call
@@ -182,6 +193,8 @@ function checkRefusalAfterClose(world: World, call: Call): void {
     const isRunning = (hold) => hold.call.client === client && hold.from < closing.at && hold.until() > at
     if (at < closing.at + atLeast(drainMs) && world.holds.some(isRunning))
       world.tally.expect('acceptCalls', call, call.holds.length > 0 || error?.code !== 'ERR_LEASE_CLOSED', describe)
+    if (call.holds.length > 0) world.tally.expect('close ends calls', call, at <= drainedAt(world, client), describe)
+  } else if (action.pattern !== 'once' && mayDrainJob(world, client, call.startedAt)) {
     if (call.holds.length > 0) world.tally.expect('close ends calls', call, at <= drainedAt(world, client), describe)
   } else if (call.isAfterClose)
     world.tally.expect('close ends calls', call, error?.code === 'ERR_LEASE_CLOSED' || error === CANCELLED, describe)

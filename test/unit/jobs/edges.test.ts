@@ -8,35 +8,38 @@ const MONTHLY = { cron: '0 2 1 * *', onError() {} }
 const nothing = () => {}
 const fail = () => Promise.reject(new Error('the job failed'))
 
+/** Hides from stack traces who awaits the call, as a queue does. */
+const inCallback = (call) => new Promise((resolve) => queueMicrotask(() => call().then(() => resolve())))
+
 function setUp() {
   const fleet = createFleet('2030-01-01T01:59Z')
   return { fleet, operator: fleet.replica().leases, wait: (promise) => fleet.env.runUntil(promise) }
 }
 
-test("a job's work that tries the job's own key gets a warning", async () => {
+test('a job that tries its own key in a callback gets a warning', async () => {
   for (const tryKey of [
     (leases) => leases.tryAcquire('job'),
     (leases) => leases.tryRun('job', nothing),
     (leases) => leases.acquire('job', { waitMs: SECOND }).catch(nothing),
     (leases) => leases.run('job', { waitMs: 30 * SECOND }, nothing).catch(nothing),
     (leases) => leases.once('job', { slot: 'a' }, nothing),
-    (leases) => {
+    (leases, sleep) => {
       const cancel = new AbortController()
       const waiting = leases.acquire('job', { signal: cancel.signal }).catch(nothing)
-      return leases.inspect('job').then(() => cancel.abort() ?? waiting)
+      return sleep(100).then(() => cancel.abort() ?? waiting)
     },
   ])
     for (const isSecond of [false, true]) {
       const { fleet } = setUp()
       const replica = fleet.replica()
       const leases = isSecond ? replica.connect() : replica.leases
-      replica.schedule({ cron: '* * * * *' }, () => tryKey(leases))
+      replica.schedule({ cron: '* * * * *' }, () => inCallback(() => tryKey(leases, replica.sleep)))
       await fleet.until(DUE + 3 * MINUTE)
       assert.deepEqual(fleet.warnings, ['HOLDFAST_SELF_DEADLOCK'], String(tryKey))
       assert.match(fleet.messages[0], /"job" held by the job with that key/)
     }
   const { fleet, operator, wait } = setUp()
-  await wait(operator.once('job', { slot: 'a' }, () => operator.tryAcquire('job')))
+  await wait(operator.once('job', { slot: 'a' }, () => inCallback(() => operator.tryAcquire('job'))))
   assert.deepEqual(fleet.warnings, ['HOLDFAST_SELF_DEADLOCK'])
 })
 
@@ -45,9 +48,14 @@ test("a job's key in another namespace, and a second Leases with the same job, g
   const replica = fleet.replica()
   await wait(fleet.replica({ namespace: 'other' }).leases.acquire('job'))
   const [other, second] = [replica.connect({ namespace: 'other' }), replica.connect()]
-  const work = () => Promise.all([other.tryAcquire('job'), second.once('job', { slot: 'b', waitMs: MINUTE }, nothing)])
-  const { value } = await wait(replica.leases.once('job', { slot: 'a' }, work))
-  assert.deepEqual([value[0], value[1].reason, fleet.warnings], [null, 'held', []])
+  const job = replica.leases.once('job', { slot: 'a' }, () =>
+    replica.sleep(2 * MINUTE).then(() => other.tryAcquire('job')),
+  )
+  await fleet.env.advance(SECOND)
+  const [{ value }, { reason }] = await wait(
+    Promise.all([job, second.once('job', { slot: 'b', waitMs: MINUTE }, nothing)]),
+  )
+  assert.deepEqual([value, reason, fleet.warnings], [null, 'held', []])
 })
 
 test('overlapping calls of once(), and a lock in another process, get no such warning', async () => {

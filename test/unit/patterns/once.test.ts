@@ -44,8 +44,10 @@ onFixture('errors of the work and of the store are thrown', async ({ leases, sto
     () => leases.once('job', { slot }, work),
     () => leases.semaphore('job', { limit: 2 }).tryRun(work),
   ]
-  for (const call of calls(() => leases.acquire('job', { waitMs: 0 }), 'a'))
+  const held = await leases.acquire('held')
+  for (const call of calls(() => leases.acquire('held', { waitMs: 0 }), 'a'))
     await assert.rejects(runUntil(call()), AcquireTimeoutError)
+  await held.release()
   for (const call of calls(() => Promise.reject(new StoreUnavailableError('inner')), 'b'))
     await assert.rejects(runUntil(call()), /inner/)
   store.fail('none')

@@ -62,11 +62,11 @@ test('of leaders that return, release or wait for themselves, only one that is h
 })
 
 for (const acceptCalls of [true, false]) {
-  onFixture(`a job that locks accounts in turn during a drain, acceptCalls ${acceptCalls}`, async (f) => {
+  onFixture(`the work of run() locks accounts in turn during a drain, acceptCalls ${acceptCalls}`, async (f) => {
     const { leases } = f
     const done: number[] = []
     let closed: Promise<void> | undefined
-    const job = leases.once('job', { slot: 'a' }, async () => {
+    const job = leases.run('job', async () => {
       for (let n = 0; n < 10; n++) {
         await leases.run(`account ${n}`, () => sleep(f.env.clock, 500))
         if (done.push(n) === 3) closed = leases.close({ drainMs: 25_000, acceptCalls })

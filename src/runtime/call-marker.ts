@@ -1,4 +1,4 @@
-import { ENGINE } from '../../runtime/engine.js'
+import { ENGINE } from './engine.js'
 
 let markers = 0
 
@@ -10,33 +10,38 @@ let markers = 0
  * a promise with several consumers, so the caller needs a timeout as well.
  */
 export class CallMarker {
-  readonly #name = `holdfastCall${++markers}`
+  readonly name = `holdfastCall${++markers}`
 
-  call(operation: () => unknown): Promise<unknown> {
+  call<T>(operation: () => T | PromiseLike<T>): Promise<T> {
     // Bun's stack traces show only a name that is in the source text.
     if (ENGINE === 'bun')
-      return new Function('work', `return (async function ${this.#name}() { return await work() })()`)(operation)
+      return new Function('work', `return (async function ${this.name}() { return await work() })()`)(operation)
     const marked = async () => await operation()
-    return Object.defineProperty(marked, 'name', { value: this.#name })()
+    return Object.defineProperty(marked, 'name', { value: this.name })()
   }
 
   get isOnStack(): boolean {
-    return isCalledBy(this.#name)
+    return callerNames().includes(this.name)
   }
 }
 
-/** Returns whether V8's async stack trace has a function with this name. */
-function isCalledBy(name: string): boolean {
+/** Returns the names of the functions in V8's async stack trace. */
+export function callerNames(): string[] {
   const { prepareStackTrace, stackTraceLimit } = Error
-  const findFrame = (_: Error, frames: NodeJS.CallSite[]) => frames.some((frame) => frame.getFunctionName() === name)
+  const toNames = (_: Error, frames: NodeJS.CallSite[]) => frames.map((frame) => frame.getFunctionName() ?? '')
   // Unlike an assignment, `Reflect.set` does not throw under --frozen-intrinsics. The trace is then the usual text.
-  Reflect.set(Error, 'prepareStackTrace', findFrame)
+  Reflect.set(Error, 'prepareStackTrace', toNames)
   Reflect.set(Error, 'stackTraceLimit', Number.POSITIVE_INFINITY)
   try {
     const stack: unknown = new Error().stack
-    return stack === true || (typeof stack === 'string' && stack.includes(`${name} (`))
+    return Array.isArray(stack) ? stack : (String(stack).match(/\w+(?= \()/g) ?? [])
   } finally {
     Reflect.set(Error, 'prepareStackTrace', prepareStackTrace)
     Reflect.set(Error, 'stackTraceLimit', stackTraceLimit)
   }
+}
+
+/** A promise that is returned, or is in a returned array, is awaited only a few microtasks after its creation. */
+export async function untilAwaited(): Promise<void> {
+  for (let microtasks = 0; microtasks < 10; microtasks++) await undefined
 }

@@ -1,0 +1,185 @@
+/** What a job may acquire: never its own key, and other keys even during a drain. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { test } from 'node:test'
+import { createLeases, sleep } from '../../../src/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
+import { memoryStore } from '../../../src/stores/memory.js'
+import { deferred } from '../../../src/util/async.js'
+import { fixture, onFixture } from '../../support/core/fixture.js'
+
+const OWN_KEY = { code: 'ERR_LEASE_OWN_KEY', message: /"job": the job or leader .* Remove the inner lock/ }
+const CLOSED = { code: 'ERR_LEASE_CLOSED' }
+const DRAIN = { drainMs: 15_000 }
+const nothing = () => {}
+const mustNotRun = () => assert.fail('the work ran')
+
+const labelOf = (leases) => leases.run('label', async () => (await leases.inspect('label')).label)
+
+const WAITING = {
+  run: (leases, key, work) => leases.run(key, work),
+  acquire: (leases, key, work) => leases.acquire(key).then(async (lease) => [await work(), await lease.release()]),
+  runAll: (leases, key, work) => leases.runAll([key, `${key} too`], work),
+  permit: (leases, key, work) => leases.semaphore(key, { limit: 1 }).run(work),
+  permits: (leases, key, work) => leases.semaphore(key, { limit: 2 }).runMany(2, work),
+  read: (leases, key, work) => leases.readWrite(key).read.run(work),
+  write: (leases, key, work) => leases.readWrite(key).write.run(work),
+  once: (leases, key, work) => leases.once(key, { slot: 'inner', waitMs: 60_000 }, work),
+}
+const CALLS = {
+  ...WAITING,
+  tryRun: (leases, key, work) => leases.tryRun(key, work),
+  tryAcquire: (leases, key, work) =>
+    leases.tryAcquire(key).then(async (lease) => [await work(), await lease.release()]),
+  'once without waiting': (leases, key, work) => leases.once(key, { slot: 'inner' }, work),
+}
+
+/** Each starts `work` as the holder of the key `job`, and settles as its first run does. */
+const HOLDERS = {
+  once: (leases, work) => leases.once('job', { slot: 'a' }, work),
+  schedule: (leases, work) =>
+    new Promise((resolve, onError) =>
+      schedule(leases, 'job', { cron: '* * * * *', onError }, async () => resolve(await work())),
+    ),
+  elect: (leases, work) => new Promise((_resolve, onError) => leases.elect('job', { onError }, work)),
+}
+
+for (const [name, call] of Object.entries(CALLS)) {
+  for (const [holder, hold] of Object.entries(HOLDERS))
+    test(`${name} on its own key fails the work of ${holder}`, async () => {
+      const f = fixture({ onWarning: assert.fail })
+      await assert.rejects(f.runUntil(hold(f.leases, () => call(f.leases, 'job', mustNotRun))), OWN_KEY)
+      await f.end()
+    })
+
+  for (const holder of ['once', 'schedule'])
+    for (const closeAtMs of [0, 450])
+      onFixture(`a job of ${holder} goes on with ${name}, if a drain begins after ${closeAtMs} ms`, async (f) => {
+        let done = 0
+        let closed: Promise<void> | undefined
+        const job = HOLDERS[holder](f.leases, async () => {
+          void sleep(f.env.clock, closeAtMs).then(() => {
+            closed = f.leases.close(DRAIN)
+          })
+          for (let n = 0; n < 10; n++)
+            await call(f.leases, `customer ${n}`, () => sleep(f.env.clock, 200).then(() => done++))
+        })
+        await f.runUntil(job)
+        await f.runUntil(closed, 1_000)
+        assert.deepEqual([done, f.ownerOf('job')], [10, null])
+      })
+}
+
+onFixture('the call is found behind helpers, in an array, and through a second instance', async (f) => {
+  await using second = createLeases(f.store, { environment: f.env, label: await labelOf(f.leases) })
+  const inner = (leases = f.leases) => leases.run('job', mustNotRun)
+  const helper = async () => {
+    await sleep(f.env.clock, 10)
+    return inner()
+  }
+  for (const [slot, work] of [
+    helper,
+    () => Promise.all([1, helper()]),
+    () => Promise.race([helper(), new Promise(nothing)]),
+    async () => [1].map(async () => inner()),
+    () => f.leases.run('other', () => f.leases.once('nested', { slot: 'a' }, helper)),
+    () => inner(second),
+  ].entries())
+    await assert.rejects(f.runUntil(f.leases.once('job', { slot: String(slot) }, work)), OWN_KEY, String(work))
+})
+
+onFixture("a call from outside, from another job, or after the run's end skips or waits as usual", async (f) => {
+  const { leases } = f
+  const later = []
+  const job = leases.once('job', { slot: 'a' }, async () => {
+    later.push(leases.run('job', () => 'queued by the job'))
+    later.push(sleep(f.env.clock, 2_000).then(() => leases.tryRun('job', () => 'from its timer')))
+    assert.equal(await leases.semaphore('job', { limit: 2 }).run(() => 'another permit'), 'another permit')
+    assert.equal(await f.others.tryAcquire('job'), null)
+    await sleep(f.env.clock, 1_000)
+  })
+  await f.advance(100)
+  assert.equal((await f.runUntil(leases.tryRun('job', mustNotRun))).reason, 'held')
+  const other = leases.once('other', { slot: 'a' }, () => leases.run('job', () => 'from another job'))
+  const results = await f.runUntil(Promise.all([...later, other, job]))
+  assert.deepEqual(
+    results.map((result) => result.value ?? result.ran ?? result),
+    ['queued by the job', 'from its timer', 'from another job', true],
+  )
+})
+
+test('a job can take its key with reentrant, after releasing it, and in another store or namespace', async () => {
+  const store = memoryStore()
+  await using leases = createLeases(store, { reentrant: true })
+  await using otherStore = createLeases(memoryStore())
+  await using otherNamespace = createLeases(store, { namespace: 'other' })
+  const { value } = await leases.once('job', { slot: 'a' }, async (lease) => {
+    const results = [await leases.runAll(['job', 'b'], () => 1)]
+    for (const each of [leases, otherStore, otherNamespace]) results.push(await each.run('job', () => 1))
+    await lease.release()
+    return [...results, await leases.run('job', () => 1)]
+  })
+  assert.deepEqual(value, [1, 1, 1, 1, 1])
+})
+
+for (const [name, call] of Object.entries(WAITING))
+  onFixture(`a drain turns away a standby that waits in ${name}, and lets the job's own call wait`, async (f) => {
+    const { leases, others } = f
+    const standby = () => assert.rejects(call(leases, 'worker', mustNotRun), CLOSED)
+    const [worker, customer] = [await others.acquire('worker'), await others.acquire('customer')]
+    const standbys = [standby()]
+    let done = 0
+    const job = leases.once('job', { slot: 'a' }, () => call(leases, 'customer', () => done++))
+    await f.advance(100)
+    standbys.push(standby())
+    await f.advance(100)
+    const closed = leases.close(DRAIN)
+    await f.runUntil(Promise.all(standbys), 50)
+    await f.runUntil(standby(), 1_100)
+    await Promise.all([worker.release(), f.advance(3_000).then(() => customer.release())])
+    await f.runUntil(Promise.all([job, closed]), 3_000)
+    assert.equal(done, 1)
+  })
+
+onFixture('a job also finishes if it takes its locks in callbacks, which no stack trace connects to it', async (f) => {
+  const { leases } = f
+  const busy = await f.others.acquire('customer 5')
+  let done = 0
+  const job = leases.once('job', { slot: 'a' }, () => {
+    const { promise, resolve, reject } = deferred()
+    const step = () => sleep(f.env.clock, 200)
+    const next = () =>
+      void leases
+        .run(`customer ${done}`, { waitMs: 5_000 }, step)
+        .then(() => (++done < 10 ? next() : resolve()), reject)
+    next()
+    return promise
+  })
+  await f.advance(500)
+  const closed = leases.close(DRAIN)
+  await f.advance(3_000)
+  await busy.release()
+  await f.runUntil(Promise.all([job, closed]))
+  assert.equal(done, 10)
+})
+
+onFixture('the drain starts no other job, and accepts calls only until the job ends or drainMs passes', async (f) => {
+  const { leases } = f
+  const held = await leases.acquire('held')
+  const job = leases.once('job', { slot: 'a' }, () => sleep(f.env.clock, 1_000))
+  await f.advance(100)
+  const closed = leases.close(DRAIN)
+  await assert.rejects(leases.once('other', { slot: 'a' }, mustNotRun), { ...CLOSED, message: /no other slot/ })
+  assert.throws(() => leases.elect('other', mustNotRun), CLOSED)
+  await f.runUntil(job)
+  await f.advance(1)
+  await assert.rejects(leases.run('free', mustNotRun), CLOSED)
+  await f.runUntil(Promise.all([held.release(), closed]))
+
+  const endless = f.others.once('job', { slot: 'b' }, async ({ signal }) => {
+    await once(signal, 'abort')
+    await f.others.run('free', mustNotRun)
+  })
+  await f.advance(100)
+  await f.runUntil(Promise.all([assert.rejects(endless, CLOSED), f.others.close(DRAIN)]), 15_100)
+})
