@@ -36,21 +36,20 @@ const migration = { text: schema, query_timeout: 600_000 }
 await leases.run('migrations', { waitMs: 600_000 }, () => pool.query(migration))
 
 await once(server.listen(Number(process.env.PORT ?? 3000), process.env.HOST ?? '127.0.0.1'), 'listening')
-const report = scheduleReport()
+scheduleReport()
 logger.info(server.address(), 'listening')
 
 async function shutDown() {
-  // 1. Take no new work, and give requests and the job 15 s to finish.
-  //    They can still acquire leases.
-  const finished = Promise.all([once(server.close(), 'close'), report.stop()])
-  await Promise.race([finished, sleep(15_000)])
-  // 2. Abort what is left. Work that ignores its signal keeps its key for up
-  //    to one TTL, 10 s.
-  const closed = leases.close().catch((error) => logger.error(error))
-  await Promise.race([closed, sleep(11_000)])
+  // 1. Take no new requests, and give those in progress 2 s to get their keys.
+  const served = once(server.close(), 'close')
+  await Promise.race([served, sleep(2_000)])
+  // 2. Give the job and the requests 15 s to finish. Work that then ignores its
+  //    signal keeps its key for up to one TTL, 10 s.
+  const closed = leases.close({ drainMs: 15_000 }).catch((error) => logger.error(error))
+  await Promise.race([Promise.all([closed, served]), sleep(25_000)])
   // 3. End the pool last, because releasing a key needs it. A query that hangs
   //    must not delay the exit.
-  await Promise.race([Promise.all([finished, pool.end()]), sleep(1_000)])
+  await Promise.race([pool.end(), sleep(1_000)])
   logger.info('stopped')
   process.exit()
 }

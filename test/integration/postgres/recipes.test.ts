@@ -159,7 +159,29 @@ function startReplica(t: TestContext, namespace: string, code: string) {
 }
 
 describe('the graceful shutdown', () => {
-  const code = example('guides/ttl-and-shutdown', 'Graceful shutdown', 'ts')
+  const [recipe, worker] = [0, 1].map((index) => example('guides/ttl-and-shutdown', 'Graceful shutdown', 'ts', index))
+  const code = `${recipe}\n${worker}`
+
+  test('is the same in the README and the guides', () => {
+    for (const page of ['README', 'docs/quick-start', 'docs/guides/scheduled-jobs', 'docs/guides/leader-election'])
+      assert.ok(exampleFile(`${page}.md`).includes(recipe), page)
+  })
+
+  test('lets a job take further locks through two signals, and turns a standby away', async (t) => {
+    await using holder = await connect(url, { namespace: 'job' })
+    await using _held = await holder.acquire('worker')
+    const given = `const processBatch = () => report('batch')
+      leases.once('invoices', { slot: 'a' }, async () => {
+        report('working')
+        for (let n = 0; n < 2; n++) await once(process, 'SIGTERM').then(() => report('signal ' + n))
+        for (let n = 0; n < 10; n++) await leases.run('customer ' + n, () => {})
+        report('invoiced')
+      });`
+    const { child, outcome } = startReplica(t, 'job', given + code)
+    for (const event of ['working', 'signal 0']) await child.waitFor(event).then(() => child.process.kill('SIGTERM'))
+    assert.deepEqual(await outcome(), [0, 'working', 'signal 0', 'signal 1', 'invoiced'])
+    assert.equal((await holder.history('invoices')).runs[0].outcome, 'succeeded')
+  })
 
   test('lets a replica that waits for the key finish its other work', async (t) => {
     await using holder = await connect(url, { namespace: 'waiting' })
