@@ -73,15 +73,11 @@ async function ensureFenceTable(session: Executor, schema: string, races = 0): P
     `create table if not exists ${records} ${RECORD_TABLES.lease_records}`,
     `grant ${READ_WRITE} on ${records} to ${role}`,
   ]
-  const permissionError = (statements: readonly string[], what: string, cause?: unknown) =>
-    missingGrantsError(
-      `${session.location}: ${what}`,
-      `Ask an administrator to run: ${[...statements, ...forJobs].join('; ')}; ` +
-        `(or name a schema that you own with ${storeOption('schema', '?holdfast-schema=')}, ` +
-        `or disable fencing tokens with ${storeOption("fencing: 'none'", '?fencing=none')})`,
-      cause,
-    )
-  if (access !== 'missing') throw permissionError(grant, `permission denied for table ${table}`)
+  const remedy = (statements: readonly string[]) =>
+    `Ask an administrator to run: ${[...statements, ...forJobs].join('; ')};`
+  // Other clients use this table. With another schema, this one would share neither their tokens nor their slots.
+  if (access !== 'missing')
+    throw missingGrantsError(`${session.location}: permission denied for table ${table}`, remedy(grant), undefined)
   try {
     await session.run({ text: [AWAIT_CREATOR, ...create].join('; ') }, TABLE_STALL_MS)
   } catch (error) {
@@ -90,7 +86,13 @@ async function ensureFenceTable(session: Executor, schema: string, races = 0): P
     if (DUPLICATE.includes(state) && races < 2) return ensureFenceTable(session, schema, races + 1)
     if ((await readAccess(session, schema)).access === 'true') return
     if (state !== SQLSTATE.insufficientPrivilege) throw error
-    throw permissionError([...create, ...grant], `permission denied to create table ${table}`, error)
+    throw missingGrantsError(
+      `${session.location}: permission denied to create table ${table}`,
+      `${remedy([...create, ...grant])} (or name a schema that you own with ` +
+        `${storeOption('schema', '?holdfast-schema=')}, ` +
+        `or disable fencing tokens with ${storeOption("fencing: 'none'", '?fencing=none')})`,
+      error,
+    )
   }
 }
 

@@ -24,8 +24,9 @@ export const sessionLocksInUse = (location: string, evidence: keyof typeof EVIDE
 export const leaseTableInUse = (location: string, database: 'postgres' | 'mysql'): StoreUnsafeError =>
   new StoreUnsafeError(
     `${location}: this client uses session locks, but the database has a lease table, and the two kinds do not ` +
-      'exclude each other. To join the processes that use the table, remove locks=session, fencing=none and ' +
+      'exclude each other. If all your other processes use the table, remove locks=session, fencing=none and ' +
       `pooler=session from the URL${forAudience({ cli: '', library: `, or call ${database}TableStore()` })}. ` +
-      'If you need both kinds, first add locks=table to every URL that lacks "locks", and then apply the SQL that ' +
-      `"holdfast schema" prints for a URL with locks=session. See ${PAGE}#from-the-table-to-session-locks`,
+      'If any of them uses session locks, first add locks=table to every URL that selects the table, and then apply ' +
+      'the SQL that "holdfast schema" prints for a URL with locks=session. ' +
+      `See ${PAGE}#from-the-table-to-session-locks`,
   )

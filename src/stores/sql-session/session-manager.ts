@@ -35,8 +35,11 @@ export class SessionManager {
   #current: Session | null = null
   #opening: Promise<Session> | null = null
   #failed: { readonly error: unknown; readonly until: number } | null = null
-  /** Whether the store has found a token table or been granted a lock. A lease table then no longer stops it. */
+  /** Whether the store has found a token table or asked for a lock. A lease table then no longer stops it. */
   #hasPassed = false
+  /** The lease for which the latest session was opened. The tables were checked then. */
+  #openedFor: FirstLease | undefined
+  #recheck: Promise<void> | undefined
   #isClosed = false
   #location: string | undefined
 
@@ -85,7 +88,17 @@ export class SessionManager {
     return unlessAborted(this.#opening, signal)
   }
 
-  onGrant(): void {
+  /** A lease table can appear between the connection and its first lock. Returns nothing if no check is needed. */
+  recheckTables(session: Session, lease: FirstLease): Promise<void> | undefined {
+    if (this.#hasPassed || lease === this.#openedFor) return undefined
+    this.#recheck ??= this.#checkTables(session).finally(() => {
+      this.#recheck = undefined
+    })
+    return this.#recheck
+  }
+
+  /** Call this when the server has granted or refused a lock. */
+  pass(): void {
     this.#hasPassed = true
   }
 
@@ -138,6 +151,7 @@ export class SessionManager {
         session.setLabel(lease.label)
       }
       await Promise.race([this.#begin(session, connection), abandoned])
+      this.#openedFor = lease
       return session
     } catch (error) {
       session?.end(error)
@@ -160,6 +174,10 @@ export class SessionManager {
    */
   async #begin(session: Session, connection: DriverConnection): Promise<void> {
     await this.#backend.begin(session, connection)
+    await this.#checkTables(session)
+  }
+
+  async #checkTables(session: Session): Promise<void> {
     if (this.#hasPassed || session.server.refusal) return
     const tables = await this.#backend.findTables(session)
     this.#hasPassed ||= tables === 'token-table'

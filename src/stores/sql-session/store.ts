@@ -25,7 +25,13 @@ import type {
   Watch,
   WriteRecordOutcome,
 } from '../../store.js'
-import { awaitResponse, cancellationOf, cancelledError, NEVER_CANCELLED } from '../../util/cancellation.js'
+import {
+  awaitResponse,
+  cancellationOf,
+  cancelledError,
+  NEVER_CANCELLED,
+  unlessAborted,
+} from '../../util/cancellation.js'
 import { StoreWarnings } from '../../util/warnings.js'
 import { MAX_TTL_ADVICE } from '../shared/options.js'
 import { OtherClients } from '../shared/other-clients.js'
@@ -161,7 +167,7 @@ export class SessionStore implements Store {
 
   async #acquire(claim: Claim, call: CallOptions): Promise<OutcomeWithRecords> {
     const outcome = await this.#limits.observe(this.#acquirer.acquire(claim, cancellationOf(call), call.timeoutMs))
-    if (outcome.kind === 'granted') this.#sessions.onGrant()
+    if (outcome.kind !== 'not-ready') this.#sessions.pass()
     this.#others.onUse(claim.key)
     const held = claim.readAhead?.length && this.#heldLocks.of(claim, this.#lockOf(claim.key))
     if (!held || outcome.kind !== 'granted') return outcome
@@ -356,6 +362,14 @@ export class SessionStore implements Store {
   async #use(signal: Cancellation, lease?: FirstLease): Promise<Session> {
     if (signal.aborted) throw cancelledError(signal)
     const session = this.#sessions.usable ?? (await this.#sessions.use(signal, lease))
+    const recheck = lease && this.#sessions.recheckTables(session, lease)
+    if (recheck) {
+      await unlessAborted(recheck, signal).catch((error: unknown) => {
+        // The server closes a connection that has had no lease during any longer pause of this process.
+        if (!session.hasEnded || signal.aborted) throw error
+      })
+      if (session.hasEnded && !session.server.refusal) return this.#use(signal, lease)
+    }
     const { refusal, warnings = [] } = session.server
     for (const { code, message } of warnings) this.#warn(code, message, message)
     if (!refusal) return session

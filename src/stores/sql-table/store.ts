@@ -121,7 +121,7 @@ export class TableStore implements Store {
     this.#clock = clock
     this.#connections = connections
     this.#checks = new ServerChecks(backend.location, connections, settings, warn)
-    this.#firstUse = new FirstUse(backend.location, connections, isAssumed)
+    this.#firstUse = new FirstUse(backend, connections, isAssumed)
     this.#limits = new ServerLimits(clock, backend, warn)
     this.#rowLocks = new RowLocks(backend, connections, warn)
     this.#grants = new Grants(backend, connections, this.#rowLocks)

@@ -108,11 +108,12 @@ test('only the creating role may use the tables of session locks', async (t) => 
   await (await db.open('locks=session')).once('k', { slot: 'a' }, () => {})
   assert.deepEqual(await db.tables(), ['fences', 'lease_records'])
   const privileges = `select has_table_privilege('${other}', 'holdfast.' || name, 'select, insert, update, delete')
-    from unnest(array['fences', 'lease_records']) name union select has_schema_privilege('${other}', 'holdfast', 'usage')`
+    from unnest(array['fences', 'lease_records']) name
+    union select has_schema_privilege('${other}', 'holdfast', 'usage')`
   assert.deepEqual(await db.sql(privileges), ['false'])
   const second = await db.open('locks=session', { user: other })
   const { message } = await second.tryAcquire('k').then(assert.fail, (error) => error)
-  await db.sql(/run: (.*); \(or/.exec(message)[1])
+  await db.sql(/run: (.*);$/.exec(message)[1])
   assert.equal((await second.once('k', { slot: 'a' }, assert.fail)).reason, 'done')
 })
 

@@ -59,7 +59,7 @@ describe('fencing tokens on PostgreSQL', () => {
         .catch((reason) => reason)
       assert.ok(error instanceof StoreUnsafeError, `${error}`)
       const [, sql = ''] =
-        /to run: (.*;) \(or .*disable fencing tokens with fencing: 'none' .*\)$/.exec(error.message) ?? []
+        /to run: (.*;)(?: \(or .*disable fencing tokens with fencing: 'none' .*\))?$/.exec(error.message) ?? []
       return sql.split(/(?<=;) /)
     }
     const statements = await refused('app')

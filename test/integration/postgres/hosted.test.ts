@@ -140,7 +140,7 @@ test('schema: any name works without privileges on the database, and stays close
   const fence = await fenceOf('app')
   assert.deepEqual(await server.sql(`select fence from ${quoted}.fences where bucket >= 0`), [`${fence}`])
   assert.deepEqual(await server.sql("select to_regnamespace('holdfast')"), ['null'])
-  const [, grants] = /permission denied.* to run: (.*;) \(or/.exec(await fenceOf('Other').then(String, String)) ?? []
+  const [, grants] = /permission denied.* to run: (.*;)$/.exec(await fenceOf('Other').then(String, String)) ?? []
   assert.ok(grants)
   await server.sql(grants)
   assert.ok((await fenceOf('Other')) > fence)

@@ -11,12 +11,11 @@ import { until } from '../waiting/until.js'
 
 export const SESSIONS_IN_USE = {
   code: 'ERR_LEASE_UNSAFE',
-  message:
-    /session locks may be in use.* match your other processes.*locks=session if.*locks=table if.*changing-stores/,
+  message: /may be in use.* match your other processes.*locks=session if.*locks=table if.*changing-stores/,
 }
 const TABLE_IN_USE = {
   code: 'ERR_LEASE_UNSAFE',
-  message: /has a lease table.*first add locks=table to every URL.*and then apply .*holdfast schema.*locks=session/,
+  message: /has a lease table.*If all your other.*first add locks=table.*then apply .*holdfast schema.*locks=session/,
 }
 
 const fenceOf = (leases, key = 'k') => leases.run(key, ({ fence }) => fence)
@@ -186,6 +185,26 @@ export function sessionStoreChecks(server) {
       assert.equal(await session.run('next', ({ fence }) => fence > 0n), query === 'locks=session')
     })
 
+  test('a session store that has only read is refused once a lease table has appeared', async (t) => {
+    const db = await newDatabase(t, server)
+    const session = await db.open('locks=session')
+    await session.inspect('k')
+    await fenceOf(await db.open('locks=table'))
+    await assert.rejects(session.tryAcquire('k'), TABLE_IN_USE)
+    assert.ok(await fenceOf(await db.open()))
+  })
+
+  test('a standby that has only found its key held is not refused later', async (t) => {
+    const db = await newDatabase(t, server)
+    const proxy = await tcpProxy({ port: server.port })
+    const standby = await db.open('fencing=none', { port: proxy.port, waitForStore: true })
+    t.after(() => proxy.close())
+    await (await db.open('fencing=none')).run('k', async () => assert.equal(await standby.tryAcquire('k'), null))
+    await fenceOf(await db.open('locks=table'), 'other')
+    proxy.cut()
+    assert.equal(await standby.run('k', { waitMs: 20_000 }, () => 'ran'), 'ran')
+  })
+
   // The session client either takes its lock at that step, or only connects then and takes it at the end.
   for (const [query, early] of [
     ['locks=session', 'locks'],
@@ -271,6 +290,21 @@ export function switchChecks(server) {
       await fenceOf(await db.open('locks=table'), 'switch')
       await db.sql(`drop table ${db.tokenTable}`)
       assertHigher(await fencesOf(await db.open()), before)
+    })
+
+  if (dialectOf(server) === 'postgres')
+    test('a locked token table is named as the cause, and delays only the first grant', async (t) => {
+      const db = await newDatabase(t, server)
+      const before = await fenceOf(await db.open('locks=session'))
+      const [table, locker] = [await db.open('locks=table'), await db.pool().connect()]
+      await locker.query(`begin; lock ${db.tokenTable}`)
+      await assert
+        .rejects(table.tryAcquire('k'), /tokens of session locks.*has locked their table/)
+        .finally(async () => {
+          await locker.query('rollback')
+          locker.release()
+        })
+      assert.ok((await fenceOf(table)) > before)
     })
 
   if (dialectOf(server) === 'postgres')

@@ -3,10 +3,10 @@
  * come here. See "One kind of locks" in `docs/internals/stores/sql-table.md`.
  */
 
-import type { StoreUnsafeError } from '../../../errors.js'
+import { StoreError, type StoreUnsafeError } from '../../../errors.js'
 import type { Finding } from '../../../store.js'
 import { sessionLocksInUse } from '../../shared/lock-kinds.js'
-import type { TableDialect, TableServer } from '../dialect.js'
+import type { TableBackend, TableDialect, TableServer } from '../dialect.js'
 import { PoolBatcher, type Submission } from '../pool/batcher.js'
 import type { Connections } from '../pool/connections.js'
 import { VALID_MS, withoutEffect } from './server-checks.js'
@@ -20,7 +20,7 @@ interface Use {
 export class FirstUse {
   /** A quorum's tokens must follow the members' clocks, so a member does not continue those of session locks. */
   isQuorumMember = false
-  readonly #location: string
+  readonly #backend: TableBackend
   readonly #connections: Connections
   readonly #uses: PoolBatcher<Use, void>
   /** Whether the user has named the table, or the database has shown that it uses it. This never changes back. */
@@ -30,8 +30,8 @@ export class FirstUse {
   #readableUntil = Number.NEGATIVE_INFINITY
 
   /** `isAssumed` means that the store comes from a URL without `locks`. */
-  constructor(location: string, connections: Connections, isAssumed: boolean) {
-    this.#location = location
+  constructor(backend: TableBackend, connections: Connections, isAssumed: boolean) {
+    this.#backend = backend
     this.#connections = connections
     this.#isTableChosen = !isAssumed
     this.#uses = new PoolBatcher(connections, {
@@ -89,8 +89,22 @@ export class FirstUse {
       await this.#assertNoSessionLocks(sql, server)
       this.#isTableChosen = true
     }
-    if (this.#mustContinueTokens(server)) await write(() => sql.sessionLocks.continueTokens())
+    if (this.#mustContinueTokens(server)) await write(() => this.#continueTokens(sql))
     this.#mayGrant = true
+  }
+
+  async #continueTokens(sql: TableDialect): Promise<void> {
+    try {
+      await sql.sessionLocks.continueTokens()
+    } catch (cause) {
+      if (!this.#backend.isLockWait(cause)) throw cause
+      throw new StoreError(
+        `${this.#backend.location}: the store must first continue the fencing tokens of session locks, but another ` +
+          `session has locked their table or its own. Find the transaction ${this.#backend.transactionView}`,
+        'none',
+        { cause },
+      )
+    }
   }
 
   async #assertNoSessionLocks(sql: TableDialect, server: TableServer | undefined): Promise<void> {
@@ -102,8 +116,8 @@ export class FirstUse {
     // The clients are read first, because a session client creates its token table before it disconnects.
     const clients = server?.hasLeaseTable ? 'lease-table' : await sql.sessionLocks.findClients()
     const tokenTable = await sql.sessionLocks.findTokenTable()
-    if (tokenTable !== 'absent') return sessionLocksInUse(this.#location, tokenTable)
-    if (clients === 'sessions') return sessionLocksInUse(this.#location, 'connected')
+    if (tokenTable !== 'absent') return sessionLocksInUse(this.#backend.location, tokenTable)
+    if (clients === 'sessions') return sessionLocksInUse(this.#backend.location, 'connected')
     this.#isTableChosen ||= clients === 'lease-table'
     return null
   }
