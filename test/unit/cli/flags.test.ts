@@ -19,7 +19,8 @@ test('the flags of jobs are options of the library, whose messages name them', (
     [CRON_FLAGS, OPTION_NAMES.schedule],
   ])
     for (const [option, { name }] of Object.entries(flags)) {
-      assert.ok(options.includes(option), option)
+      // `--no-retry` stands for `retry: false`.
+      assert.ok(options.includes(option === 'noRetry' ? 'retry' : option), option)
       assert.equal(CLI_STYLE.optionName(option), `--${name}`)
     }
 })
