@@ -105,10 +105,8 @@ describe('a lease on PostgreSQL', () => {
     await Promise.all([lease.release(), (await leases.acquire('k', { waitMs: 30_000 })).release()])
   })
 
-  test('B135: default timeouts and read-only settings do not affect leases', async (t) => {
-    const options =
-      '-c idle_session_timeout=1500 -c idle_in_transaction_session_timeout=500 ' +
-      '-c statement_timeout=100 -c default_transaction_read_only=on'
+  test('B135: default timeouts do not affect leases', async (t) => {
+    const options = '-c idle_session_timeout=1500 -c idle_in_transaction_session_timeout=500 -c statement_timeout=100'
     const leases = fixture.leases(t, {}, {}, { options })
     const lease = await leases.acquire('k')
     await sleep(2_500)

@@ -79,7 +79,12 @@ test('connect rejects bad arguments with a TypeError that has no password', asyn
 })
 
 test('quorum members are told apart by their socket, host and port parameters', async () => {
-  for (const start of ['postgres:///d?host=/s', 'postgres://h/d?port=', 'mysql:///d?socket=/s', 'unix:///s']) {
+  for (const start of [
+    'postgres:///d?locks=table&host=/s',
+    'postgres://h/d?locks=session&port=',
+    'mysql:///d?locks=table&socket=/s',
+    'unix:///s',
+  ]) {
     await (await connect([1, 2, 3].map((each) => start + each))).close()
     await assert.rejects(connect([1, 2, 1].map((each) => start + each)), /given twice/)
   }
