@@ -38,7 +38,7 @@ function assertLinksExist(message: string): void {
 
 async function assertGrants(...urls: string[]): Promise<void> {
   await using leases = await connect(urls, { onWarning() {} })
-  assert.equal(await leases.run('k', () => 'ran', { waitMs: 10_000 }), 'ran')
+  assert.equal(await leases.run('k', { waitMs: 10_000 }, () => 'ran'), 'ran')
 }
 
 const HOW_LONG = /for (?:the next|another) [\d.]+ ?m?s: /.source

@@ -152,7 +152,7 @@ for (const kind of ['a plain URL', 'session locks'])
         await refuses(
           `postgres://u:secret@127.0.0.1:${redis.port}/db?connect-timeout=500ms`,
           69,
-          /postgres at .*(?:no response|connection timed out)/,
+          /postgres at .*(?:no response|connection timed out|connection timeout)/,
         )
       } finally {
         await redis.end()
@@ -174,7 +174,7 @@ for (const kind of ['a plain URL', 'session locks'])
         await refuses(
           `postgres://postgres:secret@127.0.0.1:${standby.port}/postgres`,
           78,
-          /is a standby .*connect to the primary/,
+          /is a standby .*connect to the (?:writable )?primary/,
           true,
         )
       } finally {

@@ -1,6 +1,6 @@
 /** The record tests of both MySQL stores. They run on MariaDB and MySQL. */
 import assert from 'node:assert/strict'
-import { type TestContext, test } from 'node:test'
+import { before, type TestContext, test } from 'node:test'
 import { createConnection } from 'mysql2/promise'
 import type { Store } from '../../../src/store.js'
 import { sessionRecords } from '../../../src/stores/mysql/records.js'
@@ -9,6 +9,7 @@ import { mysqlStore } from '../../../src/stores/mysql.js'
 import { RequestGate } from '../checks/every-step.js'
 import { plainClaim } from '../core/claims.js'
 import type { MariadbServer } from '../servers/mariadb.js'
+import { allowBothKinds } from '../sql-session/both-kinds.js'
 import { assertServerChecksOwnership, assertSurvivesLockedRecords, recordTests } from '../sql-session/scenarios.js'
 
 const table = 'holdfast_lease_records'
@@ -57,6 +58,7 @@ export function mysqlRecordTests(
 }
 
 export function sessionRecordTests(server: MariadbServer): void {
+  before(() => allowBothKinds(server))
   const connect = (user = 'root') => createConnection({ ...server.config, user })
   const open = (t: TestContext, create: () => ReturnType<typeof connect>) => {
     const store = mysqlStore(create, { trustRestart: true, connectTimeoutMs: 20_000 })

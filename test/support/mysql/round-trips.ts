@@ -13,8 +13,8 @@ const OPTIONS = { ttlMs: 30_000, callTimeoutMs: 10_000, onWarning() {} }
 const GREETING = 1
 
 export function roundTripTests(server: MariadbServer): void {
-  const byUrl = (query: string) => (_t: TestContext, port: number) =>
-    connect(`mysql://counted@127.0.0.1:${port}/counted?${query}`, OPTIONS)
+  const byUrl = (database: string, query: string) => (_t: TestContext, port: number) =>
+    connect(`mysql://counted@127.0.0.1:${port}/${database}?${query}`, OPTIONS)
   const onPool = async (t: TestContext, port: number) => {
     const pool = server.pool({ port, user: 'counted', database: 'counted' })
     t.after(() => pool.end().catch(() => {}))
@@ -25,14 +25,21 @@ export function roundTripTests(server: MariadbServer): void {
     before(() =>
       server.sql(
         'CREATE DATABASE counted',
+        // A table store sends one more statement in a database that has had session locks.
+        'CREATE DATABASE counted_sessions',
         'CREATE USER counted',
         'GRANT CREATE, SELECT, INSERT, UPDATE, DELETE ON counted.* TO counted',
+        'GRANT CREATE, SELECT, INSERT, UPDATE, DELETE ON counted_sessions.* TO counted',
       ),
     )
 
     for (const [name, open, expected] of [
-      ['session locks', byUrl('locks=session&trust-restart=yes'), { first: 11, newKey: 3, usedKey: 3, once: 6 }],
-      ['a table by URL', byUrl('locks=table'), { first: 11, newKey: 4, usedKey: 3, once: 6 }],
+      [
+        'session locks',
+        byUrl('counted_sessions', 'locks=session&trust-restart=yes'),
+        { first: 11, newKey: 3, usedKey: 3, once: 6 },
+      ],
+      ['a table by URL', byUrl('counted', 'locks=table'), { first: 11, newKey: 4, usedKey: 3, once: 6 }],
       ["a table on the application's pool", onPool, { first: 12, newKey: 5, usedKey: 4, once: 7 }],
     ] as const)
       test(`${name}: ${JSON.stringify(expected)}`, async (t) => {

@@ -141,7 +141,7 @@ const STORES: [url: string, Protocol, modes: Record<string, number>][] = [
     },
   ],
   [`${POSTGRES}&locks=table`, 'postgres', { 'sslmode=verify-full': IDENTITY, 'sslrootcert=CA': IDENTITY }],
-  [`${POSTGRES}&sslnegotiation=direct`, 'direct', { 'sslmode=verify-full&sslrootcert=CA': IDENTITY }],
+  [`${POSTGRES}&locks=session&sslnegotiation=direct`, 'direct', { 'sslmode=verify-full&sslrootcert=CA': IDENTITY }],
   [
     `${MYSQL}&locks=session`,
     'mysql',
@@ -301,7 +301,7 @@ test('channel_binding=require answers no other kind of login', async (t) => {
       socket.destroy()
     })
     t.after(listener.close)
-    await using leases = await openUrl(`${POSTGRES}&channel_binding=require`)(ADDRESS, listener.port)
+    await using leases = await openUrl(`${POSTGRES}&locks=session&channel_binding=require`)(ADDRESS, listener.port)
     const error = await leases.inspect('k').then(String, String)
     assert.match(sent || error, expected, `${name}: ${sent || error}`)
   }
