@@ -105,7 +105,7 @@ describe('Redis', { concurrency: true }, () => {
     const lock = await redlock.acquire(['extended'], 10_000)
     const lease = await leases.acquire('extended', { ttlMs: 10_000, heartbeat: false })
     await delay(TTL)
-    await Promise.all([lock.extend(60_000), lease.renew(60_000)])
+    await Promise.all([lock.extend(60_000), lease.renew()])
     assert.ok((await redis.pttl('extended')) > 10_000)
     const { remainingMs } = await leases.inspect('extended')
     assert.ok(remainingMs > 10_000 - TTL && remainingMs <= 10_000)

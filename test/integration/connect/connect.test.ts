@@ -80,14 +80,17 @@ for (const locks of ['session', 'table']) {
 }
 
 test('the advice on a socket in the path reaches the server', async () => {
-  for (const address of [
-    `postgres://postgres@/${directory}/.s.PGSQL.${postgres.port}/postgres`,
-    `mysql://root@/${await mysql.sql('SELECT @@socket')}/test`,
+  const mysqlSocket = await mysql.sql('SELECT @@socket')
+  for (const [wrong, parameter, right] of [
+    [
+      `postgres://postgres@/${directory}/.s.PGSQL.${postgres.port}/postgres`,
+      'host',
+      `postgres://postgres@/postgres?host=${directory}&port=${postgres.port}`,
+    ],
+    [`mysql://root@/${mysqlSocket}/test`, 'socket', `mysql://root@/test?socket=${mysqlSocket}`],
   ]) {
-    const url = `${address}?locks=table&${TRUST}`
-    const refusal = await (async () => parseStoreUrl(url))().catch(String)
-    const [, from = '', to = ''] = /replace "(.*)" with "(.*)"/.exec(String(refusal)) ?? assert.fail(url)
-    await use(url.replace(from, to))
+    assert.throws(() => parseStoreUrl(wrong), new RegExp(`Unix socket belongs in the parameter ${parameter}`))
+    await use(`${right}&locks=table&${TRUST}`)
   }
 })
 

@@ -40,6 +40,6 @@ test('a MySQL table commits its leases although the server turns autocommit off'
       assert.equal((await other.inspect('k'))?.fence, lease.fence)
       assert.equal(await other.tryAcquire('k'), null)
     })
-    assert.equal(await other.run('k', () => 'ran', { waitMs: 0 }), 'ran')
+    assert.equal(await other.run('k', { waitMs: 0 }, () => 'ran'), 'ran')
   }
 })

@@ -152,7 +152,7 @@ for (const kind of ['a plain URL', 'session locks'])
         await refuses(
           `postgres://u:secret@127.0.0.1:${redis.port}/db?connect-timeout=500ms`,
           69,
-          /postgres at .*(?:no response|connection timed out|connection timeout)/,
+          /postgres at .*(?:no response|(?:connection|login) timed out|connection timeout)/,
         )
       } finally {
         await redis.end()

@@ -88,7 +88,7 @@ test('a refused creation starts a pass, which can free a quota', async () => {
     server.entries.size < 5 ? server.connect().write(...args) : Promise.reject(new StoreError('quota', 'none'))
   const leases = client(60, {}, { ...paged, write })
   await run(() => leases.inspect('new'))
-  assert.equal(await run(() => leases.run('new', () => 'ran', { waitMs: 10_000 })), 'ran')
+  assert.equal(await run(() => leases.run('new', { waitMs: 10_000 }, () => 'ran')), 'ran')
 })
 
 test('a listing that never ends causes a warning, and a later pass', async () => {
