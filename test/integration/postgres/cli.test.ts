@@ -68,7 +68,8 @@ describe('postgres://', () => {
       const ca = secure.useTls()
       await secure.stopNow()
       await secure.start()
-      const url = `postgres://postgres@localhost:${secure.port}/postgres?locks=session&sslmode=verify-full&sslrootcert=${ca}`
+      const query = `locks=session&sslmode=verify-full&sslrootcert=${ca}`
+      const url = `postgres://postgres@localhost:${secure.port}/postgres?${query}`
       const holder = cli.start(['run', TRUST_RESTART, 'k', '--', 'sh', '-c', PROCESS_TREE], {
         env: { HOLDFAST_STORE: url },
       })
