@@ -5,7 +5,7 @@ import type { Warn } from '../util/warnings.js'
 import { bundledDriver, installedDriver } from './drivers.js'
 import type { AnyRedis, ClusterDescription, RedisDescription, SentinelDescription } from './redis-url.js'
 import { tlsOptions } from './renewable-tls.js'
-import { readParameterFile } from './tls-files.js'
+import { decodePassword, readParameterFile } from './tls-files.js'
 
 interface Library {
   readonly name: string
@@ -140,7 +140,7 @@ function authOptions({ credentials }: Pick<RedisDescription, 'credentials'>): { 
 function readSentinelAuth({ parameters }: SentinelDescription): { username?: string; password?: string } {
   const { sentinelUser, sentinelPasswordFile: path } = parameters
   if (path === undefined) return {}
-  const password = readParameterFile('sentinel-password-file', path).toString().trim()
+  const password = decodePassword(path, readParameterFile('sentinel-password-file', path)).trim()
   return { ...(sentinelUser !== undefined && { username: sentinelUser }), password }
 }
 

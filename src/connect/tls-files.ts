@@ -55,6 +55,15 @@ export function readParameterFile(name: string, path: string): Buffer {
   }
 }
 
+/** Decodes the contents of a password file, without a byte-order mark. */
+export function decodePassword(path: string, bytes: Uint8Array): string {
+  try {
+    return new TextDecoder('utf-8', { fatal: true }).decode(bytes)
+  } catch (cause) {
+    throw new InputError(`the password file ${path} is not valid UTF-8; save it with that encoding`, { cause })
+  }
+}
+
 export const describeFile = (name: string, path: string, problem: string): string =>
   `${path} ${problem}; check the ${name} parameter of the store URL`
 

@@ -2,6 +2,7 @@
 import { createHash, timingSafeEqual } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import type { IncomingHttpHeaders } from 'node:http'
+import { decodePassword } from '../../connect/tls-files.js'
 import { type Reply, textReply } from '../../dashboard/http.js'
 import { usageError } from '../exit.js'
 
@@ -9,13 +10,14 @@ const isLoopback = (host: string): boolean => /^(?:localhost|127(?:\.\d{1,3}){3}
 const digest = (text: string): Buffer => createHash('sha256').update(text).digest()
 
 function readPassword(path: string): string {
-  let password: string
+  let bytes: Buffer
   try {
-    password = readFileSync(path, 'utf8').replace(/^\ufeff|(?<![\r\n])[\r\n]+$/g, '')
+    bytes = readFileSync(path)
   } catch (cause) {
     const { code } = cause as NodeJS.ErrnoException
     throw usageError(`cannot read ${path} (${code}); --password-file must name a file with the password`, { cause })
   }
+  const password = decodePassword(path, bytes).replace(/(?<![\r\n])[\r\n]+$/, '')
   if (password.trim() === '' || /[\r\n]/.test(password))
     throw usageError(`--password-file ${path} must contain the password on one line, and nothing else`)
   return password

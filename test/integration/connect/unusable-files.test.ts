@@ -79,3 +79,18 @@ test("the dashboard's password works with and without the space after it", () =>
   assert.deepEqual(['secret', 'secret ', 'secre', ' ', ''].filter(admits), ['secret', 'secret '])
   assert.throws(() => accessGuard('127.0.0.1', empty), /empty must contain the password/)
 })
+
+test('a password file must be UTF-8, with or without a byte-order mark', async () => {
+  const sentinel = (path: string) => warningsOf(`redis+sentinel://${host}/main?sentinel-password-file=${path}`)
+  for (const bytes of [Buffer.from('Größe\n', 'latin1'), Buffer.from('\ufeffsecret', 'utf16le')]) {
+    const path = save('encoded', bytes)
+    assert.throws(() => accessGuard('127.0.0.1', path), /encoded is not valid UTF-8; save it/)
+    await assert.rejects(sentinel(path), /encoded is not valid UTF-8; save it/)
+  }
+  for (const text of ['Größe\n', '\ufeffGröße\r\n']) {
+    const path = save('encoded', text)
+    const authorization = `Basic ${Buffer.from('ada:Größe').toString('base64')}`
+    assert.equal(accessGuard('127.0.0.1', path)({ authorization }), undefined)
+    assert.equal(await sentinel(path), '')
+  }
+})

@@ -50,6 +50,9 @@ test('another address needs a password, which protects everything but the probes
     assert.match(`${code} ${stderr}`, /^64 .*--password-file/)
     assert.ok(stderr.includes(flag.replace(/^[^=]*=|:0$/g, '')), stderr)
   }
+  writeFileSync(file, 'pä:ss\n', 'latin1')
+  const latin1 = await cli.run(['dashboard', `--password-file=${file}`])
+  assert.match(`${latin1.code} ${latin1.stderr}`, /^64 .*not valid UTF-8/)
   writeFileSync(file, 'pä:ss\r\n')
   const { get, shows, stop } = await start('--password-file', file)
   for (const path of ['/', '/metrics']) {
