@@ -119,7 +119,7 @@ export class Hooks {
       HOLDFAST_PLANNED_AT: event.plannedAt.toISOString(),
       HOLDFAST_ATTEMPT: event.attempt?.toString(),
       HOLDFAST_EXIT_CODE: event.exitCode?.toString(),
-      HOLDFAST_RAN_ON: event.label,
+      HOLDFAST_RAN_ON: event.label?.replaceAll('\0', ''),
       HOLDFAST_MISSED_COUNT: event.count?.toString(),
       HOLDFAST_SUMMARY: event.summary?.replaceAll('\0', ''),
       HOLDFAST_TRIGGERED: event.triggered && '1',

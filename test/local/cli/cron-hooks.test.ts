@@ -96,6 +96,15 @@ describe('the hooks of cron', { concurrency: 2 }, () => {
     assert.equal(readFileSync(file, 'utf8'), '1|\n|1\n')
   })
 
+  isolatedTest("--on-failure runs although a replica's label has a NUL", async (cli) => {
+    const session = { request: { inheritStore: false }, report: { schedule() {} } }
+    const file = join(cli.directory, 'labels')
+    const hooks = new Hooks(session, { onFailure: `printf '%s\\n' "$HOLDFAST_RAN_ON" >> ${file}` })
+    for (const label of ['web\0-1', 'web\\0 é'])
+      await hooks.failed({ key: 'k' }, { outcome: 'unknown', plannedAt: new Date(), label })
+    assert.equal(readFileSync(file, 'utf8'), 'web-1\nweb\\0 é\n')
+  })
+
   isolatedTest('a hook is killed with its children at the time limit', async (cli) => {
     const logged = []
     const session = { request: { inheritStore: false }, report: { schedule: (...args) => logged.push(args.at(-1)) } }
