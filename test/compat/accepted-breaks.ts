@@ -8,6 +8,12 @@ const ACCEPTED_BREAKS: Readonly<Record<string, string>> = {
   'holdfast.createLeases().history().triggers.mayStillRun: no longer includes "old-replica"':
     'Only a replica older than 0.7.0 caused this value, and none runs beside the current version.',
   ...Object.fromEntries(
+    ['an invalid setting', 'a missing shell', 'a user column', 'no zone'].map((mistake) => [
+      `a crontab with ${mistake}: 0`,
+      'The file is refused, because its jobs would fail, lack a limit, or run at other times than under cron.',
+    ]),
+  ),
+  ...Object.fromEntries(
     [
       'runCoordinator(argument 2): no longer includes undefined',
       'runCoordinator(argument 2).prefix: removed',

@@ -102,7 +102,7 @@ async function crontabKeys(cli: Recorder): Promise<void> {
   ]) {
     const lines = commands.map((command, minute) => `${minute} 2 * * * ${user}${command}`)
     const named = ['CRON_TZ=Asia/Tokyo', '# name: weekly', `@weekly ${user}true`, `@daily ${user}true`]
-    lines.push('# holdfast: any text', '# holdfast: retries=many', `*/60 */24 */31 */12 * ${user}echo "5%"`)
+    lines.push('# holdfast: any text', '## holdfast: retries=many', `*/60 */24 */31 */12 * ${user}echo "5%"`)
     if (!user) lines.push('*/2 * * * * * *  echo year', '0 3 * * * -n true', '0 0 * * */7 week')
     writeFileSync(join(cli.directory, 'crontab'), [...lines, ...named].join('\n'))
     const rows = (await cli.expect(0, `cron --dry-run --file crontab${flag}`)).trim().split('\n').slice(1)
@@ -115,8 +115,18 @@ async function strictDryRun(cli: Recorder): Promise<void> {
   writeFileSync(join(cli.directory, 'crontab'), lines.join('\n'))
   const [, row] = (await cli.expect(0, 'cron --dry-run --strict --file crontab')).split('\n')
   cli.facts.push(row.split(/ {2,}/).slice(0, 3).join(' '))
-  writeFileSync(join(cli.directory, 'crontab'), '# holdfast: retries=many\n@daily true\n')
+  writeFileSync(join(cli.directory, 'crontab'), '@daily true\n')
   await cli.expect(1, 'cron --dry-run --strict --file crontab')
+  for (const [mistake, text] of Object.entries({
+    'an invalid setting': '# holdfast: retries=many\n@hourly true',
+    'a missing shell': 'SHELL=/missing/sh\n@hourly true',
+    'a user column': '@hourly nobody /bin/true',
+    'no zone': '@daily true',
+  })) {
+    writeFileSync(join(cli.directory, 'crontab'), `${text}\n`)
+    const { code } = await cli.run(['cron', '--dry-run', '--file', 'crontab'], { env: { TZ: 'Asia/Tokyo' } })
+    cli.facts.push(`a crontab with ${mistake}: ${code}`)
+  }
 }
 
 async function stopAndDashboard(cli: Recorder): Promise<void> {

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { HOUR, MINUTE, SECOND } from '../support/simulation/fleet.js'
 import { mixedFleet } from './mixed-fleet.js'
-import { BOTH_ORDERS, handovers } from './versions.js'
+import { BOTH_ORDERS, current, handovers, previous } from './versions.js'
 
 const timesOf = (fleet) => fleet.started().map((time) => time.slice(11))
 
@@ -103,3 +103,20 @@ for (const [first, second] of BOTH_ORDERS) {
     }
   })
 }
+
+test('the previous release reads and continues the history of an expression that is too long for it', async () => {
+  const { fleet, upgrade } = await mixedFleet(current)
+  const replica = fleet.replica({ hasSteadyWall: false })
+  const cron = `${'40,'.repeat(167)}40 * * * *`
+  replica.schedule({ cron })
+  await fleet.until('2030-01-01T00:45Z')
+  await fleet.env.runUntil(replica.leases.close())
+  await upgrade(previous)
+  const { state, schedule } = await fleet.history()
+  assert.deepEqual([state, schedule.cron], ['ok', cron])
+  fleet.replica({ hasSteadyWall: false }).schedule({ cron: '40 * * * *' })
+  await fleet.until('2030-01-01T01:45Z')
+
+  assert.deepEqual(timesOf(fleet), ['00:40', '01:40'])
+  assert.deepEqual([await fleet.outcomes(), fleet.warnings], [['succeeded', 'succeeded'], []])
+})

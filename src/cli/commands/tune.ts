@@ -7,7 +7,7 @@ import { asUsage, EXIT, signalExitCode, usageError } from '../exit.js'
 import { detachStderr, flushMessages, print } from '../output/output.js'
 import { has, type Parsed } from '../parser/args.js'
 import { readFlags } from '../parser/flags.js'
-import { assertUtf8Arguments } from '../process/child.js'
+import { assertUtf8Arguments, assertUtf8Variables } from '../process/child.js'
 import { InterruptedError, Signals } from '../process/signals.js'
 import { TUNE_FLAGS } from '../specs/tune.js'
 import { assertNamespaceConfirmed, namingOf, openStore, resolveTarget, type Target } from '../stores/target.js'
@@ -56,6 +56,7 @@ const roundNumbers = (_name: string, value: unknown) => (typeof value === 'numbe
 function parseRequest(parsed: Parsed): Request {
   const { command } = parsed
   assertUtf8Arguments(process.argv)
+  if (command.length > 0) assertUtf8Variables()
   if (command.length > 0 && process.platform === 'win32')
     throw usageError('tune cannot run a command on Windows; omit the command, or use WSL')
   const flags = readFlags(parsed, TUNE_FLAGS)

@@ -1,24 +1,10 @@
 /** Warns about the defaults that surprise someone who moves a job from a crontab. */
 import { Calendar } from '../../jobs/schedule/calendar.js'
 import { describeBurst } from '../../jobs/schedule/expression.js'
-import type { LeaseWarning, WarningListener } from '../../store.js'
-import { checkShell } from '../process/host-warnings.js'
-import { SHELL } from '../process/shell.js'
-import type { HookScripts } from './hooks.js'
+import type { LeaseWarning } from '../../store.js'
 import type { Job, JobList } from './job.js'
 
 const warning = (code: string, message: string): LeaseWarning => ({ name: 'HoldfastWarning', code, message })
-
-export function checkHookShell({ onFailure, onSuccess }: HookScripts, warn: WarningListener): void {
-  if (onFailure !== undefined) checkShell(SHELL, '--on-failure', warn)
-  if (onSuccess !== undefined) checkShell(SHELL, '--on-success', warn)
-}
-
-/** A job with a directory needs the system's shell as well as its own. */
-export function checkCrontabShells({ jobs, startupJobs = [] }: JobList, warn: WarningListener): void {
-  const shells = [...jobs, ...startupJobs].flatMap(({ command, variables }) => [command[0], variables?.SHELL])
-  for (const shell of new Set(shells)) if (shell) checkShell(shell, 'jobs of the crontab', warn)
-}
 
 /** A dry run also gets the warnings that a schedule would give itself, and hints about ambiguous expressions. */
 export function listWarnings({ jobs, warnings }: JobList, wallMs: number, isDryRun = false): LeaseWarning[] {
@@ -35,12 +21,13 @@ export function listWarnings({ jobs, warnings }: JobList, wallMs: number, isDryR
 export const burstWarnings = ({ jobs }: JobList): LeaseWarning[] =>
   jobs.flatMap(({ cron }) => describeBurst(cron) ?? []).map((message) => warning('HOLDFAST_CRON_AMBIGUOUS', message))
 
+/** This concerns only a job from the arguments, because such a crontab is refused. */
 function zoneWarning(jobs: readonly Job[], wallMs: number): LeaseWarning[] {
   const zoneOf = ({ cron, timeZone }: Job) => Calendar.of(cron, timeZone, wallMs).ignoredHostZone(wallMs)
   const job = jobs.find(zoneOf)
   if (!job) return []
   const local = zoneOf(job)
-  const advice = `Pass --time-zone ${local} or --time-zone UTC${job.variables ? ', or set CRON_TZ in the file' : ''}.`
+  const advice = `Pass --time-zone ${local} or --time-zone UTC.`
   const message = `"${job.cron}" is read in UTC, but this host's zone is ${local}. ${advice}`
   return [warning('HOLDFAST_DEFAULT_TIME_ZONE', message)]
 }

@@ -1,14 +1,5 @@
 /** Collects the comments that give the next job of a crontab its name and settings. */
-import {
-  type InvalidSetting,
-  ignoreSettings,
-  type JobSettings,
-  mergeSettings,
-  NOT_SETTINGS,
-  type ParsedSettings,
-  parseSettings,
-  WHY_MAX_HOLD,
-} from './crontab-settings.js'
+import { hasSetting, invalidSettings, type JobSettings, NOT_SETTINGS, parseSettings } from './crontab-settings.js'
 
 const SETTINGS = /^#[ \t]*holdfast:(.*)$/is
 const MISSPELT_SETTINGS = /^#\s*holdfast(?:\s*:\s*|\s+)([\w-]+=.*)$/is
@@ -20,17 +11,10 @@ const ANY_TIMES = String.raw`${NICKNAME}|@every[ \t]+(?:pt?)?\d[\w.]*|(?=[\d*?/+
 /** Every other job that a crontab can have. `DISABLED_JOB` must not grow, because it decides stored keys. */
 const OTHER_DISABLED_JOB = new RegExp(String.raw`^#[# \t]*(?:${ANY_TIMES})[ \t]+\S`, 'i')
 
-export type InvalidSettingAt = InvalidSetting & { readonly line: number }
-
 export interface JobComments {
   readonly name: string | undefined
   readonly settings: JobSettings | undefined
-  readonly invalid: readonly InvalidSettingAt[]
 }
-
-/** Whether the comments of a job choose its directory, or try to. */
-export const hasChdir = (settings: JobSettings | undefined, invalid: readonly InvalidSetting[] = []): boolean =>
-  settings?.directory !== undefined || invalid.some(({ isDirectory }) => isDirectory)
 
 /** A file gets one warning for each topic, which is by default the line with its message. */
 type Warn = (line: number, message: string, topic?: string) => void
@@ -38,7 +22,7 @@ type Warn = (line: number, message: string, topic?: string) => void
 export class PendingComments {
   readonly #warn: Warn
   #name: { readonly key: string; readonly line: number } | undefined
-  #settings: (ParsedSettings & { readonly line: number })[] = []
+  #settings: { readonly values: JobSettings; readonly line: number }[] = []
   /** The comments that a commented-out job has taken since the last real one. */
   #disabled: (JobComments & { readonly line: number }) | undefined
   /**
@@ -57,26 +41,26 @@ export class PendingComments {
     return this.#name !== undefined || this.#settings.length > 0
   }
 
-  /** Call this with every line. */
+  /**
+   * Call this with every line.
+   * @throws if the line has an invalid setting.
+   */
   read(text: string, line: number): void {
     // The name and settings of a job that is commented out must not pass to the next one.
     if (DISABLED_JOB.test(text) && this.#hasComments) {
       this.#disabled = { ...this.#clear(), line }
-      if (hasChdir(this.#disabled.settings, this.#disabled.invalid)) this.#chdirTakenAt = line
+      if (this.#disabled.settings?.directory !== undefined) this.#chdirTakenAt = line
     }
     if (OTHER_DISABLED_JOB.test(text) && this.#hasComments) this.#otherJobLine = line
-    const settings = this.#parse(text, line)
-    if (!settings) return
-    this.#settings.push({ ...settings, line })
-    for (const { problem, isDirectory } of settings.invalid)
-      this.#warn(line, isDirectory ? `${problem}. Without a valid chdir, the job fails` : problem)
+    const values = this.#parse(text, line)
+    if (values) this.#settings.push({ values, line })
   }
 
   setName(key: string, line: number): void {
     const otherJobLine = this.#otherJobLine ?? 0
     // A second name shows that the earlier comments belong to the commented-out job.
     if (this.#name && this.#name.line < otherJobLine && this.#name.key !== key) {
-      if (this.#settings.some(({ values, invalid, line }) => line < otherJobLine && hasChdir(values, invalid)))
+      if (this.#settings.some(({ values, line }) => line < otherJobLine && values.directory !== undefined))
         this.#chdirTakenAt = otherJobLine
       this.#settings = this.#settings.filter((settings) => settings.line > otherJobLine)
       this.#otherJobLine = undefined
@@ -84,9 +68,8 @@ export class PendingComments {
     this.#name = { key, line }
   }
 
-  /** Returns the comments of the job in this line. `hasMaxHold` tells whether a flag limits every job. */
-  take(line: number, hasMaxHold: boolean): JobComments & { readonly chdirTakenAt: number | undefined } {
-    if (!hasMaxHold) this.#rejectUnlimitedSkip()
+  /** Returns the comments of the job in this line. */
+  take(line: number): JobComments & { readonly chdirTakenAt: number | undefined } {
     if (this.#otherJobLine !== undefined)
       this.#warn(
         line,
@@ -106,29 +89,21 @@ export class PendingComments {
     if (last) this.#warn(last.line, 'no job follows these settings')
   }
 
-  #parse(text: string, line: number): ParsedSettings | undefined {
+  #parse(text: string, line: number): JobSettings | undefined {
     const written = SETTINGS.exec(text)?.[1]
     if (written === undefined) {
       const misspelt = MISSPELT_SETTINGS.exec(text)?.[1]
-      const problem = 'this comment is ignored. Begin it with "# holdfast:", with a plain space'
       if (misspelt === undefined) return undefined
+      const advice = 'Begin it with "# holdfast:", with a plain space'
       // A comment such as "# holdfast --chdir=/srv runs this" describes the service.
-      const ignored = misspelt.startsWith('-') ? undefined : ignoreSettings(misspelt, problem)
-      if (!ignored) this.#warn(line, problem)
-      return ignored
+      if (!misspelt.startsWith('-') && hasSetting(misspelt))
+        throw invalidSettings(`this comment has settings, but the wrong beginning. ${advice}`)
+      this.#warn(line, `this comment is ignored. ${advice}`)
+      return undefined
     }
     const settings = parseSettings(written)
     if (!settings) this.#warn(line, NOT_SETTINGS)
     return settings
-  }
-
-  #rejectUnlimitedSkip(): void {
-    const last = this.#settings.findLast(({ values }) => values.skipWhileRunning !== undefined)
-    if (!last?.values.skipWhileRunning || this.#settings.some(({ values }) => values.maxHoldMs !== undefined)) return
-    const problem = `"skip-while-running" is ignored without max-hold, ${WHY_MAX_HOLD}. Add one, such as max-hold=1h`
-    const invalid = [{ text: 'skip-while-running', problem, isDirectory: false }]
-    this.#settings.push({ values: { skipWhileRunning: false }, invalid, line: last.line })
-    this.#warn(last.line, problem)
   }
 
   /** The commented-out line may be an old version of this job. Only another name shows that it is not. */
@@ -152,10 +127,7 @@ export class PendingComments {
     this.#name = undefined
     this.#settings = []
     this.#otherJobLine = undefined
-    const { values, invalid } = mergeSettings(
-      all.map(({ values, invalid, line }) => ({ values, invalid: invalid.map((setting) => ({ ...setting, line })) })),
-    )
-    return { name, settings: all.length > 0 ? values : undefined, invalid }
+    return { name, settings: all.length > 0 ? Object.assign({}, ...all.map(({ values }) => values)) : undefined }
   }
 
   #dropName(): void {

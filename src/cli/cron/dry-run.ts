@@ -34,7 +34,6 @@ function formatSettings(job: Job, defaults: JobSettings): string {
 }
 
 function formatValue(flag: OptionSpec, value: unknown): string {
-  if (value === null) return '(invalid)'
   if (value === Number.POSITIVE_INFINITY) return 'forever'
   if (flag.value === 'DURATION') return formatExactDuration(Number(value))
   return /[\s"']/.test(String(value)) ? JSON.stringify(value) : String(value)

@@ -14,8 +14,8 @@ export interface Job {
   readonly variables?: Variables
   /** From a crontab: the command's stdin. Otherwise it shares that of holdfast, and its terminal. */
   readonly input?: string
-  /** From a crontab: the directory that `command` changes to, or `null` if its setting is invalid. */
-  readonly directory?: string | null | undefined
+  /** From a crontab: the directory that `command` changes to. */
+  readonly directory?: string | undefined
   /** Overrides `--leftovers`. */
   readonly leftovers?: Leftovers | undefined
   /** Overrides `--max-hold`. */

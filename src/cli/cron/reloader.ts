@@ -9,7 +9,7 @@ import type { ReloadState } from '../metrics/reload-gauge.js'
 import { say } from '../output/output.js'
 import type { CommandSession } from '../run/session.js'
 import { suggestCommand } from '../stores/target.js'
-import { checkCrontabShells, listWarnings } from './cron-warnings.js'
+import { listWarnings } from './cron-warnings.js'
 import { type CrontabSource, type LoadedCrontab, loadCrontab } from './crontab-file.js'
 import type { Scheduler } from './scheduler.js'
 
@@ -94,7 +94,6 @@ export class Reloader implements ReloadState {
     if (!list || scheduler.isEnding) return
     this.#current = list
     for (const warning of listWarnings(list, systemEnvironment().clock.wall())) session.warn(warning)
-    checkCrontabShells(list, session.warn)
     const { added, changed, removed } = scheduler.setJobs(list.jobs)
     session.report.reload('reloaded', { added, changed, removed })
     if (!session.request.quiet)

@@ -147,17 +147,34 @@ function executionProblem(path: string): string | undefined | null {
  * and could map two keys to the same lease.
  */
 export function assertUtf8Arguments(argv: readonly string[]): void {
-  if (!argv.some((each) => each.includes('\ufffd'))) return
-  let given: Buffer
-  try {
-    given = readFileSync('/proc/self/cmdline')
-  } catch {
-    return
-  }
-  if (!isUtf8(given))
+  if (argv.some(mayBeAltered) && invalidEntries('cmdline').length > 0)
     throw usageError(
       'an argument is not valid UTF-8 and cannot be passed on unchanged; rename the file, or use a wrapper script',
     )
+}
+
+/** Rejects variables that are not valid UTF-8, because the command would inherit them with other bytes. */
+export function assertUtf8Variables(): void {
+  if (!Object.values(process.env).some(mayBeAltered)) return
+  const names = invalidEntries('environ').map((entry) => entry.split('=', 1)[0] ?? '')
+  const name = names.find((each) => mayBeAltered(process.env[each]))
+  if (name === undefined) return
+  throw usageError(
+    `the variable ${shellWord(name)} is not valid UTF-8 and cannot be passed on unchanged; convert its value, ` +
+      `or start holdfast with env -u ${shellWord(name)} and set the variable in a wrapper script`,
+  )
+}
+
+const mayBeAltered = (text = ''): boolean => text.includes('\ufffd')
+
+/** Returns the arguments or variables that were not UTF-8 when the process started. Only Linux shows them. */
+function invalidEntries(file: 'cmdline' | 'environ'): string[] {
+  try {
+    const entries = readFileSync(`/proc/self/${file}`, 'latin1').split('\0')
+    return entries.map((entry) => Buffer.from(entry, 'latin1')).flatMap((bytes) => (isUtf8(bytes) ? [] : String(bytes)))
+  } catch {
+    return []
+  }
 }
 
 const LIBRARY_EQUIVALENTS = { run: 'leases.run()', cron: 'schedule()', elect: 'leases.elect()' }

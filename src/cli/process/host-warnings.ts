@@ -1,19 +1,17 @@
 /** Warns at startup about what this host lacks for running and supervising commands. */
-import { isAbsolute } from 'node:path'
-import { shellWord } from '../../display/shell.js'
 import { ENGINE } from '../../runtime/engine.js'
 import type { WarningListener } from '../../store.js'
 import { cannotExecute } from './child.js'
 import { canSeeProcesses } from './processes.js'
+import { SHELL } from './shell.js'
 
-/** `user` names what needs the shell. A shell that has to be looked up in `PATH` is not checked. */
-export function checkShell(shell: string, user: string, warn: WarningListener): void {
-  if (!isAbsolute(shell) || !cannotExecute(shell)) return
+export function checkShell(warn: WarningListener): void {
+  if (!cannotExecute(SHELL)) return
   warn({
     name: 'HoldfastWarning',
     code: 'HOLDFAST_NO_SHELL',
     message:
-      `${user} will fail, because the shell ${shellWord(shell)} is missing or not executable. ` +
+      `the command will fail, because the shell ${SHELL} is missing or not executable. ` +
       'Install it, or use an image that has it.',
   })
 }

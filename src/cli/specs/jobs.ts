@@ -29,7 +29,7 @@ export const CRON_FLAGS = {
   timeZone: {
     name: 'time-zone',
     value: 'ZONE',
-    help: 'the zone of the expression, such as Europe/Berlin (default: UTC)',
+    help: 'the zone of the expression, such as Europe/Berlin (default: UTC; a crontab may require it)',
   },
   catchUpMs: {
     name: 'catch-up',
@@ -129,7 +129,7 @@ export const CRON_PROCESS_FLAGS = {
     value: 'ACTION',
     choice: LEFTOVERS,
     parse: oneOf(LEFTOVERS),
-    help: 'for processes that a command leaves running: wait, kill or leave (default: wait with --file, else kill)',
+    help: 'for processes that a command leaves running: wait, kill or leave (default: wait)',
   },
   onFailure: {
     name: 'on-failure',

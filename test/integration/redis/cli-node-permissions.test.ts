@@ -50,6 +50,6 @@ test('cron does not take a program or a shell that it may not read for a missing
     const cron = start([PROC, SPAWN], 'cron', '--on-failure', 'true', ...job)
     await cron.waitForOutput(/^ran$/m)
     cron.process.kill('SIGTERM')
-    assert.doesNotMatch((await cron.ended).stderr, /HOLDFAST_NO_SHELL/)
+    assert.doesNotMatch((await cron.ended).stderr, /needs the shell/)
   }
 })

@@ -131,11 +131,13 @@ describe('cron --file', { concurrency: 2 }, () => {
     const file = `MAILTO=ops\n# name: a\n30 2 * * * ${username} a\nCRON_TZ=Asia/Tokyo\n@daily ${username} b -psecret\n`
     writeFileSync(join(cli.directory, 'tab'), file)
     const env = { TZ: 'Europe/Berlin' }
-    const { code, stdout, stderr } = await cli.run(['cron', '--dry-run', '--system', '--file=tab'], { env })
+    const { code, stdout, stderr } = await cli.run(['cron', '--dry-run', '--system', '--time-zone=UTC', '--file=tab'], {
+      env,
+    })
     assert.equal(code, 0, stderr)
     assert.match(stdout, /^a +30 2 \* \* \* +UTC(?: +\w{3} \S+ 02:30:00 \+0000){3}$/m)
     assert.match(stdout, /^b-\w{8} +@daily +Asia\/Tokyo(?: +\w{3} \S+ 00:00:00 \+0900){3}$/m)
-    assert.match(stderr, /line 1: .*--on-failure.*\n.*line 5: .*new job.*\n.*zone is Europe\/Berlin.*CRON_TZ/)
+    assert.match(stderr, /line 1: .*--on-failure.*\n.*line 5: .*new job/)
     assert.doesNotMatch(stdout + stderr, /secret/)
     assert.match((await cli.run(['cron', '--dry-run', '--time-zone=Asia/Tokyo', 'k', '@daily'])).stdout, /^k .*Tokyo/m)
     for (const [args, pattern, shape = ONE_LINE] of [

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { describe } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
 import { alive, isolatedLinuxTest, pidsIn } from '../../support/cli/fixture.js'
-import { crontabDueNow, waitForStatus } from '../../support/cli/jobs.js'
+import { crontabDueNow, registerEarlier, waitForStatus } from '../../support/cli/jobs.js'
 
 const ENDLESS = 'sleep 300 & echo pid $!'
 
@@ -24,6 +24,17 @@ describe('background work', { concurrency: 2 }, () => {
     assert.equal(pidsIn(replica.stdout()).filter(alive).length, 1)
     replica.process.kill('SIGTERM')
     assert.match((await replica.ended).stderr, /"stopped" .* failed with exit code 143/)
+  })
+
+  isolatedLinuxTest('a job from the arguments waits for it too, unless it has --leftovers=kill', async (cli) => {
+    const store = `--store=sqlite:${cli.db}`
+    const start = async (key: string, script: string, ...flags: string[]) => {
+      const { cron } = await registerEarlier(cli, key, [store])
+      await cli.start(['cron', store, ...flags, key, cron, '-c', script]).waitForOutput(/succeeded/)
+    }
+    await start('upload', '(sleep 1; touch done) & true')
+    assert.ok(existsSync(join(cli.directory, 'done')))
+    await start('tunnel', ENDLESS, '--leftovers=kill')
   })
 
   isolatedLinuxTest('max-hold ends it, and the failure is reported without a retry', async (cli) => {

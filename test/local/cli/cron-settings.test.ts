@@ -29,32 +29,6 @@ isolatedTest('settings apply to one job, and output comes in whole lines', async
     await replica.waitForOutput(pattern)
 })
 
-isolatedTest(
-  'a file with invalid settings starts, but no job leaves its directory and no reload adds one',
-  async (cli) => {
-    for (const name of ['cache', 'my']) mkdirSync(join(cli.directory, name))
-    const jobs = { typo: 'pwd', astray: 'pwd' }
-    const settings = { typo: 'chdir=cache max-hold=2 h', astray: 'chdir=my app' }
-    const { write } = await crontabDueNow(cli, jobs, '# holdfast: chdir=my app\n@reboot pwd')
-    addSettings(cli, settings)
-    const replica = cli.start(['cron', '--file=tab'])
-    for (const pattern of [/"typo" .* succeeded/, /"astray" .* failed with exit code 64/, /@reboot job .* failed/])
-      await replica.waitForOutput(pattern)
-    assert.match(replica.stderr(), /did not run, because its chdir setting is invalid/)
-    const reload = (edited: Record<string, string>, pattern: RegExp) => {
-      write({ first: 'true', ...jobs }, { first: '@yearly' })
-      addSettings(cli, edited)
-      replica.process.kill('SIGHUP')
-      return replica.waitForOutput(pattern)
-    }
-    await reload({ ...settings, first: 'max-hold=2 h' }, /keeps the previous jobs: tab, line 4: "max-hold"/)
-    await reload(settings, /reloaded tab: 1 added, 0 changed/)
-    await reload({ ...settings, typo: 'chdir=cache max-hold=2h' }, /reloaded tab: 0 added, 1 changed/)
-    await reload(settings, /keeps the previous jobs: tab, line 7: "max-hold"/)
-    assert.equal(replica.stdout(), `${join(cli.directory, 'cache')}\n`)
-  },
-)
-
 isolatedTest("--watch follows a ConfigMap's links, and @reboot runs only at startup", async (cli) => {
   const at = (name: string) => join(cli.directory, name)
   const publish = (version: string, line: string) => {
@@ -196,13 +170,9 @@ isolatedTest('--dry-run prints the settings in effect, and --strict fails on any
     `retries=2 retry-delay=2h catch-up=forever jitter=1m30s max-hold=1h chdir="${cli.directory}/my app" leftovers=kill`,
     'retries=1 max-hold=5m',
   ])
-  const bad = '# name: a\n# holdfast: chdir=my app retries=1\n@daily a\n@reboot b\n'
   for (const flags of [[], ['--strict']]) {
-    const { code, stdout } = await check(bad, '--jitter=1s', ...flags)
-    assert.deepEqual(
-      [code, ...settingsIn(stdout).slice(1)],
-      [flags.length, undefined, 'retries=1 jitter=1s chdir=(invalid)'],
-    )
+    const { code, stdout } = await check('@daily a\n@reboot b\n', '--jitter=1s', ...flags)
+    assert.deepEqual([code, ...settingsIn(stdout).slice(1)], [flags.length, undefined, 'jitter=1s'])
   }
   const zoned = await cli.run(['cron', '--dry-run', '--strict', 'k', '@daily'], { env: { TZ: 'Asia/Tokyo' } })
   assert.equal(zoned.code, 1)

@@ -46,7 +46,7 @@ describe('cron', { concurrency: 2 }, () => {
     await using leases = await connect(`sqlite:${cli.db}`)
     const held = await leases.acquire('k', { label: 'deploy', ttlMs: 60_000 })
     const script = 'sleep 300 & echo pid $!; [ $HOLDFAST_ATTEMPT = 2 ] || wait'
-    const flags = ['--retries=1', '--json-log=log', '--metrics-listen=0']
+    const flags = ['--retries=1', '--leftovers=kill', '--json-log=log', '--metrics-listen=0']
     const replica = cli.start(['cron', ...flags, 'k', cron, '-c', script])
     await replica.waitForOutput(/deploy holds the key/)
     assert.match((await cli.run(['history', 'k'])).stdout, /^why +no start is recorded yet.*^lease .* held by deploy/ms)

@@ -62,33 +62,28 @@ async function stderrUntil(running, pattern: RegExp): Promise<string> {
   return (await running.ended).stderr
 }
 
-isolatedLinuxTest('without /bin/sh, cron warns about its hooks, and mentions the backup only once', async (cli) => {
-  const hooks = ['--on-failure', 'true', '--on-success', 'true']
-  const cron = cli.start(['cron', ...hooks, 'k', '* * * * * *', '--', 'echo', 'ran'], withoutShell)
+isolatedLinuxTest('without /bin/sh, cron runs a program, and mentions the backup only once', async (cli) => {
+  const cron = cli.start(['cron', `--store=sqlite:${cli.db}`, 'k', '* * * * * *', '--', 'echo', 'ran'], withoutShell)
   const stderr = await stderrUntil(cron, /(?:ran\n){3}/)
-  for (const hook of ['--on-failure', '--on-success'])
-    assert.match(stderr, new RegExp(`warning: ${hook} will fail, because the shell /bin/sh .*HOLDFAST_NO_SHELL`))
   assert.equal(stderr.match(/could not start the backup/g).length, 1, stderr)
 })
 
-isolatedLinuxTest('without /bin/sh, a crontab gets one warning at startup, and its dry run passes', async (cli) => {
-  writeFileSync(join(cli.directory, 'crontab'), '# name: one\n@yearly echo one\n# name: two\n@yearly echo two\n')
-  const args = ['cron', '--time-zone', 'UTC', '--file', 'crontab']
-  const stderr = await stderrUntil(cli.start(args, withoutShell), /HOLDFAST_NO_SHELL/)
-  assert.equal(stderr.match(/jobs of the crontab will fail, because the shell \/bin\/sh is missing/g).length, 1)
-  const dry = await cli.run([...args, '--dry-run', '--strict'], withoutShell)
-  assert.equal(dry.code, 0, dry.stderr)
-})
-
-isolatedLinuxTest("a reload warns if the crontab's own SHELL is missing", async (cli) => {
-  const path = join(cli.directory, 'crontab')
-  writeFileSync(path, '* * * * * * echo ran\n')
-  const cron = cli.start(['cron', '--on-failure', 'true', '--file', path])
-  await cron.waitForOutput(/^ran$/m)
-  assert.doesNotMatch(cron.stderr(), /HOLDFAST_NO_/)
-  writeFileSync(path, 'SHELL=/missing/bash\n# holdfast: chdir=/\n@yearly echo ran\n')
-  cron.process.kill('SIGHUP')
-  assert.match(await stderrUntil(cron, /HOLDFAST_NO_SHELL/), /the shell \/missing\/bash is missing/)
+isolatedLinuxTest('without /bin/sh, hooks and a crontab are refused, also in a dry run', async (cli) => {
+  writeFileSync(join(cli.directory, 'plain'), '@yearly echo one\n@yearly echo two\n')
+  writeFileSync(join(cli.directory, 'bash'), 'SHELL=/bin/bash\n@yearly echo one\n')
+  const cron = (...args) => cli.run(['cron', `--store=sqlite:${cli.db}`, ...args], withoutShell)
+  for (const args of [
+    ['--on-failure=true', 'k', '@yearly', '--', 'true'],
+    ['--on-success=true', 'k', '@yearly', '--', 'true'],
+    ['--file=plain'],
+    ['--file=bash', '--chdir=/'],
+  ])
+    for (const flags of [[], ['--dry-run']]) {
+      const { code, stderr } = await cron(...flags, ...args)
+      assert.match(`${code} ${stderr}`, /^64 holdfast: .* needs the shell \/bin\/sh, .*Install it.*\n$/)
+    }
+  assert.equal((await cron('--file=bash', '--dry-run')).code, 0)
+  assert.equal((await cli.run(['cron', '--file=plain', '--dry-run'], onWindows)).code, 0)
 })
 
 isolatedLinuxTest('without /bin/sh, -c exits with 127 and says why, and a standby warns early', async (cli) => {

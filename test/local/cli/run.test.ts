@@ -83,6 +83,20 @@ describe("the command's input and environment", NOT_ON_WINDOWS, () => {
     assert.deepEqual(flags, [0, 0, 0])
   })
 
+  test('a variable that is not UTF-8 is rejected by name', LINUX_ONLY, async () => {
+    const args = [process.execPath, MAIN, 'run', `--store=sqlite:${cli.db}`, 'k', '--', 'printenv', 'OUT']
+    const runWith = (bytes: string, prefix = '') =>
+      cli.spawn('sh', ['-c', `OTHER="$(printf '${bytes}')" exec ${prefix} "$@"`, 'sh', ...args], {
+        env: { OUT: 'é\ufffd' },
+      }).ended
+    const { code, stdout, stderr } = await runWith('secret\\351')
+    assert.deepEqual([code, stdout], [64, ''])
+    assert.match(stderr, /the variable OTHER is not valid UTF-8.*env -u OTHER/)
+    assert.doesNotMatch(stderr, /secret/)
+    for (const result of [await runWith('\\303\\251'), await runWith('\\351', 'env -u OTHER')])
+      assert.deepEqual([result.code, result.stdout], [0, 'é\ufffd\n'])
+  })
+
   test('arguments that are not UTF-8 are rejected', LINUX_ONLY, async () => {
     const line = `exec "${process.execPath}" "$0" run k -- printf %s "$(printf 'a\\351b')"`
     const { code, stderr, stdout } = await cli.spawn('sh', ['-c', line, MAIN]).ended

@@ -10,12 +10,12 @@ import { SeededRandom } from '../../../src/verification/simulation/random.js'
 const wallMs = Date.UTC(2026, 2, 27, 12)
 const parse = (text: string, isSystem = false, flags = {}) =>
   parseCrontab(text, {
-    ...flags,
     path: 'tab',
     isSystem,
     user: 'app',
     isUserName: (word) => ['root', 'backup'].includes(word),
     wallMs,
+    ...flags,
   })
 const jobsOf = (text: string, isSystem = false) => parse(text, isSystem).entries.map(({ line: _, ...job }) => job)
 
@@ -102,114 +102,82 @@ test('a warning names a commented-out line that takes the comments of the job be
   }
 })
 
-test('settings go to the next job, and a wrong one is only a warning', () => {
-  const { entries, warnings } = parse(
-    '# holdfast: retries=2 chdir="/a b" # why\n#holdfast: max-hold=1h jitter=x ttl=1s\n@daily a\n@daily b\n' +
-      '# holdfast: retries=1\n#@daily c\n# holdfast: never set retries=3\n@daily d',
+test('settings go to the next job', () => {
+  const { entries } = parse(
+    '# holdfast: retries=2 chdir="/a b" # why\n#holdfast: max-hold=1h\n@daily a\n@daily b\n' +
+      '# holdfast: retries=1\n#@daily c\n@daily d',
   )
   assert.deepEqual(
     entries.map(({ settings }) => settings),
-    [{ retries: 2, directory: '/a b', maxHoldMs: 3_600_000 }, undefined, {}],
+    [{ retries: 2, directory: '/a b', maxHoldMs: 3_600_000 }, undefined, undefined],
   )
-  assert.match(warnings.join(), /2: "jitter" is ignored.*2: "ttl" is ignored.*7: this comment is ignored/)
 })
 
-test('valid settings apply beside an invalid one, and a stray word invalidates the one before it', () => {
-  for (const [comment, settings, isAstray] of [
-    ['# holdfast: chdir=/srv/cache max-hold=2 h', { directory: '/srv/cache' }, false],
-    ['# holdfast: skip-while-runing max-hold=1h', { maxHoldMs: 3_600_000 }, false],
-    ['# holdfast: chdir=/srv/cache max_hold=2s', { directory: '/srv/cache' }, false],
-    ['# holdfast: retries=1 0 max-hold=1h', { maxHoldMs: 3_600_000 }, false],
-    ['# holdfast: max-hold=1h 30m retries=1', { retries: 1 }, false],
-    ['# holdfast: retries 2 max-hold=1h', { maxHoldMs: 3_600_000 }, false],
-    ['# holdfast: chdir=/secret/my app retries=1', { retries: 1 }, true],
-    ['# holdfast: chdir="/secret/my app', {}, true],
-    ['# holdfast: chdir= /secret', {}, true],
-    ['# holdfast: chdir=', {}, true],
-    ['# holdfast: chdir /secret', {}, true],
-    ['# holdfast: chdir = /secret retries=1', { retries: 1 }, true],
-    ['# holdfast: retries=1 chdir:/secret', {}, true],
-    ['# holdfast: retries=1,chdir=/secret', {}, true],
-    ['# holdfast: --chdir=/secret', {}, true],
-    ['# holdfast: CHDIR=/secret', {}, true],
-    ['# holdfast: chdr=/secret', {}, true],
-    ['# holdfast: use chdir=/secret', {}, true],
-    ['# holdfast chdir=/secret', {}, true],
-    ['# holdfast : chdir=/secret', {}, true],
-    ['#\u00a0holdfast: chdir=/secret', {}, true],
-  ] as const) {
-    const { entries, warnings } = parse(`# name: a\n${comment}\n@daily a\n# name: b\n@daily b`)
-    const [{ settings: actual, invalidSettings }, next] = entries
-    assert.deepEqual([actual, invalidSettings?.map(({ isDirectory }) => isDirectory)], [settings, [isAstray]], comment)
-    assert.deepEqual([next.settings, next.invalidSettings, warnings.length], [undefined, undefined, 1], comment)
-    assert.equal(/^tab, line 2: .*the job fails/.test(warnings[0]), isAstray, comment)
-    assert.doesNotMatch(warnings[0], /secret/)
-  }
-  for (const prose of ['# holdfast: runs this file', '# holdfast --chdir=/srv runs this file'])
-    assert.equal(parse(`${prose}\n@daily a`).entries[0].invalidSettings, undefined)
+test('an invalid setting is refused with its line and cause, and the advice switches it off', () => {
+  for (const [pattern, ...comments] of [
+    [/"max-hold" has an invalid value.*with a unit/, ': max-hold=10', ': max-hold=1,5h'],
+    [/one of .*leave/, ': leftovers=keep'],
+    [/"chdir" has an invalid value/, ': chdir='],
+    [/"ttl" is not a setting\. The settings are/, ': ttl=5s'],
+    [/is not a setting/, ': chdir=/a max_hold=2s', ': CHDIR=/secret', ': chdr=/secret', ': --chdir=/secret'],
+    [/Write chdir instead/, ': cwd=/secret', ': retries=1 workdir="my secret"'],
+    [/stray word follows/, ': max-hold=2 h', ': retries=1 0', ': chdir=/secret/my app', ': chdir="/secret/my app'],
+    [/first setting is invalid/, ': retries 2', ': chdir = /secret', ': skip-while-runing', ': "chdir=/my secret"'],
+    [/comma/, ': max-hold=1h, retries=2', ': retries=1,chdir=/secret', ': max-hold=1h ; retries=2'],
+    [/begin with a setting/, ': never set retries=3', ': use max_hold=1h', ': please chdir /secret first'],
+    [/begin with a setting/, ': cd /secret', ': cwd: /secret', ': dir:/secret', ': --cwd /secret'],
+    [/"# holdfast:"/, ' retries=2', ' : chdir=/secret', ' cwd=/secret'],
+  ] as const)
+    for (const comment of comments) {
+      assert.throws(
+        () => parse(`# name: a\n# holdfast${comment}\n@daily a`),
+        ({ message }) => {
+          assert.match(message, /^tab, line 2: .*begin it with ##$/)
+          assert.match(message, pattern)
+          return !message.includes('secret')
+        },
+        comment,
+      )
+      assert.deepEqual(parse(`# name: a\n## holdfast${comment}\n@daily a`).warnings, [])
+    }
+  assert.throws(() => parse('# Holdfast: retries=x\n@daily a'), /"retries" has an invalid value/)
+  assert.throws(() => parse('#\u00a0holdfast: retries=1\n@daily a'), /non-breaking space/)
 })
 
-test('a comment that only mentions chdir, or that a valid chdir overrides, does not fail the job', () => {
-  for (const [comment, directory, isAstray] of [
-    ['chdir=/a\n# holdfast: chdir is needed for the relative paths', '/a', false],
-    ['chdir is not needed', undefined, false],
-    ['chdir not needed', undefined, false],
-    ['retries=2 (no chdir needed)', undefined, false],
-    ['the unit passes --chdir=/srv to every job', undefined, false],
-    ['chdir=/a log=/var/log/chdir.log', '/a', false],
-    ['chdri=/b chdir=/a', '/a', false],
-    ['chdir=\n# holdfast: chdir=/a', '/a', false],
-    ['chdir=/a\n# holdfast: chdir=/my app', '/a', true],
-    ['chdir=/a chdri=/b', '/a', true],
-    ['chdir app', undefined, true],
-    ['chdir to /srv', undefined, true],
-    ['retries 2 chdir my app', undefined, true],
-    ['please chdir /srv first', undefined, true],
-    ['--leftovers kill --chdir /srv', undefined, true],
-    ['"chdir=/my app"', undefined, true],
-  ] as const) {
-    const { entries, warnings } = parse(`# name: a\n# holdfast: ${comment}\n@daily a`)
-    const [{ settings, invalidSettings = [] }] = entries
-    const actual = [settings?.directory, invalidSettings.some(({ isDirectory }) => isDirectory), warnings.length]
-    assert.deepEqual(actual, [directory, isAstray, 1], comment)
+test('prose without a setting is only a warning', () => {
+  for (const prose of [
+    ': runs this file',
+    ': no chdir is needed',
+    ': the unit passes --chdir=/srv to every job',
+    ': the script does cd /srv itself',
+    ': cwd is not needed',
+    ': see https://wiki/?page=chdir',
+    ' --chdir=/srv runs this file',
+    ' version=0.5 runs with --chdir /srv',
+  ]) {
+    const { entries, warnings } = parse(`# name: a\n# holdfast${prose}\n@daily a`)
+    assert.deepEqual([entries[0].settings, warnings.length], [undefined, 1], prose)
   }
 })
 
-test("another tool's word for chdir is an invalid chdir, unless the job has a valid one", () => {
-  const isAstray = (comment: string) =>
-    parse(`# holdfast: ${comment}\n@daily a`).entries[0].invalidSettings?.some(({ isDirectory }) => isDirectory) ??
-    false
-  for (const word of ['cwd', 'cd', 'dir', 'directory', 'workdir', 'CWD', '--cwd']) {
-    for (const form of ['W=/srv', 'retries=1 W="my app"', 'retries=1,W=/srv', 'W /srv', 'W: /srv', 'retries=1 W = a'])
-      assert.equal(isAstray(form.replace('W', word)), true, `${word} in ${form}`)
-    for (const form of [
-      'chdir=/a W=/srv',
-      'W=/srv chdir=/a',
-      'chdir=/a\n# holdfast: W=/srv',
-      'the script does W /srv itself',
-      'the unit passes W=/srv',
-      'W is not needed',
-    ])
-      assert.equal(isAstray(form.replace('W', word)), false, `${word} in ${form}`)
-  }
-  for (const other of ['log-dir=/srv', 'tmpdir=/srv', 'path=/srv', 'dirs=2', 'retries=1 (see the dir /srv)'])
-    assert.equal(isAstray(other), false, other)
-})
-
-test('the warning about cwd says to write chdir', () => {
-  assert.match(parse('# holdfast: cwd=/srv\n@daily a').warnings[0], /"cwd" is ignored\. Write chdir instead/)
-  assert.match(parse('# holdfast: ttl=5s\n@daily a').warnings[0], /"ttl" is ignored\. The settings are/)
+test('a user column is refused, but not a program that has the name of a user', () => {
+  const flags = { isProgram: (word) => word === 'php' }
+  for (const line of [
+    '@daily backup /bin/x',
+    '@daily backup php x',
+    '@daily backup cd /srv && x',
+    '@daily backup [ -x /bin/x ] && x',
+    '* * * * * * * root x',
+  ])
+    assert.throws(() => parse(line, false, flags), /line 1: "\w+" is a user.*--system/, line)
+  for (const command of ['backup', 'backup --all', 'backup daily', '/opt/backup /srv'])
+    assert.equal(parse(`@daily ${command}`, false, flags).entries[0].script, command)
+  assert.equal(parse('@daily backup /srv', false, { isUserName: () => false }).entries[0].script, 'backup /srv')
 })
 
 test('a doubled # switches a settings comment off', () => {
   const { entries, warnings } = parse('# name: a\n## holdfast: chdir=/srv retries=x\n@daily a')
-  assert.deepEqual([entries[0].settings, entries[0].invalidSettings, warnings], [undefined, undefined, []])
-})
-
-test('a comma between settings is named as the fault', () => {
-  for (const comment of ['max-hold=1h, retries=2', 'max-hold=1h,retries=2', 'max-hold=1h ; retries=2'])
-    assert.match(parse(`# holdfast: ${comment}\n@daily a`).warnings[0], /"max-hold" is ignored, because of a comma/)
-  assert.match(parse('# holdfast: max-hold=1,5h\n@daily a').warnings[0], /with a unit/)
+  assert.deepEqual([entries[0].settings, warnings], [undefined, []])
 })
 
 test('a valid day of the week in the sixth field is read or refused, and never taken for the program', () => {
@@ -281,14 +249,6 @@ test('too many jobs are refused before any is read, even if their dates do not e
   assert.throws(() => parse(lines.join('\n')), { message: 'tab, line 1001: a file can have at most 1000 jobs' })
 })
 
-test('prose with = but without a setting is no reason to refuse a reload', () => {
-  for (const prose of ['# holdfast: see https://wiki/?page=chdir', '# holdfast version=0.5 runs with --chdir /srv']) {
-    const { entries, warnings } = parse(`# name: a\n${prose}\n@daily a`)
-    assert.deepEqual([entries[0].invalidSettings, warnings.length], [undefined, 1], prose)
-  }
-  assert.equal(parse('# holdfast: use max_hold=1h\n@daily a').entries[0].invalidSettings?.length, 1)
-})
-
 test('what cron accepts is read as cron reads it, with a warning', () => {
   for (const [line, cron, pattern] of [
     ['0 0 */1 * 1-5 x', '0 0 */1 * +1-5', /both day fields/],
@@ -298,13 +258,8 @@ test('what cron accepts is read as cron reads it, with a warning', () => {
     ['0 0 *,5 * 1 x', '0 0 *,5 * +1', /both day fields/],
     ['0 0 * * mon-fri/9 x', '0 0 * * mon', /only mon/],
     ['@daily backup x', '@daily', /"backup" is a user.*--system/],
-    ['* * * * * * * root x', '* * * * * *', /"root" is a user/],
     ['@daily date +% F', '@daily', /first %/],
     ['@daily x # holdfast: retries=1', '@daily', /on a line before/],
-    ['# Holdfast: retries=x\n@daily x', '@daily', /"retries" is ignored/],
-    ['# holdfast: max-hold=10\n@daily x', '@daily', /with a unit/],
-    ['# holdfast: leftovers=keep\n@daily x', '@daily', /one of .*leave/],
-    ['# holdfast retries=2\n@daily x', '@daily', /"# holdfast:"/],
     ['PATH=$PATH:/opt/bin\n@daily x', '@daily', /not expanded/],
     ['@daily x\n@hourly x', '@daily', /2: line 1 has the same command/],
     ['0 0 31 2 * x', undefined, /left out/],
@@ -345,6 +300,13 @@ test('a repeated command gets another key, and a year is not part of the command
   assert.deepEqual([first.key, year.key, year.script], [deriveKey('x'), deriveKey('* x'), 'x'])
 })
 
+test('an expression can list every minute and hour', () => {
+  const list = (length: number) => Array.from({ length }, (_, index) => index).join()
+  const cron = `${list(60)} ${list(24)} * * *`
+  assert.equal(jobsOf(`${cron} x`)[0].cron, cron)
+  assert.throws(() => parse(`${'1,'.repeat(252)}1 * * * * x`), /at most 512 bytes/)
+})
+
 test('all errors are listed', () => {
   assert.throws(() => parse('x\n@daily y\n61 * * * * z'), /line 1: .*line 3: /s)
 })
@@ -373,16 +335,15 @@ test('skip-while-running needs a max-hold, from a setting or the flag', () => {
     ['skip-while-running=true\n# holdfast: max-hold=1h', {}, true, /^$/],
     ['skip-while-running', { maxHoldMs: 1 }, true, /^$/],
     ['skip-while-running=false', { skipWhileRunning: true }, false, /^$/],
-    ['skip-while-running=true', {}, false, /line 2: "skip-while-running" is ignored without max-hold/],
-    ['max-hold=1h skip-while-running=yes', {}, undefined, /one of true, false/],
-    ['max-hold=1h skip-while-running false', {}, undefined, /stray word/],
   ] as const) {
     const { entries, warnings } = read(settings, flags)
     assert.equal(entries[0].settings.skipWhileRunning, expected, settings)
-    assert.equal(entries[0].invalidSettings?.length ?? 0, warnings.length)
     assert.match(warnings.join(), pattern)
   }
-  assert.throws(() => read('retries=1', { skipWhileRunning: true }), /line 3: --skip-while-running requires a limit/)
+  assert.throws(() => read('retries=1', { skipWhileRunning: true }), /line 3: skip-while-running requires a limit/)
+  assert.throws(() => read('skip-while-running=true'), /line 3: skip-while-running requires a limit/)
+  assert.throws(() => read('max-hold=1h skip-while-running=yes'), /one of true, false/)
+  assert.throws(() => read('max-hold=1h skip-while-running false'), /stray word/)
   assert.equal(parse('@reboot a', false, { skipWhileRunning: true }).entries.length, 1)
 })
 

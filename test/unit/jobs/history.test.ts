@@ -118,12 +118,12 @@ test('with timeZone, a daily job at 01:30 in Berlin runs on every local day', as
     await assert.rejects(clock.leases.once('job', bad, nothing), message)
 })
 
-test('the longest key, label, slot and error fit the record', async () => {
+test('the longest key, expression, label, slot and error fit the record', async () => {
   const [key, text] = ['\u0001'.repeat(1_024), '\u0001'.repeat(255)]
   await using clock = testLeases({ namespace: text, label: text })
   const error = Object.assign(new Error(), { name: text })
   for (const n of [0, 1, 2, 3, 4]) {
-    const cron = `${'1,'.repeat(90)}${n} 0 1 1 *`
+    const cron = `${'1,'.repeat(251)}1${n} 0 1 1 *`
     schedule(clock.leases, key, { cron, timeZone: 'America/Argentina/ComodRivadavia' }, nothing)
     await clock.advance(SECOND)
     await assert.rejects(clock.leases.once(key, { slot: text + n }, () => Promise.reject(error)))
@@ -131,6 +131,19 @@ test('the longest key, label, slot and error fit the record', async () => {
   const [status] = await collect(clock.leases.jobs())
   assert.deepEqual([status.key, new Set(outcomes(status))], [key, new Set(['failed'])])
   assert.equal((await clock.leases.once(key, { slot: `${text}4`, retry: false }, nothing)).outcome, 'failed')
+})
+
+test('long expressions give way to the latest run, and never exceed the size of a record', () => {
+  const [text, time] = ['\u0001'.repeat(64), Date.UTC(2030, 0)]
+  const record = new HistoryRecord('\u0001'.repeat(1_024), [])
+  const confirmed = { at: time, since: time, by: time, idlePollMs: time, jitterMs: time, queued: [time, 1e6] }
+  const times = { since: time, through: time, next: time, due: time, laterDue: time, confirmed }
+  for (const digit of '1234') record.register({ cron: digit.repeat(512), timeZone: 'z'.repeat(32), ...times }, time)
+  const encode = () => record.encode('\u0001'.repeat(255), time)
+  assert.deepEqual([encode().length <= 8_192, record.schedules.length], [true, 4])
+  record.putRun({ slot: text, attempt: 1, outcome: 'failed', label: text, error: text }, time)
+  const { runs, schedules } = JSON.parse(encode())
+  assert.deepEqual([encode().length <= 8_192, runs.length, schedules[0].cron[0]], [true, 1, '4'])
 })
 
 test('the values of a quorum merge in any order, and an old copy cannot undo clearing', () => {

@@ -1,0 +1,52 @@
+/** Crontabs that would run wrongly on this host, and correct ones that resemble them. */
+import assert from 'node:assert/strict'
+import { existsSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { isolatedLinuxTest } from '../../support/cli/fixture.js'
+
+const inTokyo = { env: { TZ: 'Asia/Tokyo' } }
+const MISTAKES = [
+  ['# holdfast: max-hold=1\n@hourly true', /line 1: "max-hold" has an invalid value.*with a unit/],
+  ['SHELL=/missing/bash\n@hourly true', /line 2: .*shell \/missing\/bash, which is missing.*correct SHELL/],
+  ['SHELL=missing-shell\n@reboot true', /line 2: .*shell missing-shell, which is missing/],
+  ['@hourly nobody /bin/true', /line 1: "nobody" is a user.*--system/],
+  ['0 9 * * * true', /line 1: no time zone.*--time-zone Asia\/Tokyo.*--time-zone UTC keeps today's times/],
+] as const
+
+const write = (cli, text: string) => writeFileSync(join(cli.directory, 'tab'), `${text}\n`)
+const argsOf = (cli, ...flags: string[]) => ['cron', `--store=sqlite:${cli.db}`, '--file=tab', ...flags]
+
+isolatedLinuxTest('a wrong crontab is refused at the start and in a dry run', async (cli) => {
+  for (const [text, pattern] of MISTAKES) {
+    write(cli, text)
+    for (const flags of [['--dry-run'], []]) {
+      const { code, stderr } = await cli.run(argsOf(cli, ...flags), inTokyo)
+      assert.equal(code, 64, stderr)
+      assert.match(stderr, pattern)
+    }
+  }
+  assert.ok(!existsSync(cli.db))
+})
+
+isolatedLinuxTest('a reload refuses a wrong crontab, and the previous jobs go on', async (cli) => {
+  write(cli, 'SHELL=sh\n* * * * * * echo tick')
+  const replica = cli.start(argsOf(cli), inTokyo)
+  await replica.waitForOutput(/^tick$/m)
+  for (const [text, pattern] of MISTAKES) {
+    write(cli, text)
+    replica.process.kill('SIGHUP')
+    await replica.waitForOutput(new RegExp(`keeps the previous jobs: tab, ${pattern.source}`))
+  }
+  await replica.waitForOutput(new RegExp(`(?:tick\n){${replica.stdout().split('\n').length + 1}}`))
+  replica.process.kill('SIGTERM')
+  assert.equal(await replica.exited, 0)
+})
+
+isolatedLinuxTest('naming the zone UTC keeps the keys and times of a crontab without names', async (cli) => {
+  write(cli, '0 9 1 1 * report\n0 10 1 1 * report\n@reboot report')
+  const before = await cli.run(argsOf(cli, '--dry-run'), { env: { TZ: 'UTC' } })
+  const after = await cli.run(argsOf(cli, '--dry-run', '--time-zone=UTC'), inTokyo)
+  assert.deepEqual([before.code, after.code, after.stdout], [0, 0, before.stdout])
+  write(cli, '*/5 * * * * a\n@every 1d b\nCRON_TZ=Europe/Berlin\n0 9 * * * c')
+  assert.equal((await cli.run(argsOf(cli, '--dry-run'), inTokyo)).code, 0)
+})
