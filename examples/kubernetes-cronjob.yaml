@@ -41,8 +41,6 @@ spec:
                 # Wait briefly in case the previous run is finishing, then skip this run without failing.
                 - --wait=5s
                 - --conflict-exit-code=0
-                # Fail if the store is not ready (after a restart, for example): the job then runs nowhere.
-                - --not-ready-exit-code=69
                 # Must outlast stalls on a busy node. If a node is lost, the key stays held this long.
                 - --ttl=1m
                 # From TERM to KILL when the lease is lost. Shorter than terminationGracePeriodSeconds.

@@ -10,7 +10,9 @@ export interface Sandbox {
 /** Runs `work` with a temporary home and lease file. Other variables are kept, because they affect startup time. */
 export async function withSandbox(work: (sandbox: Sandbox) => Promise<void> | void): Promise<void> {
   const cwd = mkdtempSync(join(tmpdir(), 'holdfast-bench-'))
-  const { HOLDFAST_STORE: _, ...env } = process.env
+  // With these, holdfast would use another store or namespace, or refuse the default file.
+  const excluded = /^(?:HOLDFAST_(?:STORE|(?:PARENT_)?NAMESPACE)|CI|DATABASE_URL|REDIS_URL)$/
+  const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !excluded.test(name)))
   try {
     await work({ cwd, env: { ...env, HOME: cwd, XDG_STATE_HOME: cwd } })
   } finally {

@@ -16,7 +16,7 @@ const ONCE = '--once-per 24d'
 async function detachedLease(cli: Recorder): Promise<void> {
   const { owner } = JSON.parse(await cli.expect(0, 'acquire --json --ttl 10m k'))
   const env = { HOLDFAST_OWNER: owner }
-  await cli.expect(75, 'acquire -n k')
+  await cli.expect(75, 'acquire -n --ttl 10s k')
   await cli.expect(64, 'renew k')
   await cli.expect(0, 'renew --json --ttl 20m k', { env })
   await cli.expect(0, 'release --json k', { env })
@@ -240,7 +240,7 @@ for (const order of handovers('0.2.0')) {
     const env = { HOLDFAST_OWNER: owner, HOLDFAST_FENCE: fence }
     const renewal = JSON.parse(await second.expect(0, 'renew --namespace n --json k', { env }))
     assert.deepEqual([renewal.fence, renewal.ttlMs], [fence, 600_000])
-    await second.expect(75, 'acquire --namespace n -n k')
+    await second.expect(75, 'acquire --namespace n -n --ttl 10s k')
     const renewer = [previous, current].includes(order[0]) ? first : second
     await renewer.expect(0, 'renew --namespace n k', { env })
     await second.expect(0, 'release --namespace n k', { env })

@@ -1,10 +1,10 @@
+import { isatty } from 'node:tty'
 import { decodeToken } from '../../core/detach-token.js'
 import { shellWord } from '../../display/shell.js'
 import { systemEnvironment } from '../../runtime/environment.js'
-import { formatDuration } from '../../util/format-duration.js'
 import { assertDetachable, releaseDetached } from '../detached-lease.js'
-import { CliError, EXIT } from '../exit.js'
-import { print, say } from '../output/output.js'
+import { CliError, EXIT, usageError } from '../exit.js'
+import { print } from '../output/output.js'
 import { has, type Parsed } from '../parser/args.js'
 import { assertUtf8Arguments } from '../process/child.js'
 import { acquireLease } from '../run/acquire.js'
@@ -13,11 +13,16 @@ import { parseRequest } from '../run/request.js'
 import { openSession } from '../run/session.js'
 import { closeWithTimeout } from './common.js'
 
-/** `holdfast acquire`: detaches a lease and prints its token. Prints nothing to stdout on failure. */
+/** `holdfast acquire`: detaches a lease and prints its token. */
 export async function acquire(parsed: Parsed): Promise<number> {
   assertUtf8Arguments(process.argv)
   const request = parseRequest(parsed)
-  const { key, durations, quiet } = request
+  if (!has(parsed, 'ttl'))
+    throw usageError(
+      'acquire requires --ttl, because nothing renews the lease or stops your work when it expires; pass a TTL that ' +
+        'is longer than the work, such as --ttl 10m. The default used to be --ttl 10s',
+    )
+  const { key, durations } = request
   const report = new Report(null, systemEnvironment().clock, key)
   const session = await openSession(request, report, (store) => assertDetachable(store, durations))
   try {
@@ -38,10 +43,14 @@ export async function acquire(parsed: Parsed): Promise<number> {
       await (owner === undefined ? lease.release() : releaseDetached(session.store, decodeToken(owner))).catch(() => {})
       throw error
     }
-    if (!quiet && !has(parsed, 'ttl'))
-      say(`the lease on ${JSON.stringify(key)} expires in ${formatDuration(ttlMs)}; set --ttl, or use holdfast renew`)
     return EXIT.ok
   } finally {
     await closeWithTimeout(session.leases)
   }
+}
+
+/** `eval` succeeds on empty input, so a failure prints code that ends the script. An interactive shell stays open. */
+export async function printFailure(exitCode: number, args: readonly string[]): Promise<void> {
+  if (exitCode === EXIT.output || args.includes('--json') || isatty(1)) return
+  await print(`case $- in *i*) (exit ${exitCode}) ;; *) exit ${exitCode} ;; esac\n`)
 }

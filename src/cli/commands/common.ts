@@ -5,13 +5,12 @@ import type { Store, WarningListener } from '../../store.js'
 import * as check from '../../util/validate.js'
 import { asUsage } from '../exit.js'
 import type { Parsed } from '../parser/args.js'
-import { namingOf, openStore, type Target } from '../stores/target.js'
-import { checkLineEnding, checkNames, describesWait, printWarning } from '../warnings.js'
+import { ignoredNamespace, namingOf, openStore, type Target } from '../stores/target.js'
+import { describesWait, printWarning } from '../warnings.js'
 
 export function parseKey(parsed: Parsed): string {
   const key = parsed.positionals[0] ?? ''
   asUsage(() => check.key(key))
-  checkLineEnding(key, printWarning)
   return key
 }
 
@@ -31,7 +30,8 @@ export async function withLeases<T>(
   work: (leases: Leases, store: Store) => Promise<T>,
   more: { readonly label?: string } = {},
 ): Promise<T> {
-  checkNames(target.namespace, undefined, printWarning)
+  const ignored = ignoredNamespace(target)
+  if (ignored) printWarning(ignored)
   const store = await openStore(target)
   // The TTL is irrelevant here, but must not exceed the store's maximum.
   const ttlMs = Math.min(DEFAULTS.ttlMs, store.traits.ttlMaxMs)

@@ -7,7 +7,14 @@ import { EXIT, usageError } from '../exit.js'
 import { describeHolding, describeLeftovers, mayBeWriters, readerAdvice } from '../output/holdings.js'
 import { print, printable, printError, say } from '../output/output.js'
 import { getOption, has, type Parsed } from '../parser/args.js'
-import { describeTarget, forceRevokeAdvice, resolveTarget, suggestCommand, type Target } from '../stores/target.js'
+import {
+  describeTarget,
+  forceRevokeAdvice,
+  ignoredNamespace,
+  resolveTarget,
+  suggestCommand,
+  type Target,
+} from '../stores/target.js'
 import { storeUrlHint } from '../stores/url-hint.js'
 import { parseKey, withLeases } from './common.js'
 
@@ -15,6 +22,8 @@ import { parseKey, withLeases } from './common.js'
 export async function revoke(parsed: Parsed): Promise<number> {
   const key = parseKey(parsed)
   const target = resolveTarget(parsed)
+  const ignored = ignoredNamespace(target)
+  if (ignored) throw usageError(ignored.message)
   const force = has(parsed, 'force')
   const fence = parseFence(parsed)
   let kept: Holding | null = null

@@ -38,12 +38,13 @@ export async function adviseOnUsedSlot({ leases, request }: CommandSession, plan
   const { everyMs, timeZone } = plan.job
   const replaced = everyMs === undefined ? '' : `, instead of --once-per${timeZone ? ' and --time-zone' : ''}`
   const record = await leases[JOBS].peek(request.key).catch(() => undefined)
-  const time = typeof plan.slot === 'number' ? ['--planned-at', isoTime(plan.slot)] : []
+  const [run] = record?.runsOf(plan.slot) ?? []
+  const force = run?.outcome === 'succeeded' ? ['--force'] : []
+  const time = typeof plan.slot === 'number' ? ['--planned-at', isoTime(plan.slot), ...force] : []
   // A run without a slot is not recorded, so the job would stay failed.
   const advice = record?.schedules.length
     ? `to run it again now: ${suggestCommand(request.target, 'trigger', request.key, ...time)}`
     : `to run it again now, use a new slot name, such as --slot "rerun $(date +%FT%T)"${replaced}`
-  const [run] = record?.runsOf(plan.slot) ?? []
   const ending = run && ENDINGS[run.outcome]
   if (!ending) return advice
   const { label, startedAt, error, outcome } = run

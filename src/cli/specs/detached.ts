@@ -10,11 +10,11 @@ const READS_VARIABLES = 'Reads HOLDFAST_OWNER and HOLDFAST_FENCE, as printed by 
 
 export const ACQUIRE: CommandSpec = {
   name: 'acquire',
-  usage: 'holdfast acquire [options] <key>',
+  usage: 'holdfast acquire --ttl DURATION [options] <key>',
   summary: 'take a lease that outlasts this call',
   ...TAKES_KEY,
   options: [
-    { ...RUN_FLAGS.ttlMs, help: 'how long the lease lasts without holdfast renew (default: 10s)' },
+    { ...RUN_FLAGS.ttlMs, help: 'how long the lease lasts without holdfast renew (required)' },
     ...Object.values(WAIT_FLAGS),
     ...Object.values(pickFlags(RUN_FLAGS, 'lockDelayMs', 'trustRestart', 'fenceFloor', 'label', 'quiet')),
     JSON_OPTION,
@@ -22,14 +22,15 @@ export const ACQUIRE: CommandSpec = {
     HELP,
   ],
   notes: [
-    'Prints shell commands that export HOLDFAST_OWNER, which is a secret, and HOLDFAST_FENCE. Check the exit code ' +
-      'before eval, which succeeds on empty input: lease=$(holdfast acquire KEY) || exit; eval "$lease"',
+    'Prints shell commands that export HOLDFAST_OWNER, which is a secret, and HOLDFAST_FENCE. If it fails, it ' +
+      'prints a command that exits with the same code. In a script: lease=$(holdfast acquire --ttl 10m KEY) || exit; ' +
+      'eval "$lease"',
     'The lease is not renewed automatically, and nothing stops the work when it expires. Prefer holdfast run if ' +
       `the work is one command. The store must be ${STORES_WITH.expiry.cli}.`,
   ],
   examples: [
     ['holdfast acquire --ttl 10m deploy', 'wait for the key, and hold it for ten minutes'],
-    ['holdfast acquire -n --json deploy', 'try once, and print a JSON object'],
+    ['holdfast acquire -n --ttl 1m --json deploy', 'try once, and print a JSON object'],
   ],
 }
 

@@ -68,7 +68,7 @@ export const EXIT_CODES: readonly ExitCode[] = [
     code: `${EXIT.no}`,
     commands: ['trigger'],
     meaning:
-      'the job has no schedule, its hosts sleep too long or, with `--wait`, ' +
+      'the job has no schedule, its hosts sleep too long, the planned time needs `--force` or, with `--wait`, ' +
       'the run failed or the trigger expired or was withdrawn',
   },
   {
@@ -88,7 +88,7 @@ export const EXIT_CODES: readonly ExitCode[] = [
   {
     code: `${EXIT.unavailable}`,
     commands: ['run', ...STORE_COMMANDS],
-    meaning: 'the store is unavailable, so the state of the key is unknown',
+    meaning: 'the store is unavailable, so the state of the key is unknown, or it was not ready under `-E 0`',
   },
   { code: `${EXIT.software}`, meaning: 'internal error; set `HOLDFAST_DEBUG=1` for a stack trace' },
   {

@@ -61,6 +61,11 @@ export const TRIGGER_FLAGS = {
     parse: parseInstant,
     help: "the run's HOLDFAST_PLANNED_AT, with Z or an offset, such as 2026-03-04T02:30+01:00 (default: now)",
   },
+  force: {
+    name: 'force',
+    needs: ['planned-at'],
+    help: 'with --planned-at: trigger the time even if it has succeeded, is running or is queued',
+  },
   waitMs: {
     name: 'wait',
     value: 'DURATION',

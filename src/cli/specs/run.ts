@@ -111,13 +111,13 @@ export const RUN_FLAGS = {
     short: 'E',
     value: 'N',
     parse: exitCode,
-    help: 'exit with N instead of 75 if the key is held or the store is not ready when the wait ends',
+    help: 'exit with N instead of 75 if the key is still held when the wait ends',
   },
   notReadyExitCode: {
     name: 'not-ready-exit-code',
     value: 'N',
     parse: exitCode,
-    help: 'exit with N if the store is still not ready when the wait ends, as after a restart (default: same as -E)',
+    help: 'exit with N if the store is not ready when the wait ends (default: as -E, but 69 for -E 0)',
   },
   graceMs: {
     name: 'grace',
@@ -228,13 +228,15 @@ export const RUN: CommandSpec = {
       'HOLDFAST_KEY, HOLDFAST_FENCE and HOLDFAST_STORE. It is not run through a shell, unless you use -c.',
     'If the lease cannot be renewed, the command and its descendants receive TERM, then KILL, before another ' +
       'process can acquire the key. holdfast then exits with 76.',
+    'The default lease file serves one user on one host. --once-per and --slot require --store or HOLDFAST_STORE, ' +
+      'and so does every run if CI, DATABASE_URL or REDIS_URL is set.',
     'Not supported on Windows. In a container, start it under an init process (docker run --init, or tini).',
   ],
   examples: [
     ['holdfast run nightly -- ./backup.sh', 'run one backup at a time; a second call waits for the first'],
     ['holdfast run -n nightly -- ./backup.sh', 'skip this run if the previous one is still active (exit 75)'],
     [
-      'holdfast run --wait 5m -E 0 --not-ready-exit-code 69 deploy -- make deploy',
+      'holdfast run --wait 5m -E 0 deploy -- make deploy',
       'wait up to five minutes, and exit with 0 if the key is still held',
     ],
     ['holdfast run k -- sh -c \'echo "$HOLDFAST_FENCE"\'', 'print the fencing token, which increases with each holder'],

@@ -60,11 +60,14 @@ export const STORE_FLAGS = {
     choice: 'store',
     help:
       'store URL, such as sqlite:/var/lib/app/leases.db or redis://host:6379; repeat for a quorum of three or ' +
-      'more servers (default: $HOLDFAST_STORE, or a per-user lease file)',
+      'more servers (default: $HOLDFAST_STORE, or a per-user lease file, which cron and elect refuse)',
   },
   allowFewer: { name: 'allow-fewer', help: 'allow a quorum of two stores, which is unavailable if either fails' },
   namespace: { name: 'namespace', value: 'NAME', help: 'namespace of the keys (default: default)' },
-  allowUnusualNames: { name: 'allow-unusual-names', help: 'accept a namespace with quotes or white space around it' },
+  allowUnusualNames: {
+    name: 'allow-unusual-names',
+    help: 'accept a namespace or key that looks like a mistake, such as one that ends with a carriage return',
+  },
 } satisfies Flags
 export const STORE: readonly OptionSpec[] = Object.values(STORE_FLAGS)
 export const JSON_OPTION: OptionSpec = { name: 'json', help: 'print JSON; fencing tokens are strings' }

@@ -17,7 +17,10 @@ export const INPUT_VARIABLES: readonly Variable[] = [
   },
   { name: 'HOLDFAST_OWNER', meaning: 'for `renew` and `release`: the secret token that `acquire` printed' },
   { name: 'HOLDFAST_FENCE', meaning: 'for `renew` and `release`: if set, it must match `HOLDFAST_OWNER`' },
-  { name: 'HOLDFAST_NAMESPACE', meaning: 'ignored, with a warning if `--namespace` is absent' },
+  {
+    name: 'HOLDFAST_NAMESPACE',
+    meaning: 'selects no namespace; if it names one other than `default`, pass `--namespace`',
+  },
   { name: 'HOLDFAST_TTL_WARNINGS', meaning: 'if `0`, do not warn about slow heartbeats and long pauses' },
   { name: 'HOLDFAST_DEBUG', meaning: 'if `1`, print stack traces and Node.js warnings' },
 ]
@@ -39,7 +42,15 @@ export const CHILD_VARIABLES: readonly Variable[] = [
   },
   {
     name: 'HOLDFAST_PARENT_NAMESPACE',
-    meaning: 'the namespace of the lease; a nested `holdfast` reads it only to warn about a missing `--namespace`',
+    meaning: 'the namespace of the lease; unless it is `default`, a nested `holdfast` needs `--namespace` or `--store`',
+  },
+  {
+    name: 'HOLDFAST_DEFAULT_FILE',
+    meaning: 'tells a nested `holdfast` that the inherited store is the default file; otherwise empty',
+  },
+  {
+    name: 'HOLDFAST_JOB_LEASE',
+    meaning: 'jobs only: an ID with which a nested `holdfast` refuses to take the key of its own job',
   },
   { name: 'HOLDFAST_PLANNED_AT', meaning: '`cron` only: the planned time, such as `2026-03-04T01:30:00.000Z`' },
   { name: 'HOLDFAST_ATTEMPT', meaning: '`cron` only: the number of the attempt, counted from 1 across all hosts' },

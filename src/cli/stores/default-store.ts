@@ -1,18 +1,26 @@
-/** Warns where the default lease file probably stands in for a store that several hosts should share. */
+/** Refuses the default lease file where it probably stands in for a store that several hosts should share. */
 import { shellWord } from '../../display/shell.js'
-import type { WarningListener } from '../../store.js'
+import { usageError } from '../exit.js'
 import type { Target } from './target.js'
 
-/** Each runner of a CI service has its own file. */
-export const isInCi = (): boolean => !['', 'false', '0'].includes(process.env.CI ?? '')
+/** holdfast never connects to these unasked. They only show that other processes may keep their leases on a server. */
+const SERVER_VARIABLES = ['DATABASE_URL', 'REDIS_URL']
 
-export function checkStoreDefault({ isDefault, location, url }: Target, warn: WarningListener): void {
+function environmentReason(): string | undefined {
+  if (!['', 'false', '0'].includes(process.env.CI ?? '')) return 'CI is set, and each runner has its own file'
+  const variable = SERVER_VARIABLES.find((name) => process.env[name])
+  return variable && `${variable} is set, and the file would not exclude processes that keep their leases on a server`
+}
+
+/** `feature` names the command or option that coordinates several hosts, if the call has one. */
+export function assertStoreChosen({ isDefault, url }: Target, feature: string | undefined): void {
   if (!isDefault) return
-  warn({
-    name: 'HoldfastWarning',
-    code: 'HOLDFAST_DEFAULT_STORE',
-    message:
-      `no store is set, so this host uses its own file, ${location}, and every other host or CI runner would do the ` +
-      `work too. Pass --store or set HOLDFAST_STORE; for a single host, name that file: --store ${shellWord(url)}`,
-  })
+  const reason = feature ? `with ${feature}, every host that uses its own file would do the work` : environmentReason()
+  if (!reason) return
+  const isNested = process.env.HOLDFAST_STORE !== undefined
+  throw usageError(
+    `no store is set${isNested ? ' for the enclosing holdfast' : ''}. To keep using this host's default file, pass ` +
+      `--store ${shellWord(url)}. A store is required because ${reason}. To coordinate several hosts, pass the URL ` +
+      'of a shared store, or set HOLDFAST_STORE. A shared store lacks the slots that have run here, so they can rerun',
+  )
 }

@@ -28,7 +28,7 @@ export function defaultLeaseFile(): string {
   return join(directory, 'leases.db')
 }
 
-/** `HOLDFAST_DEFAULT_STORE` advises naming the default file, which must also work on a host that has never used it. */
+/** `assertStoreChosen()` advises naming the default file, which must also work on a host that has never used it. */
 export function prepareIfDefault(path: string): void {
   try {
     const { base, subdirectories } = findStateLocation()

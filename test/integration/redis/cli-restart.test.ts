@@ -75,7 +75,7 @@ describe('a server that was restarted without its data', () => {
       [['-n'], 75],
       [['-n', '--quiet'], 75],
       [['--wait', '300ms', '--quiet'], 75],
-      [['-n', '--quiet', '-E', '0'], 0],
+      [['-n', '--quiet', '-E', '0'], 69],
     ] as const) {
       const result = await cli.run([...RUN, ...options, '--json-log', 'short', 'k', '--', 'touch', 'ran'], {
         env: env('30s'),

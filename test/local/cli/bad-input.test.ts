@@ -18,7 +18,7 @@ describe('a misplaced URL does not reveal its password', { concurrency: 2 }, () 
     [['ls', STORE], 0, /put --store before its URL/],
     [['ls', '--json', STORE], 0, /put --store before its URL/],
     [['doctor', STORE], 64, /put --store before its URL/],
-    [['run', '--namespace', 'url', STORE, '--', 'true'], 0, /put --store before its URL.*HOLDFAST_URL_AS_KEY/],
+    [['run', STORE, '--', 'true'], 64, /put --store before its URL/],
     [['show', "redis://usr:S3CRET 'S3CRET@127.0.0.1:1"], 1, /put --store before its URL/],
   ] as const)
     test(args.join(' '), async () => {
@@ -40,7 +40,7 @@ test('JSON escapes terminal controls and parses to the same names', async () => 
   assert.deepEqual(names, [name, name, name])
 })
 
-test('a key that ends in CR gets a warning and keeps its metrics', async () => {
+test('a key that ends in CR, once it is confirmed, keeps its metrics', async () => {
   const args = [
     'run',
     '--metrics-file',
@@ -53,12 +53,11 @@ test('a key that ends in CR gets a warning and keeps its metrics', async () => {
   ]
   await cli.run(args)
   const { code, stderr } = await cli.run(args)
-  assert.equal(code, 0)
-  assert.match(stderr, /^holdfast: warning: the key .*CRLF.*_RETURN\]\n$/)
+  assert.deepEqual([code, stderr], [0, ''])
   assert.match(read('m.prom'), /holdfast_runs_total\{[^\n]*\} 2\n/)
 })
 
-test('HOLDFAST_NAMESPACE is ignored with a warning, and show names the namespace', async () => {
+test('show ignores HOLDFAST_NAMESPACE with a warning, and names the namespace', async () => {
   const env = { HOLDFAST_NAMESPACE: 'billing' }
   const [ignored, explicit] = await Promise.all([
     cli.run(['show', 'report'], { env }),

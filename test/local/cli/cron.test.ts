@@ -101,10 +101,10 @@ describe('cron', { concurrency: 2 }, () => {
     assert.match(stderr, ONE_LINE)
   })
 
-  isolatedTest('warns, even with -q, about the default store and a zone that the host does not use', async (cli) => {
+  isolatedTest('warns, even with -q, about a zone that the host does not use', async (cli) => {
     const store = `--store=sqlite:${cli.db}`
     const cases = [
-      [['a', '0 3 */2 * 1'], 'Europe/London', ['DEFAULT_STORE', 'DEFAULT_TIME_ZONE']],
+      [['a', '0 3 */2 * 1'], 'Europe/London', ['DEFAULT_TIME_ZONE']],
       [['b', '0 3 * * *', store], 'UTC', []],
       [['c', '*/5 * * * *', store], 'Europe/Berlin', []],
       [['d', 'CRON_TZ=Asia/Tokyo 0 3 * * *', store], 'Europe/Berlin', []],

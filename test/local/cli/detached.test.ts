@@ -15,11 +15,34 @@ test('the output is safe for eval with any key, and a failed acquire stops the s
     eval "$lease"
     trap 'holdfast release "$KEY" && echo released' EXIT
     holdfast renew "$KEY" && holdfast renew --ttl 2m "$KEY" && echo renewed
-    lease=$(holdfast acquire -n "$KEY") || exit
+    lease=$(holdfast acquire -n --ttl 1m "$KEY") || exit
     echo unprotected`,
     { KEY: `it's "$(echo run)"\n; echo run` },
   )
   assert.deepEqual([code, stdout], [75, 'renewed\nreleased\n'], stderr)
+})
+
+test('acquire requires --ttl', async () => {
+  const { code, stdout, stderr } = await cli.run(['acquire', '--json', 'brief'])
+  assert.deepEqual([code, stdout], [64, ''])
+  assert.match(stderr, /requires --ttl.*--ttl 10s/)
+  assert.equal((await cli.run(['show', 'brief'])).code, 1)
+})
+
+test('the evaluated output of a failed acquire ends a script, but not an interactive shell', async () => {
+  const script = (flags: string) => `eval "$(holdfast acquire ${flags} evaluated)"; echo "went on with $?"`
+  for (const [flags, expected] of [
+    ['--ttl 5m', [0, 'went on with 0\n']],
+    ['--ttl 5m -n', [75, '']],
+    ['--unheard-of', [64, '']],
+    ['--ttl 5m --store sqlite:missing/leases.db', [69, '']],
+  ]) {
+    const { code, stdout, stderr } = await shell(script(flags))
+    assert.deepEqual([code, stdout], expected, stderr)
+  }
+  const { stdout: failure } = await cli.run(['acquire', '--ttl=5m', '-n', 'evaluated'])
+  const interactive = await cli.spawn('sh', ['-i', '+m', '-c', 'eval "$0"; echo $?', failure]).ended
+  assert.equal(interactive.stdout, '75\n')
 })
 
 test('a revoked lease can be released but not renewed, and old or wrong variables change nothing', async () => {

@@ -215,7 +215,7 @@ describe('75, or -E: the key is still held when the wait ends', () => {
     [['--no-wait', '--quiet'], 75],
     [['--wait', '0s'], 75],
     [['--wait', '300ms'], 75],
-    [['-n', '-E', '0', '--not-ready-exit-code', '69'], 0],
+    [['-n', '-E', '0'], 0],
     [['-n', '--conflict-exit-code', '255'], 255],
     // -E accepts holdfast's own codes too.
     [['-n', '-E', '76'], 76],
@@ -229,7 +229,9 @@ describe('75, or -E: the key is still held when the wait ends', () => {
   }
 })
 
-describe('--not-ready-exit-code, else -E, else 75: the store is not ready', { concurrency: true }, () => {
+describe('--not-ready-exit-code, else -E unless it is 0, else 75: the store is not ready', {
+  concurrency: true,
+}, () => {
   let unlock: () => void
   before(async () => {
     await cli.run(['run', 'other', '--', 'true'])
@@ -239,8 +241,8 @@ describe('--not-ready-exit-code, else -E, else 75: the store is not ready', { co
   for (const [options, code] of [
     [['-n'], 75],
     [['--wait', '300ms', '-E', '9'], 9],
-    [['-n', '--quiet', '-E', '0'], 0],
-    [['-n', '--quiet', '-E', '0', '--not-ready-exit-code', '69'], 69],
+    [['-n', '--quiet', '-E', '0'], 69],
+    [['-n', '--quiet', '-E', '0', '--not-ready-exit-code', '0'], 0],
     [['-n', '--not-ready-exit-code', '0'], 0],
   ] as const) {
     test(`${code}: another process has the file locked: ${options.join(' ')}`, async () => {

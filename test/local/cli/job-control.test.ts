@@ -114,6 +114,33 @@ describe('pause, resume and trigger', { concurrency: 2 }, () => {
     assert.match(history.stdout, /^asleep until +\d/m)
   })
 
+  isolatedTest('a planned time that is queued, is running or has succeeded needs --force', async (cli) => {
+    const trigger = (day: string, ...flags: string[]) =>
+      cli.run(['trigger', '--planned-at', `2026-03-${day}T01:30Z`, ...flags, 'k'])
+    const assertRefused = async (reason: RegExp) => {
+      const { code, stderr } = await trigger('04')
+      assert.equal(code, 1, stderr)
+      assert.match(stderr, reason)
+      assert.match(stderr, /add --force/)
+    }
+    const script = 'echo "up $HOLDFAST_PLANNED_AT"; until [ -e go ]; do sleep 0.1; done'
+    const first = cli.start(['cron', 'k', '0 0 29 2 *', '--', 'true'])
+    await waitForStatus(cli, 'k', ({ schedule }) => schedule)
+    first.process.kill('SIGTERM')
+    await first.ended
+    assert.deepEqual(codes(await Promise.all([trigger('04'), trigger('04')])).sort(), [0, 1])
+    await assertRefused(/is queued/)
+    const replica = cli.start(['cron', '--idle-poll', '1s', 'k', '0 0 29 2 *', '-c', script])
+    await replica.waitForOutput(/^up /m)
+    await assertRefused(/is in progress/)
+    writeFileSync(`${cli.directory}/go`, '')
+    await waitForStatus(cli, 'k', ({ runs }) => runs[0]?.outcome === 'succeeded')
+    await assertRefused(/has succeeded/)
+    assert.deepEqual(codes([await trigger('05'), await trigger('04', '--force', '--wait', '1m')]), [0, 0])
+    replica.process.kill('SIGTERM')
+    assert.equal((await replica.ended).stdout.match(/^up 2026-03-04/gm).length, 2)
+  })
+
   isolatedTest('the remedy that history suggests reruns the planned time, and --wait reports the end', async (cli) => {
     const { cron, plannedAt } = await registerEarlier(cli, 'k')
     const command = `echo $HOLDFAST_PLANNED_AT; test -e ${cli.directory}/fixed || exit 3`

@@ -22,7 +22,7 @@ isolatedLinuxTest('on Windows, run, cron and elect name their replacement, and d
 })
 
 isolatedLinuxTest("on Windows, doctor ignores the lease file's mode", async (cli) => {
-  const acquired = await cli.run(['acquire', 'k'], onWindows)
+  const acquired = await cli.run(['acquire', '--ttl', '10s', 'k'], onWindows)
   assert.equal(acquired.code, 0, acquired.stderr)
   const { code, stdout } = await cli.run(['doctor', '--json'], onWindows)
   assert.deepEqual([code, JSON.parse(stdout).trial], [0, 'granted'])

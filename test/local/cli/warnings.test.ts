@@ -1,6 +1,4 @@
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { test } from 'node:test'
 import { cliFixture, MAIN, ONE_LINE } from '../../support/cli/fixture.js'
 
@@ -8,18 +6,56 @@ const cli = cliFixture()
 const nested = (namespace: string, ...args: string[]) =>
   cli.run(['run', '--namespace', namespace, 'a', '--', process.execPath, MAIN, ...args])
 
-test('a nested run keeps the default namespace and warns, also with --quiet and in the JSON log', async () => {
-  const { code, stderr } = await nested('my shop', 'run', '-n', '--quiet', '--json-log', 'log', 'a', '--', 'true')
-  assert.equal(code, 0)
-  assert.match(stderr, /--namespace='my shop' or --namespace=default/)
-  const [first = ''] = readFileSync(join(cli.directory, 'log'), 'utf8').split('\n')
-  const logged = JSON.parse(first) as Record<string, string>
-  assert.deepEqual([logged.event, logged.code, logged.namespace], ['warning', 'HOLDFAST_NESTED_NAMESPACE', 'default'])
-  assert.equal(stderr, `holdfast: warning: ${logged.message} [${logged.code}]\n`)
+const ECHO = ['--', 'echo', 'ran']
+
+test('a nested call without --namespace is refused, unless it has its own store', async () => {
+  for (const args of [
+    ['run', '--quiet', 'b', ...ECHO],
+    ['revoke', 'b'],
+  ]) {
+    const { code, stdout, stderr } = await nested('my shop', ...args)
+    assert.deepEqual([code, stdout], [64, ''])
+    assert.match(stderr, /--namespace default to keep the locks.*--namespace='my shop'/)
+  }
+  for (const [namespace, ...flags] of [['shop', '--store=sqlite:own.db'], ['default']]) {
+    const { stdout, stderr } = await nested(namespace, 'run', ...flags, 'b', ...ECHO)
+    assert.deepEqual([stdout, stderr], ['ran\n', ''])
+  }
 })
 
-test('nested ls, show and revoke warn on stderr and keep stdout valid', async () => {
-  for (const [command, expected] of Object.entries({ ls: [], show: null, revoke: { key: 'a', outcome: 'absent' } })) {
+test('HOLDFAST_NAMESPACE is refused without --namespace, unless it names the default', async () => {
+  const run = (HOLDFAST_NAMESPACE, ...args) => cli.run(args, { env: { HOLDFAST_NAMESPACE } })
+  for (const args of [
+    ['run', '--store=sqlite:own.db', '--once-per=1d', 'k', ...ECHO],
+    ['pause', 'k'],
+  ]) {
+    const { code, stdout, stderr } = await run('staging', ...args)
+    assert.deepEqual([code, stdout], [64, ''])
+    assert.match(stderr, /HOLDFAST_NAMESPACE is set.*--namespace default to keep the locks/)
+  }
+  assert.equal((await run('staging', 'cron', '--dry-run', 'k', '@daily')).code, 0)
+  for (const [name, ...flags] of [['default'], [''], ['staging', '--namespace=default']]) {
+    const { stdout, stderr } = await run(name, 'run', ...flags, 'k', ...ECHO)
+    assert.deepEqual([stdout, stderr], ['ran\n', ''])
+  }
+})
+
+test('a key that ends with CR or is a store URL needs a flag, unless the command only reads', async () => {
+  for (const key of ['k\r', 'sqlite:leases.db', 'sqlite:/var/lib/leases', 'postgres://127.0.0.1:1/app']) {
+    const { code, stdout, stderr } = await cli.run(['run', key, ...ECHO])
+    assert.deepEqual([code, stdout], [64, ''], key)
+    assert.match(stderr, /(carriage return|is a store URL).*pass --allow-unusual-names/)
+  }
+  assert.equal((await cli.run(['acquire', '--ttl=5m', '--allow-unusual-names', 'held\r'])).code, 0)
+  assert.equal((await cli.run(['show', 'held\r'])).code, 0)
+  for (const key of ['sqlite:vacuum', 'https://example.com/page', 'a\rb']) {
+    const { stdout, stderr } = await cli.run(['run', key, ...ECHO])
+    assert.deepEqual([stdout, stderr], ['ran\n', ''])
+  }
+})
+
+test('nested ls and show warn on stderr and keep stdout valid', async () => {
+  for (const [command, expected] of Object.entries({ ls: [], show: null })) {
     const { stdout, stderr } = await nested('shop', command, '--json', 'a')
     assert.deepEqual(JSON.parse(stdout), expected)
     assert.match(stderr, ONE_LINE)

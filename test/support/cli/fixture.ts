@@ -19,6 +19,9 @@ const OUTPUT_TIMEOUT_MS = 60_000
 /** holdfast forwards signals differently on a terminal, so it must not inherit the one that runs the tests. */
 const detached = controllingTerminal() !== null
 
+/** These refuse the default file, so the fixture names it for them. Other commands find the same file by themselves. */
+const NEEDS_STORE = /(?:^|[\s'])(?:cron|elect|--once-per|--slot)(?:[\s'=]|$)/
+
 export interface Result {
   readonly code: number | null
   readonly signal: NodeJS.Signals | null
@@ -59,6 +62,13 @@ export class CliFixture {
     return { PATH, HOME: this.directory, XDG_STATE_HOME: this.directory, HOLDFAST_TTL_WARNINGS: '0', ...more }
   }
 
+  /** Names the default file as the store, unless `more` mentions `HOLDFAST_STORE`, even as `undefined`. */
+  withStore(more: NodeJS.ProcessEnv = {}): NodeJS.ProcessEnv {
+    const env = this.env(more)
+    const state = env.XDG_STATE_HOME || `${env.HOME}/.local/state`
+    return 'HOLDFAST_STORE' in env ? more : { HOLDFAST_STORE: `sqlite:${state}/holdfast/leases.db`, ...more }
+  }
+
   start(args: readonly string[], options: Options = {}): Running {
     return this.spawn(process.execPath, [CODE_CACHE, MAIN, ...args], options)
   }
@@ -80,7 +90,8 @@ export class CliFixture {
 
   spawn(file: string, args: readonly string[], options: Options = {}, more: SpawnOptions = {}): Running {
     const began = performance.now()
-    const { env, cwd = this.directory } = options
+    const { cwd = this.directory } = options
+    const env = NEEDS_STORE.test(args.join(' ')) ? this.withStore(options.env) : options.env
     const child = spawn(file, args, { cwd, env: this.env(env), detached, stdio: ['pipe', 'pipe', 'pipe'], ...more })
     this.track(child.pid ?? 0)
     let stdout = ''

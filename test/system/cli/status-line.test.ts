@@ -91,7 +91,7 @@ describe('the status line', { concurrency: 3 }, () => {
       ['--quiet', waits('tty', '--quiet --wait 2500ms'), {}],
       ['TERM=dumb', waits('tty', '--wait 2500ms'), { TERM: 'dumb' }],
       ['no TERM', waits('tty', '--wait 2500ms'), { TERM: '' }],
-      ['CI', waits('tty', '--wait 2500ms'), { CI: 'true' }],
+      ['CI', waits('tty', '--wait 2500ms'), cli.withStore({ CI: 'true' })],
       ['-n', waits('tty', '-n'), {}],
       ['stderr is a file', `${waits('tty', '--wait 2500ms')} 2>messages; cat messages; (exit 75)`, {}],
     ] as const) {

@@ -34,7 +34,7 @@ test('library warnings are printed once as messages of the CLI, and logged', asy
 })
 
 test('the cron recipe fails during the restart grace period', async () => {
-  const options = ['--store', `${server.url()}?max-ttl=1h`, '-n', '-E', '0', '--not-ready-exit-code', '69', '--quiet']
+  const options = ['--store', `${server.url()}?max-ttl=1h`, '-n', '-E', '0', '--quiet']
   const { code, stdout, stderr } = await cli.run(['run', '--ttl', '30s', ...options, 'k', '--', 'echo', 'ran'])
   assert.deepEqual([code, stdout], [69, ''])
   assert.match(stderr, /not ready.*--not-ready-exit-code/)

@@ -112,7 +112,7 @@ describe('the crontab', { concurrency: true }, () => {
   test('control: without holdfast, cron runs the job again while it still runs', options, async () => {
     const host = new ExampleHost(cli, 'unguarded')
     host.command('send-invoices', JOB)
-    const guard = /holdfast run -n -E 0 --not-ready-exit-code 69 --quiet invoices -- /
+    const guard = /holdfast run -n -E 0 --quiet invoices -- /
     assert.match(exampleText('crontab'), guard)
     const running = cron(host, exampleText('crontab').replace(guard, ''))
     await eventually('two at once', () => lines(host, 'start send-invoices').length >= 2, 30_000)

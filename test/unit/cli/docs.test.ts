@@ -65,17 +65,6 @@ test('every command has an exit code for success', () => {
   for (const { name } of COMMANDS) assert.ok(succeeding.includes(name), name)
 })
 
-test('every recipe that treats a held key as success sets --not-ready-exit-code', () => {
-  const read = (path: string) => readFileSync(file(path), 'utf8')
-  const lines = ['README.md', 'docs/reference/cli.md', 'docs/guides/running-commands.md', 'examples/crontab'].flatMap(
-    (path) => read(path).replaceAll('\\\n', '').split('\n'),
-  )
-  const recipes = lines.filter((line) => /holdfast run .*(-E|--conflict-exit-code) 0 .*-- /.test(line))
-  assert.ok(recipes.length > 0)
-  for (const recipe of [
-    ...recipes,
-    read('examples/kubernetes-cronjob.yaml'),
-    read('examples/systemd/invoices.service'),
-  ])
-    assert.match(recipe, /--not-ready-exit-code[ =]69/)
+test('the systemd unit, which counts 75 as a success, fails if the store is not ready', () => {
+  assert.match(readFileSync(file('examples/systemd/invoices.service'), 'utf8'), /--not-ready-exit-code 69/)
 })

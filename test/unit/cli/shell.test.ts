@@ -9,8 +9,13 @@ import { acquireAdvice } from '../../../src/cli/output/holdings.js'
 import { printable } from '../../../src/cli/output/output.js'
 import { getOption, parse } from '../../../src/cli/parser/args.js'
 import { findCommand } from '../../../src/cli/parser/commands.js'
-import { forceRevokeAdvice, resolveTarget, revokeAdvice, suggestCommand } from '../../../src/cli/stores/target.js'
-import { checkNames } from '../../../src/cli/warnings.js'
+import {
+  forceRevokeAdvice,
+  ignoredNamespace,
+  resolveTarget,
+  revokeAdvice,
+  suggestCommand,
+} from '../../../src/cli/stores/target.js'
 import { shellLine } from '../../../src/display/shell.js'
 import { SeededRandom } from '../../../src/verification/simulation/random.js'
 
@@ -90,7 +95,7 @@ describe('suggested commands', { skip: isMissing('bash') }, () => {
     const lines: string[] = []
     for (const name of NAMES) {
       process.env.HOLDFAST_PARENT_NAMESPACE = name
-      checkNames(undefined, undefined, ({ message }) => lines.push(`holdfast ${/: pass (.*) or /s.exec(message)?.[1]}`))
+      lines.push(`holdfast ${/so far, or (.*) for separate/s.exec(ignoredNamespace({}).message)?.[1]}`)
     }
     assert.deepEqual(
       paste(lines),
