@@ -208,7 +208,7 @@ describe('stop, recorded output and replicas', { concurrency: 2 }, () => {
     const script = 'trap "exit 0" TERM; echo working; while :; do sleep 0.2; done'
     const cases = [
       ['named', ['--slot=v42', '--retry'], /runs its slot again/, [0, 75]],
-      ['once', ['--slot=v42'], /if it had --retry/, [75, 75]],
+      ['once', ['--slot=v42'], /if it had --retry/, [1, 1]],
       ['period', ['--once-per=1830d', '--retry'], /it is not retried/, [75, 75]],
     ] as const
     const check = async ([key, flags, message, expected]: (typeof cases)[number]) => {
