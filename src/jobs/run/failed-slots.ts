@@ -22,11 +22,11 @@ const NO_END =
 
 const REMEDY = {
   library:
-    'To run the work again, pass a new slot name. retry: true cannot free this slot, but lets a new one run again ' +
-    'after a failure. To count a failed run as done, set retry: false',
+    'To run the work again, pass a new slot name. Also set retry: true, so that a later failure does not use up ' +
+    'that name. To count a failed run as done, set retry: false',
   cli:
-    'To run the command again, pass a new name to --slot. --retry cannot free this slot, but lets a new one run ' +
-    'again after a failure. To count a failed run as done, pass --no-retry',
+    'To run the command again, pass a new name to --slot. Also pass --retry, so that a later failure does not use ' +
+    'up that name. To count a failed run as done, pass --no-retry',
 }
 
 /** With `retry`, a failed attempt leaves the slot free, so it says nothing about the run that has used the slot. */

@@ -17,7 +17,8 @@ export const sessionLocksInUse = (location: string, evidence: keyof typeof EVIDE
     `${location}: session locks may be in use, because ${EVIDENCE[evidence]}. A URL without "locks" selects the ` +
       'lease table, and the two kinds do not exclude each other. Make this URL match your other processes: add ' +
       'locks=session if they use session locks, as holdfast 0.9.5 does without the parameter, or locks=table if all ' +
-      `of them use the table. To do without the parameter, see ${PAGE}#from-session-locks-to-the-table`,
+      `of them use the table. Other programs, such as psql, reject the parameter. To do without it, see ` +
+      `${PAGE}#from-session-locks-to-the-table`,
   )
 
 /** For a session store, in a database that has a lease table and no token table. */
