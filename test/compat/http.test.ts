@@ -19,7 +19,7 @@ after(async () => {
 
 const lease = { key: 'a "key"/\u00e9', fence: 5n, scope: 'scope' }
 
-async function guardedServer(t, version, options = {}) {
+async function guardedServer(t, version, options = { fencedReads: false }) {
   const { httpGuard, sqliteGuard } = await version.load('./fencing')
   const guard = httpGuard(sqliteGuard(new Database(':memory:')), options)
   const server = createServer(async (request, response) => {

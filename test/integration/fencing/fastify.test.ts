@@ -23,7 +23,10 @@ for (const version of ['fastify-4', 'fastify-5.8', 'fastify'])
       t.after(() => app.close())
       let duringCheck = async () => {}
       const handled = []
-      const guard = httpGuard({ advance: (lease) => duringCheck().then(() => keeper.advance(lease)) })
+      const guard = httpGuard(
+        { advance: (lease) => duringCheck().then(() => keeper.advance(lease)) },
+        { fencedReads: false },
+      )
       app.addHook(hook, guard.fastify)
       app.addHook('onSend', () => settle().then(() => void events.emit('replied')))
       app.put('/', async (incoming) => String(handled.push(incoming.headers['fencing-token'])))

@@ -10,7 +10,7 @@ import { consumerTool } from '../../support/host/packaging.js'
 import { openDatabase } from '../../support/sqlite/database.js'
 
 const load = createRequire(consumerTool('undici'))
-const guard = httpGuard(sqliteGuard(openDatabase()))
+const guard = httpGuard(sqliteGuard(openDatabase()), { fencedReads: false })
 const server = createServer(async (request, response) => {
   if (await guard.node(request, response)) response.end(`${request.method} ${request.headers['x-tenant']}`)
 }).listen(0, '127.0.0.1')

@@ -115,7 +115,7 @@ describe('httpGuard', () => {
       const path = join(directory, `${name.replace(':', '-')}.db`)
       const start = async () => {
         const database = openDatabase(path)
-        const service = await open(httpGuard(sqliteGuard(database)))
+        const service = await open(httpGuard(sqliteGuard(database), { fencedReads: false }))
         t.after(() => service.end().catch(() => {}))
         return { ...service, end: () => service.end().finally(() => database.close()) }
       }
@@ -136,9 +136,26 @@ describe('httpGuard', () => {
     })
   }
 
+  for (const options of [{ fencedReads: true }, { exempt: [] }, { exempt: ['OPTIONS'] }])
+    test(`with ${JSON.stringify(options)}, no former holder writes after a holder's read`, async (t) => {
+      const service = await SERVICES['node:http'](httpGuard(sqliteGuard(openDatabase()), options))
+      t.after(() => service.end())
+      const send = (fence: bigint, method: string) => fencedFetch(lease(fence))(service.url, { method })
+      for (const fence of [1n, 2n]) assert.equal(await (await send(fence, 'GET')).text(), `${fence}`)
+      for (const method of ['PUT', 'GET']) await assert.rejects(send(1n, method), StaleFenceError)
+      assert.equal((await send(2n, 'PUT')).status, 200)
+      assert.equal((await fetch(service.url)).status, options.fencedReads ? 200 : 400)
+      assert.equal((await fetch(service.url, { headers: { 'fencing-token': '3' } })).status, 400)
+    })
+
+  test('the application must choose how reads are treated', () => {
+    for (const options of [undefined, { key: 'job' }, { fencedReads: undefined }, { exempt: ['GET'] }])
+      assert.throws(() => httpGuard({ advance() {} }, options), { name: 'TypeError', message: /fencedReads.*exempt/ })
+  })
+
   test('rejects malformed, repeated and stale headers', async (t) => {
     const database = openDatabase()
-    const guard = httpGuard(sqliteGuard(database), { key: ({ url }) => url.slice(1) })
+    const guard = httpGuard(sqliteGuard(database), { key: ({ url }) => url.slice(1), exempt: [] })
     const service = await serve(async (request, response) => {
       if (await guard.node(request, response)) response.end('accepted')
     })
@@ -186,7 +203,7 @@ describe('httpGuard', () => {
   })
 
   test('no request is accepted while the underlying guard fails', async () => {
-    const guard = httpGuard({ advance: () => Promise.reject(new Error('database unavailable')) })
+    const guard = httpGuard({ advance: () => Promise.reject(new Error('database unavailable')) }, { exempt: [] })
     const errors: unknown[] = []
     const refused = new Promise<void>((resolve) => {
       const headers = { 'fencing-token': '7; key=job' }
@@ -200,7 +217,7 @@ describe('httpGuard', () => {
     const reported: unknown[] = []
     const node = httpGuard(
       { advance: () => Promise.reject(new Error('unavailable')) },
-      { onError: (error) => reported.push(error) },
+      { exempt: [], onError: (error) => reported.push(error) },
     )
     const sent: unknown[] = []
     const response = { writeHead: (status: number) => sent.push(status), end: (body: string) => sent.push(body) }
@@ -214,7 +231,12 @@ describe('httpGuard', () => {
 
   test('rejects invalid arguments', () => {
     const make = httpGuard as (...given: unknown[]) => unknown
-    for (const wrong of [[], [{}], [{ advance() {} }, { keys: 'a' }], [{ advance() {} }, { key: 7 }]])
+    for (const wrong of [
+      [],
+      [{}],
+      [{ advance() {} }, { keys: 'a', exempt: [] }],
+      [{ advance() {} }, { key: 7, exempt: [] }],
+    ])
       assert.throws(() => make(...wrong), TypeError)
   })
 })

@@ -48,8 +48,8 @@ function service(options) {
   }
 }
 
-test('by default, a request with an exempt method cannot lock writers out, and a reader is told so', async () => {
-  const status = service({ key: 'k' })
+test('with fencedReads: false, a read cannot lock writers out, and a reader is told so', async () => {
+  const status = service({ key: 'k', fencedReads: false })
   for (const method of ['GET', 'HEAD', 'OPTIONS']) assert.equal(await status(method, '0; key=k; read=9000'), 400)
   assert.deepEqual([await status('GET', '9000; key=k'), await status('PUT', '6; key=k')], [200, 200])
   assert.throws(() => service({ fencedReads: 'no' }), TypeError)

@@ -57,7 +57,7 @@ const guards: Record<string, (lease: Fenced) => unknown> = {
   rowGuard: (lease) => rowGuard({ dialect: 'sqlite', run, table: 'jobs' }).advance(lease, { id: 1 }),
   fileGuard: (lease) => fileGuard(database, join(directory, 'file')).write(lease, 'text'),
   objectGuard: (lease) => objectGuard(objects, 'object').advance(lease),
-  httpGuard: (lease) => put(httpGuard(sqliteGuard(database, { resource: 'c' })), lease),
+  httpGuard: (lease) => put(httpGuard(sqliteGuard(database, { resource: 'c' }), { exempt: [] }), lease),
 }
 
 for (const [name, advance] of Object.entries(guards)) {
@@ -85,7 +85,10 @@ test('a token from another process is called stale, with a reminder of the rule'
 })
 
 test('httpGuard names the required key and the presented one', async () => {
-  const response = await put(httpGuard(sqliteGuard(database), { key: 'permit 0' }), { key: 'permit 1', fence: 1n })
+  const response = await put(httpGuard(sqliteGuard(database), { key: 'permit 0', exempt: [] }), {
+    key: 'permit 1',
+    fence: 1n,
+  })
   assert.equal(response.status, 400)
   assert.match(await response.text(), /permit 0.*permit 1/)
 })
@@ -93,7 +96,7 @@ test('httpGuard names the required key and the presented one', async () => {
 test('a header may have the longest key and scope of a lease, and no more', async () => {
   const longest = { key: 'é'.repeat(512), fence: 2n ** 53n - 1n, scope: '€'.repeat(85) }
   assert.deepEqual(readFencingToken(fencingToken(longest)), longest)
-  const send = serve(httpGuard({ advance() {} }))
+  const send = serve(httpGuard({ advance() {} }, { exempt: [] }))
   const [key, scope] = ['1; key=', '1; key=c; scope=']
   for (const value of [key + 'x'.repeat(1_025), scope + '%C3%A9'.repeat(128), scope + 'x'.repeat(5_000)]) {
     const response = await send('http://localhost/', { method: 'PUT', headers: { 'Fencing-Token': value } })

@@ -219,7 +219,8 @@ export const CONTRACT: Record<Kind, Contract> = {
     },
     existing: fenceTables(sqliteSql, async ({ database }, options, { lease }) => {
       const request = { method: 'PUT', headers: { 'fencing-token': `${lease.fence}; key=${lease.key}` } }
-      if (!(await httpGuard(sqliteGuard(database, options)).node(request, { writeHead() {}, end() {} }))) fault()
+      const guard = httpGuard(sqliteGuard(database, options), { exempt: [] })
+      if (!(await guard.node(request, { writeHead() {}, end() {} }))) fault()
     }),
   },
 }
