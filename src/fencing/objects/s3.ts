@@ -1,3 +1,4 @@
+import { systemEnvironment } from '../../runtime/environment.js'
 import { waitToRetry } from '../retry.js'
 import type { Objects } from './objects.js'
 
@@ -17,9 +18,15 @@ export interface S3Like {
   deleteObject(input: { Bucket: string; Key: string }): Promise<unknown>
 }
 
+/** The buckets in which each client has been seen to honour `If-Match`. A program may create an adapter per write. */
+const checkedBuckets = new WeakMap<S3Like, Set<string>>()
+const UNMATCHED_ETAG = `"${'0'.repeat(32)}"`
+
 /**
- * Adapts an S3 bucket for {@link objectGuard}. The service must honour `If-Match` and `If-None-Match` on writes. Some
- * S3-compatible services ignore them and therefore give no protection.
+ * Adapts an S3 bucket for {@link objectGuard}. The service must honour `If-Match` and `If-None-Match` on writes.
+ *
+ * Before a client's first write to the bucket, the adapter sends a write to an unused name, with an `If-Match` that
+ * must fail. If the client or the service ignores it, the adapter deletes that object, and every write rejects.
  *
  * Grant `s3:GetObject`, `s3:PutObject` and `s3:DeleteObject` on the guard's `NAME` and `NAME.*`, plus `s3:ListBucket`.
  * @param client An `S3` instance, not an `S3Client`. The caller closes it.
@@ -40,6 +47,42 @@ export function s3Objects(client: S3Like, bucket: string): Objects {
       's3Objects: client must be an S3 from @aws-sdk/client-s3, not an S3Client; use new S3({ region })',
     )
   const locate = (name: string) => ({ Bucket: bucket, Key: name })
+  const checked = checkedBuckets.get(client) ?? new Set()
+  checkedBuckets.set(client, checked)
+
+  async function put(name: string, body: Uint8Array | string, version: string | null): Promise<boolean> {
+    const condition = version === null ? { IfNoneMatch: '*' } : { IfMatch: version }
+    for (let attempt = 1; ; attempt++) {
+      try {
+        await client.putObject({ ...locate(name), Body: body, ...condition })
+        return true
+      } catch (error) {
+        const status = statusOf(error)
+        // The precondition failed, or the object has been deleted.
+        if (status === 412 || (status === 404 && !isNoBucket(error))) return false
+        // 409 means that a concurrent write interfered. S3 expects the client to retry.
+        if (status !== 409 || !(await waitToRetry(attempt))) throw error
+      }
+    }
+  }
+
+  async function checkIfMatch(name: string): Promise<void> {
+    // The name is among those that the guard has permission to write.
+    const probe = `${name}.${systemEnvironment().random.id()}.probe`
+    if (await put(probe, '', UNMATCHED_ETAG)) {
+      // Some services compare the ETag only if the object exists, which is enough for the guard.
+      const isIgnored = await put(probe, '', UNMATCHED_ETAG).finally(() =>
+        client.deleteObject(locate(probe)).catch(() => {}),
+      )
+      if (isIgnored)
+        throw new Error(
+          's3Objects: the client or the service ignores If-Match and would accept a stale write, so nothing was ' +
+            'written; use @aws-sdk/client-s3 3.700 or later, and a service that supports conditional writes',
+        )
+    }
+    checked.add(bucket)
+  }
+
   return {
     async get(name) {
       try {
@@ -57,19 +100,8 @@ export function s3Objects(client: S3Like, bucket: string): Objects {
       }
     },
     async put(name, body, version) {
-      const condition = version === null ? { IfNoneMatch: '*' } : { IfMatch: version }
-      for (let attempt = 1; ; attempt++) {
-        try {
-          await client.putObject({ ...locate(name), Body: body, ...condition })
-          return true
-        } catch (error) {
-          const status = statusOf(error)
-          // The precondition failed, or the object has been deleted.
-          if (status === 412 || (status === 404 && !isNoBucket(error))) return false
-          // 409 means that a concurrent write interfered. S3 expects the client to retry.
-          if (status !== 409 || !(await waitToRetry(attempt))) throw error
-        }
-      }
+      if (!checked.has(bucket)) await checkIfMatch(name)
+      return put(name, body, version)
     },
     async delete(name) {
       await client.deleteObject(locate(name))

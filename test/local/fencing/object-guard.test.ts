@@ -108,6 +108,44 @@ describe('objectGuard', () => {
     assert.throws(() => s3Objects({ send() {} } as never, 'bucket'), /not an S3Client/)
   })
 
+  /** A client that leaves out `If-Match` whenever `isDropped` says so, and lists the names that it writes. */
+  function dropping(isDropped: (name: string) => boolean) {
+    const written: string[] = []
+    const wrapper = {
+      getObject: (input) => client.getObject(input),
+      deleteObject: (input) => client.deleteObject(input),
+      putObject(input) {
+        written.push(input.Key)
+        return client.putObject(isDropped(input.Key) ? { ...input, IfMatch: undefined } : input)
+      },
+    }
+    return { written, open: (name: string) => objectGuard(s3Objects(wrapper, 'bucket'), name) }
+  }
+
+  test('a client that ignores If-Match may read, but its first write is refused and changes no object', async () => {
+    await guardOf('ignored').write(lease(1n), 'first')
+    await client.putObject({ Bucket: 'bucket', Key: 'ignored.probe', Body: 'mine' })
+    const before = new Map(server.objects)
+    const { open } = dropping(() => true)
+    for (const guard of [open('ignored'), open('ignored-new')])
+      for (const method of ['advance', 'write', 'publish'])
+        await assert.rejects(guard[method](lease(2n), 'second'), /ignores If-Match.*3\.700 or later/)
+    assert.deepEqual(server.objects, before)
+    assert.equal(await text(open('ignored')), 'first')
+  })
+
+  for (const [service, isLenient, probes] of [
+    ['S3', false, 1],
+    ['a service that applies If-Match only to existing objects', true, 2],
+  ] as const)
+    test(`${service} is checked once for each client, and keeps nothing of the check`, async () => {
+      const { open, written } = dropping((name) => isLenient && !server.objects.has(`/bucket/${name}`))
+      const name = `checked-${probes}`
+      for (const fence of [1n, 2n]) await open(name).write(lease(fence), `${fence}`)
+      assert.equal(await text(open(name)), '2')
+      assert.deepEqual([written.length, names(name).length], [4 + probes, 2])
+    })
+
   // `npm run soak -- object-races` runs 1,000 races.
   test('each of 50 races between two processes has one winner, despite 409 responses', async (t) => {
     server.conflict(5)

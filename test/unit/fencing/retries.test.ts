@@ -113,7 +113,7 @@ test("a new holder's write updates the pointer once, and a stale holder uploads 
 
 test('a delayed upload is not mistaken for an accepted write of the same holder', async () => {
   const { guard, other } = setUp('s3', async (request, name): Promise<void> => {
-    if (request !== 'put' || name === 'report') return
+    if (request !== 'put' || !/^report\.1\.\d+$/.test(name)) return
     await other.write(lease(1n), 'accepted')
     await other.write(lease(2n), 'successor')
   })
