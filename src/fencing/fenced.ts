@@ -18,6 +18,8 @@ export interface Fenced {
   readonly readFence?: bigint
   /** The `fenceScope` of the issuing store. Tokens from different scopes cannot be compared. Default: `''`. */
   readonly scope?: string
+  /** The lease's namespace. Only `idempotencyKey` uses it, and the guards ignore it. Default: `'default'`. */
+  readonly namespace?: string
 }
 
 /** The options common to the guards. */
@@ -136,12 +138,21 @@ export function fencedFrom(json: unknown): Fenced {
     fence,
     readFence = '0',
     scope = '',
+    namespace,
   } = typeof value === 'object' && value !== null ? (value as Record<string, unknown>) : {}
   if (typeof key !== 'string' || typeof scope !== 'string' || typeof fence !== 'string' || !isDecimal(fence))
     throw new TypeError('fencedFrom: expected the output of JSON.stringify(lease), such as {"key":"k","fence":"34"}')
   if (typeof readFence !== 'string' || !isDecimal(readFence))
     throw new TypeError('fencedFrom: readFence must be a string of digits, such as "34"')
-  return { key, fence: BigInt(fence), ...(readFence !== '0' && { readFence: BigInt(readFence) }), scope }
+  if (namespace !== undefined && typeof namespace !== 'string')
+    throw new TypeError('fencedFrom: namespace must be a string')
+  return {
+    key,
+    fence: BigInt(fence),
+    ...(readFence !== '0' && { readFence: BigInt(readFence) }),
+    scope,
+    ...(namespace !== undefined && { namespace }),
+  }
 }
 
 function parseJson(text: string): unknown {

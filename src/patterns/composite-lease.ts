@@ -115,6 +115,10 @@ export class CompositeLease implements RunnableLease {
     return this.parts[0].owner
   }
 
+  get namespace(): string {
+    return this.parts[0].namespace
+  }
+
   get scope(): string {
     return this.parts[0].scope
   }

@@ -76,6 +76,26 @@ test('an idempotency key is stable, and unique for each key, token, scope and st
   assert.throws(() => idempotencyKey(lease(1n), ''), RangeError)
 })
 
+test('an idempotency key differs between namespaces, also after JSON and for a write lease', async (t) => {
+  const keys: string[] = []
+  for (const namespace of [undefined, 'default', 'shop', 'blog']) {
+    const leases = createLeases(memoryStore(), { namespace })
+    t.after(() => leases.close())
+    // The tokens of two namespaces can be equal.
+    const keyOf = (held: Fenced) => idempotencyKey({ ...held, key: 'job', fence: 1n }, 'pay')
+    const key = await leases.run('job', (held) => {
+      assert.equal(idempotencyKey(fencedFrom(JSON.stringify(held)), 'pay'), idempotencyKey(held, 'pay'))
+      return keyOf(held)
+    })
+    assert.equal(await leases.readWrite('other').write.run(keyOf), key)
+    keys.push(key)
+  }
+  const withoutNamespace = idempotencyKey(lease(1n), 'pay')
+  assert.deepEqual(keys.slice(0, 2), [withoutNamespace, withoutNamespace])
+  assert.equal(new Set(keys).size, 3)
+  assert.throws(() => fencedFrom({ key: 'job', fence: '1', namespace: 7 }), /namespace must be a string/)
+})
+
 describe('fileGuard', () => {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-file-'))
   const database = openDatabase(join(directory, 'fences.db'))
