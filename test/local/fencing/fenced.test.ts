@@ -1,7 +1,18 @@
 /** `fencedFrom`, the ceiling, `idempotencyKey` and `fileGuard`. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { chmodSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync } from 'node:fs'
+import {
+  chmodSync,
+  lstatSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, test } from 'node:test'
@@ -151,6 +162,30 @@ describe('fileGuard', () => {
     symlinkSync(path, join(directory, 'report'))
     await fileGuard(database, join(directory, 'report')).write(lease(8n), 'fourth')
     assert.equal(readFileSync(path, 'utf8'), 'fourth')
+  })
+
+  test('a link whose target does not exist yet stays a link, and shares the token of the target', async () => {
+    const [first, second, target] = ['first', 'second', 'later/target'].map((name) => join(directory, name))
+    symlinkSync('second', first)
+    symlinkSync('current/target', second)
+    symlinkSync('later', join(directory, 'current'))
+    const early = fileGuard(database, first)
+    mkdirSync(join(directory, 'later'))
+    await early.write(lease(5n), 'new')
+    for (const name of [first, second, target])
+      await assert.rejects(fileGuard(database, name).write(lease(4n), 'late'), StaleFenceError)
+    assert.deepEqual([lstatSync(first).isSymbolicLink(), readFileSync(target, 'utf8')], [true, 'new'])
+  })
+
+  test('the token of a file that does not exist yet is stored under its real path', () => {
+    fileGuard(database, join(directory, 'unwritten')).advance(lease(5n))
+    const resource = join(realpathSync(directory), 'unwritten')
+    assert.throws(() => sqliteGuard(database, { resource }).advance(lease(4n)), StaleFenceError)
+  })
+
+  test('a loop of links is refused', () => {
+    symlinkSync('loop', join(directory, 'loop'))
+    assert.throws(() => fileGuard(database, join(directory, 'loop')), /form a loop/)
   })
 
   test('a failed write rejects and leaves no temporary file', async () => {
