@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { rowGuard } from '../../../src/fencing/index.js'
 import { StaleFenceError } from '../../../src/index.js'
+import { openDatabase } from '../../support/sqlite/database.js'
 
 function update(result, { dialect = 'postgres', rows = [{ fence: '9' }] } = {}) {
   const run = ({ sql }) => (sql.startsWith('UPDATE') ? result : rows)
@@ -26,15 +27,35 @@ test('without a count, the error says that the row may have changed', async () =
     await assert.rejects(update(result), { name: 'TypeError', effect: 'unknown', message: /row may have changed/ })
 })
 
-test("on SQLite, the row ID that TypeORM's query() returns is reported", async (t) => {
-  const { mock } = t.mock.method(process, 'emitWarning', () => {})
-  const dialect = 'sqlite'
-  for (const result of [1, 1n, { changes: 2 }]) await update(result, { dialect })
-  assert.equal(mock.callCount(), 0)
-  for (const result of [7, 8]) await update(result, { dialect })
-  assert.deepEqual(
-    mock.calls.map((call) => call.arguments[1].code),
-    ['HOLDFAST_ROW_COUNT'],
+/** A guard whose `run` resolves with one number of the driver's result. The row has the token 5. */
+function onSqlite(id: number, field: 'changes' | 'lastInsertRowid') {
+  const database = openDatabase()
+  database.exec(`CREATE TABLE jobs (id INTEGER PRIMARY KEY, state TEXT, lock_version BIGINT NOT NULL DEFAULT 0);
+    INSERT INTO jobs VALUES (${id}, 'old', 5)`)
+  const run = test.mock.fn(({ sql, params }) =>
+    sql.startsWith('UPDATE') ? database.prepare(sql).run(...params)[field] : database.prepare(sql).all(...params),
   )
-  await assert.rejects(update(0, { dialect, rows: [{ fence: '5' }] }), /row may have changed.*TypeORM/)
+  const guard = rowGuard({ dialect: 'sqlite', table: 'jobs', run })
+  return {
+    write: (fence: bigint) => guard.update({ key: 'job', fence }, { id }, { state: `${fence}` }),
+    state: () => database.prepare('SELECT state FROM jobs').get().state,
+    statements: () => run.mock.callCount(),
+  }
+}
+
+test("on SQLite, the row ID that TypeORM's query() returns is an error, even if it is 1", async () => {
+  for (const id of [1, 7]) {
+    const { write, state } = onSqlite(id, 'lastInsertRowid')
+    for (const fence of [3n, 4n])
+      await assert.rejects(write(fence), { name: 'TypeError', effect: 'unknown', message: /not a row count.*TypeORM/ })
+    assert.equal(state(), 'old')
+  }
+  await assert.rejects(update(0, { dialect: 'sqlite', rows: [{ fence: '5' }] }), /row may have changed.*TypeORM/)
+})
+
+test('on SQLite, a plain number that is a row count is accepted, and checked only once', async () => {
+  const { write, state, statements } = onSqlite(7, 'changes')
+  assert.deepEqual([await write(6n), await write(7n), statements()], [true, true, 3])
+  await assert.rejects(write(6n), StaleFenceError)
+  assert.equal(state(), '7')
 })
