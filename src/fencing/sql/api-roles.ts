@@ -8,7 +8,7 @@ import type { Statement } from './statement.js'
 
 type Run = (statement: Pick<Statement, 'sql' | 'params'>) => Promise<unknown>
 
-export const API_ROLES = ['anon', 'authenticated']
+const API_ROLES = ['anon', 'authenticated']
 const NAMES = API_ROLES.map((role) => `'${role}'`).join(', ')
 
 /** A server that several tenants share may deny access to `pg_roles`. */
@@ -27,7 +27,7 @@ const selectRoles = async (run: Run, sql: string, params: unknown[] = []): Promi
     .map(({ name }) => name)
     .join(', ')
 
-export const revokeAll = (table: string, roles: string): string => `REVOKE ALL ON ${table} FROM ${roles};`
+const revokeAll = (table: string, roles: string): string => `REVOKE ALL ON ${table} FROM ${roles};`
 
 /** Returns the SQL that creates the table. It must be sent as one query, which the server runs as one transaction. */
 export async function createClosedTable(run: Run, tableName: FenceTableName): Promise<string> {
@@ -36,6 +36,22 @@ export async function createClosedTable(run: Run, tableName: FenceTableName): Pr
   // If the table exists by now, the CREATE must fail, so that the table keeps its grants.
   const create = createTable('postgres', tableName, { mayExist: false })
   return `${create}; ${revokeAll(qualifiedName('postgres', tableName), roles)}`
+}
+
+/** Does the same in one statement, for a migration. `tableName` must contain neither quotes nor dollar signs. */
+export function closedTableMigration(tableName: FenceTableName): string {
+  const name = qualifiedName('postgres', tableName)
+  return `DO $holdfast$
+DECLARE api_role TEXT;
+BEGIN
+  IF to_regclass('${name}') IS NOT NULL THEN RETURN; END IF;
+  ${createTable('postgres', tableName, { mayExist: false })};
+  -- Supabase grants every new table to the roles of its Data API.
+  FOR api_role IN ${ROLES_TO_REVOKE} LOOP
+    EXECUTE format('${revokeAll(name, '%I')}', api_role);
+  END LOOP;
+END
+$holdfast$`
 }
 
 /** The tables that have been checked, for each pool. A program may create a guard for each write. */

@@ -1,5 +1,4 @@
 import type { AllowUndefined } from '../../util/allow-undefined.js'
-import { API_ROLES, revokeAll } from './api-roles.js'
 import { FENCE_TABLE } from './fence-table.js'
 import type { MigrationOptions } from './migration/migration.js'
 import { quoteName } from './statement.js'
@@ -12,12 +11,6 @@ export function privilegesComment(options: AllowUndefined<MigrationOptions>): st
   return `-- ${lines.join('\n').replace(/[\r\n]/g, '$&-- ')}\n\n`
 }
 
-/** This stays a comment, because `checkFence()` may run as one of these roles. */
-const closeToApi = (table: string): string[] => [
-  'On Supabase, also close the table to the Data API. Leave out a role as which you call checkFence():',
-  `  ${revokeAll(table, API_ROLES.join(', '))}`,
-]
-
 function privileges({ dialect, table, schema }: AllowUndefined<MigrationOptions>): string[] {
   const onSchema = `  GRANT USAGE, CREATE ON SCHEMA ${quoteName(dialect, schema ?? 'public')} TO migration_user;`
   if (table === undefined) {
@@ -26,7 +19,6 @@ function privileges({ dialect, table, schema }: AllowUndefined<MigrationOptions>
       dialect === 'postgres' ? onSchema : `  GRANT CREATE ON ${fences} TO migration_user;`,
       'After the migration:',
       `  GRANT SELECT, INSERT, UPDATE ON ${fences} TO application_user;`,
-      ...(dialect === 'postgres' ? closeToApi(fences) : []),
     ]
   }
   const target = `${schema === undefined ? '' : `${quoteName(dialect, schema)}.`}${quoteName(dialect, table)}`

@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { after, type TestContext, test } from 'node:test'
 import pg from 'pg'
-import { fenceMigration, type PostgresGuardOptions, postgresGuard } from '../../../src/fencing/index.js'
+import { type PostgresGuardOptions, postgresGuard } from '../../../src/fencing/index.js'
+import { createTable } from '../../../src/fencing/sql/fence-table.js'
 import { StaleFenceError } from '../../../src/index.js'
 import { cliFixture } from '../../support/cli/fixture.js'
 import { pgbouncer } from '../../support/servers/pgbouncer.js'
@@ -52,12 +53,7 @@ async function writersOf(table: string): Promise<string[]> {
   return writers
 }
 
-const createOpen = (table: string) =>
-  server.sql(
-    fenceMigration({ dialect: 'postgres' })
-      .up.join()
-      .replace('"holdfast_fences"', () => quote(table)),
-  )
+const createOpen = (table: string) => server.sql(createTable('postgres', { schema: 'public', table }))
 
 /** Calls `before` with each statement that the guard is about to send. */
 const intercepted = (pool: pg.Pool, before: (sql: string, client: pg.PoolClient) => unknown) => ({
@@ -212,10 +208,13 @@ test('a role that may not list the roles creates a closed table, and is warned a
   assert.match(warnings().join('\n'), /^.*\(anon, authenticated\) may change .*"unlisted_open".*$/)
 })
 
-test('holdfast fence sql leaves the table open, and has a comment that closes it', async () => {
+test('holdfast fence sql creates a closed table, and a second run keeps tokens and grants', async (t) => {
   const { stdout } = await cli.run(['fence', 'sql', '--dialect', 'postgres'])
   await server.sql(stdout)
-  assert.deepEqual(await writersOf('holdfast_fences'), ['anon', 'authenticated', 'service_role'])
-  await server.sql(/^-- +(REVOKE .*)/m.exec(stdout)?.[1] ?? assert.fail(stdout))
   assert.deepEqual(await writersOf('holdfast_fences'), ['service_role'])
+  await server.sql('grant select, insert, update on holdfast_fences to authenticated')
+  const guard = postgresGuard(openPool(t, 'authenticated'))
+  await guard.advance(lease(2n))
+  await server.sql(stdout)
+  await assert.rejects(guard.advance(lease(1n)), StaleFenceError)
 })

@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto'
 import type { AllowUndefined } from '../../../util/allow-undefined.js'
 import * as check from '../../../util/validate.js'
 import { checkName } from '../../fenced.js'
+import { closedTableMigration } from '../api-roles.js'
 import { createTable, FENCE_TABLE } from '../fence-table.js'
 import { checkDialect, type SqlDialect } from '../statement.js'
 import { type Migration, TRIGGER_PREFIX } from './common.js'
@@ -32,8 +33,8 @@ const FENCES = {
  * Returns the statements that `holdfast fence sql` prints, for use in a migration tool. They add a token column to a
  * table, and triggers that reject any update that lowers it.
  *
- * Without `table`, they create the fence table with the server's default grants. On Supabase, add
- * `REVOKE ALL ON public.holdfast_fences FROM anon, authenticated`, so that the Data API cannot change it.
+ * Without `table`, they create the fence table, unless it exists. On Supabase, the roles of the Data API get no access
+ * to the new table.
  *
  * The migration accepts partitioned tables, but rejects PostgreSQL inheritance parents and MyISAM tables. On PostgreSQL
  * it is atomic. On SQLite, run the statements in a transaction yourself. On MySQL it is not atomic: if undoing it fails
@@ -60,7 +61,7 @@ export function fenceMigration(options: AllowUndefined<MigrationOptions>): Migra
     if (schema !== undefined || options.column !== undefined)
       throw new TypeError('schema and column can only be used together with table')
     return {
-      up: [createTable(dialect, FENCES[dialect])],
+      up: [dialect === 'postgres' ? closedTableMigration(FENCES.postgres) : createTable(dialect, FENCES[dialect])],
       down: [`DROP TABLE IF EXISTS ${dialect === 'postgres' ? 'public.' : ''}${FENCE_TABLE}`],
     }
   }
