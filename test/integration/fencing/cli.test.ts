@@ -110,6 +110,33 @@ for (const flavor of ['mysql8', 'mariadb'] as const) {
       })
     }
 
+    if (flavor === 'mariadb') {
+      test('a dump that is restored under another name keeps the triggers of --schema', async (t) => {
+        await server.sql('CREATE DATABASE original', 'CREATE DATABASE copy')
+        t.after(() => server.sql('DROP DATABASE IF EXISTS original', 'DROP DATABASE copy'))
+        const install = await script('mysql', '--table', 'invoices', '--schema', 'original')
+        await succeeds(admin, `USE original;\n${CREATE}${install}`)
+        const args = ['--no-defaults', '-h127.0.0.1', `-P${server.port}`, '-uroot', 'original']
+        const dump = await cli.spawn(`${server.clientProgram}-dump`, args).ended
+        assert.equal(dump.code, 0, dump.stderr)
+        await succeeds(admin, `DROP DATABASE original; USE copy;\n${dump.stdout}`)
+        await assertProtected(admin, 'copy.invoices')
+      })
+    }
+
+    test('--schema changes nothing unless it is the current database, but --undo works from any', async (t) => {
+      await succeeds(admin, `${CREATE}CREATE DATABASE other; USE other;\n${CREATE}`)
+      t.after(() => server.sql('DROP DATABASE other'))
+      const args = ['--table', 'invoices', '--schema', 'other']
+      const install = await script('mysql', ...args)
+      await fails(admin, install, /ERROR .*not the current database; select it first/)
+      for (const table of ['invoices', 'other.invoices'])
+        await fails(admin, `SELECT lock_version FROM ${table};`, /Unknown column/)
+      await succeeds(admin, `USE other;\n${install}`)
+      await assertProtected(admin, 'other.invoices')
+      await succeeds(admin, `${await script('mysql', ...args, '--undo')}INSERT INTO other.invoices VALUES (2, 0);`)
+    })
+
     test('a first run that cannot create triggers adds no column', async () => {
       await fails(client('ordinary'), CREATE + (await up('mysql')), /ERROR 1419/)
       await fails(admin, 'SELECT lock_version FROM invoices;', /Unknown column/)

@@ -16,7 +16,7 @@ export interface MigrationOptions {
   readonly dialect: SqlDialect
   /** The table to protect with triggers. If omitted, the migration creates the fence table that the guards use. */
   readonly table?: string
-  /** The table's schema (PostgreSQL) or database (MySQL). Default: the connection's. */
+  /** The table's schema. Default: the connection's. On MySQL, `up` fails unless this is the current database. */
   readonly schema?: string
   /** The column that stores each row's token. Default: `lock_version`. */
   readonly column?: string

@@ -6,6 +6,7 @@ import { COLUMN_COMMENT, type Migration, type MigrationTarget, TRIGGER_PREFIX } 
 /** SIGNAL cannot be prepared, so these raise an error by calling a missing procedure whose name is the message. */
 const NOT_TRANSACTIONAL = 'CALL `holdfast: only for tables with transactions, such as InnoDB`()'
 const NOT_INSTALLED = 'CALL `holdfast: triggers are missing or belong to a renamed table`()'
+const NOT_CURRENT = 'CALL `holdfast: schema is not the current database; select it first`()'
 /** With the start of the triggers' names, this message fills the 64 characters that a procedure's name may have. */
 const renamed = (stem: string): string => `CONCAT('CALL \`renamed table: first drop triggers ', ${stem}, '_*\`()')`
 /** MySQL before 8.0.29 lacks the clause. There, a second run fails harmlessly with "Trigger already exists". */
@@ -26,13 +27,16 @@ export function mysql({ table, schema, column, trigger }: MigrationTarget): Migr
     // With a BEFORE INSERT trigger, MySQL computes a default before it has the row's other values. An update must be
     // checked beforehand, because a stored function can catch the error of an AFTER trigger and keep the change.
     timing: event === 'INSERT' ? 'AFTER' : 'BEFORE',
-    trigger: inSchema(`${trigger}_${event.toLowerCase()}`),
+    trigger: `${trigger}_${event.toLowerCase()}`,
   }))
-  const drops = triggers.map(({ trigger }) => `DROP TRIGGER IF EXISTS ${trigger}`)
+  const drops = triggers.map(({ trigger }) => `DROP TRIGGER IF EXISTS ${inSchema(trigger)}`)
   const database = schema === undefined ? 'DATABASE()' : literal(schema)
   const of = `table_schema = ${database} AND table_name = ${literal(table)}`
   const prepared = (condition: string, yes: string, no: string, minRows = 1) =>
     executeResult(`SELECT IF(COUNT(*) >= ${minRows}, ${literal(yes)}, ${literal(no)}) FROM ${condition}`)
+  // MariaDB dumps a trigger as it was written, so one that names its database is lost in a copy with another name.
+  const isCurrent = `${comparable('DATABASE()')} = ${comparable(database)}`
+  const checkCurrent = schema === undefined ? [] : executeResult(`SELECT IF(${isCurrent}, 'DO 0', '${NOT_CURRENT}')`)
   // Without transactions, a rejected statement would keep the rows it had already changed.
   const checkTransactional = prepared(
     `information_schema.tables JOIN information_schema.engines USING (engine)\n  WHERE ${of} AND transactions <> 'YES'`,
@@ -74,6 +78,7 @@ export function mysql({ table, schema, column, trigger }: MigrationTarget): Migr
   )
   return {
     up: [
+      ...checkCurrent,
       ...checkTransactional,
       ...checkTriggerPrivilege,
       ...ifColumnInstalled(
@@ -81,7 +86,11 @@ export function mysql({ table, schema, column, trigger }: MigrationTarget): Migr
         `ALTER TABLE ${target} ADD COLUMN ${fence} BIGINT NOT NULL DEFAULT 0 COMMENT '${COLUMN_COMMENT}'`,
       ),
       ...triggers.map(
-        ({ event, timing, trigger }) => `${CREATE_TRIGGER} ${trigger} ${timing} ${event} ON ${target} FOR EACH ROW
+        ({
+          event,
+          timing,
+          trigger,
+        }) => `${CREATE_TRIGGER} ${name(trigger)} ${timing} ${event} ON ${name(table)} FOR EACH ROW
 BEGIN
   DECLARE said VARCHAR(128);
   IF NEW.${fence} IS NULL OR NEW.${fence} < 0 THEN
@@ -113,6 +122,12 @@ const executeResult = (query: string): string[] => [
   'EXECUTE holdfast',
   'DEALLOCATE PREPARE holdfast',
 ]
+
+/** Makes the name of a database compare as the server compares it, whatever the connection's collation. */
+function comparable(expression: string): string {
+  const text = `CONVERT(${expression} USING utf8mb4)`
+  return `CAST(IF(@@lower_case_table_names, LOWER(${text}), ${text}) AS BINARY)`
+}
 
 /** MESSAGE_TEXT is limited to 128 characters. */
 const message = (text: string): string => literal(text.slice(0, 128))
