@@ -2,41 +2,37 @@ import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
 import { createClient, createClientPool, createCluster, createSentinel } from 'redis'
 import { redisGuard } from '../../../src/fencing/index.js'
+import { StaleFenceError } from '../../../src/index.js'
 import { redisServer } from '../../support/servers/redis.js'
 
-const LEASE = { key: 'job', fence: 1n }
 const server = await redisServer()
 after(() => server.end())
 
-for (const [name, create] of Object.entries({ client: createClient, pool: createClientPool }))
-  test(`a node-redis ${name} with a keyPrefix gets one warning, unless it uses full names`, async (t) => {
-    const { mock } = t.mock.method(process, 'emitWarning', () => {})
-    const client = create({ url: server.url(), keyPrefix: `${name}:` })
-    await client.connect()
-    t.after(() => client.destroy())
-    const key = `${name}:balance`
-    await redisGuard(client).advance(LEASE)
-    await redisGuard(client).write(LEASE, ['SET', key, 1], ['INCR', Buffer.from(key)], ['publish', 'news', 1], ['TIME'])
-    assert.equal(await client.get('balance'), '2')
-    assert.equal(mock.callCount(), 0)
-    for (const value of [3, 4]) await redisGuard(client).write(LEASE, ['INCR', key], ['SET', 'balance', value])
-    assert.deepEqual(
-      mock.calls.map((call) => call.arguments[1].code),
-      ['HOLDFAST_REDIS_KEY_PREFIX'],
-    )
-    assert.equal(await server.send('GET', 'balance'), '4')
-    assert.equal(await client.hGet('holdfast:guard:{job}', 'fence'), '1')
-  })
-
-test('the prefixes of Cluster and Sentinel clients are read too', async (t) => {
-  const { mock } = t.mock.method(process, 'emitWarning', () => {})
+test('every kind of node-redis client is refused if it has a keyPrefix', () => {
+  const keyPrefix = 'app:'
   for (const client of [
-    createCluster({ rootNodes: [], keyPrefix: 'cluster:' }),
-    createSentinel({ name: 'main', sentinelRootNodes: [], keyPrefix: 'sentinel:' }),
+    createClient({ url: server.url(), keyPrefix }),
+    createClientPool({ url: server.url(), keyPrefix }),
+    createCluster({ rootNodes: [], keyPrefix }),
+    createSentinel({ name: 'main', sentinelRootNodes: [], keyPrefix }),
   ])
-    await redisGuard(Object.assign(client, { eval: () => [1] })).write(LEASE, ['SET', 'balance', 1])
-  assert.deepEqual(
-    mock.calls.map((call) => call.arguments[0].split('"')[1]),
-    ['cluster:', 'sentinel:'],
-  )
+    assert.throws(() => redisGuard(client), { name: 'TypeError', message: /keyPrefix "app:".*fenceKey.*KEY is/ })
 })
+
+for (const [options, stored] of [
+  [{}, 'holdfast:guard:{job}'],
+  [{ resource: 'balance' }, 'holdfast:guard:{balance}'],
+  [{ fenceKey: 'token' }, 'token'],
+] as const)
+  test(`the advice keeps the token that a client with a prefix has stored as ${stored}`, async (t) => {
+    const prefixed = await createClient({ url: server.url(), keyPrefix: 'app:' }).connect()
+    const plain = await createClient({ url: server.url() }).connect()
+    t.after(() => [prefixed, plain].map((client) => client.destroy()))
+    await prefixed.eval("redis.call('HSET', KEYS[1], 'fence', '5', 'scope', '')", { keys: [stored] })
+    const { message } = await (async () => redisGuard(prefixed, options))().catch((error) => error)
+    const fenceKey = /set fenceKey to "(.*)"/.exec(message)[1].replace('KEY', 'job')
+    const guard = redisGuard(plain, { ...options, fenceKey })
+    await guard.write({ key: 'job', fence: 5n }, ['SET', 'app:balance', stored])
+    await assert.rejects(redisGuard(plain, { fenceKey }).advance({ key: 'job', fence: 4n }), StaleFenceError)
+    assert.deepEqual([await prefixed.get('balance'), fenceKey], [stored, `app:${stored}`])
+  })
