@@ -5,7 +5,7 @@ import { after, describe, type TestContext, test } from 'node:test'
 import createKnex from 'knex'
 import pg from 'pg'
 import { connect } from '../../../src/connect/index.js'
-import { checkFence, fenceMigration } from '../../../src/fencing/index.js'
+import { checkFence, fenceMigration, postgresGuard } from '../../../src/fencing/index.js'
 import { deferred } from '../../../src/util/async.js'
 import { settling } from '../../support/core/fixture.js'
 import { JsonChild } from '../../support/processes/json-child.js'
@@ -47,6 +47,54 @@ function pausePoint() {
     },
   }
 }
+
+describe('recording a payment', () => {
+  const code = example('guides/fencing', 'Recording a payment', 'ts')
+  const lease = (fence: bigint, key = 'customer:1') => ({ key, fence })
+  const rows = () => server.sql("SELECT id || ' ' || coalesce(receipt, 'pending') FROM payments ORDER BY id")
+
+  /** The service charges once for each key. `afterCharge` runs before it replies. */
+  async function setUp(t: TestContext, afterCharge = (_key: string): unknown => undefined) {
+    await server.sql(`DROP TABLE IF EXISTS payments; TRUNCATE holdfast_fences; ${/CREATE TABLE .*/.exec(code)[0]}`)
+    const charged = new Map<string, number>()
+    async function charge(cents: number, { idempotencyKey }) {
+      if (!charged.has(idempotencyKey)) charged.set(idempotencyKey, cents)
+      await afterCharge(idempotencyKey)
+      return 'paid'
+    }
+    const scope = { pg, postgresGuard, charge, connectionString: server.url(), console: { error() {} } }
+    const source = edited(code, /Pool\(\)/, 'Pool({ connectionString })')
+    const recipe = await runExample(source, scope, '{ pay, sweep, guard, pool }')
+    t.after(() => recipe.pool.end())
+    return { ...recipe, charges: () => Object.fromEntries(charged) }
+  }
+
+  test('the sweep completes a payment whose reply was lost, although another keeps failing', async (t) => {
+    const failing = new Set(['a', 'b'])
+    const { pay, sweep, charges } = await setUp(t, (key) => failing.has(key) && Promise.reject(new Error('no reply')))
+    for (const id of failing) await assert.rejects(pay(lease(1n), id, 100), /no reply/)
+    assert.deepEqual(await rows(), ['a pending', 'b pending'])
+    failing.delete('b')
+    await sweep()
+    assert.deepEqual([await rows(), charges()], [['a pending', 'b paid'], { a: 100, b: 100 }])
+  })
+
+  test('a holder that is replaced during the payment records it, and pays nothing more', async (t) => {
+    const takeOver = t.mock.fn(() => guard.advance(lease(2n)))
+    const { pay, guard, charges } = await setUp(t, takeOver)
+    await pay(lease(1n), 'a', 100)
+    await assert.rejects(pay(lease(1n), 'b', 100), { name: 'StaleFenceError' })
+    await pay(lease(2n), 'a', 100)
+    assert.deepEqual([await rows(), charges(), takeOver.mock.callCount()], [['a paid'], { a: 100 }, 1])
+  })
+
+  test("one customer's token does not refuse another customer's payment", async (t) => {
+    const { pay } = await setUp(t)
+    await pay(lease(9n), 'a', 100)
+    await pay(lease(1n, 'customer:2'), 'b', 100)
+    assert.deepEqual(await rows(), ['a paid', 'b paid'])
+  })
+})
 
 describe('a holder that is paused until its lease expires', () => {
   const addOne = example('guides/locks', 'Locks and transactions', 'js')
