@@ -51,7 +51,7 @@ for (const server of servers)
           await replace(upgraded, await start(db, previous, fleet, user))
         })
 
-      test('a plain URL with which the latest release has locked is refused, and works with locks=session', async (t) => {
+      test('a plain URL that the latest release has used is refused, and works with locks=session', async (t) => {
         const db = await newDatabase(t, server)
         const user = await roleFor(db, '')
         const [old, plain] = [await start(db, previous, '', user), await start(db, current, '', user)]
