@@ -7,6 +7,7 @@ import { errorMessage } from '../../util/error-message.js'
 import { UsageErrors } from '../exit.js'
 import type { ReloadState } from '../metrics/reload-gauge.js'
 import { say } from '../output/output.js'
+import { claimSignal } from '../process/signals.js'
 import type { CommandSession } from '../run/session.js'
 import { suggestCommand } from '../stores/target.js'
 import { listWarnings } from './cron-warnings.js'
@@ -39,7 +40,7 @@ export class Reloader implements ReloadState {
       this.#isQueued = true
       this.#queue = this.#queue.then(async () => this.#reload(...(await attached)))
     }
-    process.on('SIGHUP', () => {
+    claimSignal('SIGHUP', () => {
       this.#hasSignal = true
       this.#request()
     })

@@ -7,10 +7,11 @@ import { shellWord } from '../../display/shell.js'
 import { nextLoopIteration } from '../../runtime/environment.js'
 import { CliError, EXIT, signalExitCode, usageError } from '../exit.js'
 import type { Cgroup } from './cgroup.js'
+import { withInherited } from './descriptors.js'
 import { COOKIE } from './members.js'
 import { candidatePaths, describeNotFound } from './not-found.js'
 import { canSeeProcesses, readProcess } from './processes.js'
-import { controllingTerminal } from './terminal.js'
+import { sharedTerminal } from './terminal.js'
 import { ProcessTree } from './tree.js'
 
 export type CommandResult =
@@ -43,7 +44,7 @@ export interface LaunchOptions {
 
 /**
  * Spawns the command without a shell, by default with inherited stdio. It gets its own process group, so that it can be
- * signalled as a whole, unless there is a controlling terminal, which it would then lose.
+ * signalled as a whole, unless it shares holdfast's terminal, which it would then lose.
  */
 export function startCommand(
   command: readonly string[],
@@ -54,12 +55,12 @@ export function startCommand(
 ): StartedCommand {
   const [file = '', ...args] = command
   if (file === '') return notStarted(file, 'ENOENT')
-  const ownGroup = isDetached || controllingTerminal() === null
+  const ownGroup = isDetached || sharedTerminal() === null
   const outer = env[COOKIE]
   const marked = { ...env, [COOKIE]: outer ? `${outer} ${cookie}` : cookie }
   let child: ChildProcess
   try {
-    const spawnChild = () => spawn(file, args, { stdio: [...stdio], cwd, detached: ownGroup, env: marked })
+    const spawnChild = () => spawn(file, args, { stdio: withInherited(stdio), cwd, detached: ownGroup, env: marked })
     child = cgroup ? cgroup.runInside(spawnChild) : spawnChild()
   } catch (error) {
     return notStarted(file, (error as NodeJS.ErrnoException).code)

@@ -1,4 +1,4 @@
-import { closeSync } from 'node:fs'
+import { closeSync, constants as fileModes, openSync } from 'node:fs'
 import { constants } from 'node:os'
 import { isatty } from 'node:tty'
 import { signalExitCode } from '../exit.js'
@@ -22,6 +22,23 @@ export function controllingTerminal(): ControllingTerminal | null {
   if (own.terminal === 0) return null
   const isForeground = () => readProcess(process.pid)?.foreground === own.group
   return { isForeground, isSessionLeader: own.session === process.pid }
+}
+
+/** Whether stdin, stdout or stderr is a terminal. Under `nohup`, none is. */
+export const usesTerminal = (): boolean => [0, 1, 2].some((fd) => isatty(fd))
+
+/** Returns the terminal that a command shares. If holdfast does not use it, its hangup must not reach the command. */
+export const sharedTerminal = (): ControllingTerminal | null => (usesTerminal() ? controllingTerminal() : null)
+
+/** Whether there is a controlling terminal. Unlike {@link controllingTerminal}, this is exact without `/proc`. */
+export function hasTerminal(): boolean {
+  if (canSeeProcesses()) return controllingTerminal() !== null
+  try {
+    closeSync(openSync('/dev/tty', fileModes.O_RDONLY | fileModes.O_NONBLOCK))
+    return true
+  } catch {
+    return false
+  }
 }
 
 /** Adjusts how holdfast exits when it has a controlling terminal. Call this immediately before exiting. */

@@ -19,13 +19,18 @@ const ANNOUNCE_AFTER_MS = 1_000
 /** A command that exits this soon after an INT is taken to have got it. */
 const REACTION_MS = 1_000
 
-/** Once the command has exited, waits until the processes that got TERM or INT have ended, or termination begins. */
+/**
+ * Once the command has exited, waits until the processes that got TERM or INT have ended, or termination begins. A
+ * command that has died of a forwarded HUP took it for a request to stop, so its processes now get HUP as well.
+ */
 export async function waitForStopping(
   scope: StopScope,
   tree: ProcessTree,
   deadline: CommandDeadline,
   ended: CommandResult,
 ): Promise<void> {
+  const diedOfHup = ended.exitCode === signalExitCode(constants.signals.SIGHUP) && scope.signals.hasReloaded(tree)
+  if (deadline.isWatching && diedOfHup) tree.stop('SIGHUP')
   if (deadline.isWatching) await waitForOwnSignal(scope, tree, ended)
   const { clock } = scope.environment
   // On a terminal, `kill -INT` looks like Ctrl-C, but reaches only holdfast. The command's end tells them apart.

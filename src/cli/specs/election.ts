@@ -24,8 +24,9 @@ export const ELECT: CommandSpec = {
     'The candidate that holds the key is the leader, and runs the command as holdfast run does. When the command ' +
       'exits or the lease is lost, its remaining processes are terminated, the key is released, and holdfast ' +
       'campaigns again. It keeps trying while the store is unreachable.',
-    'TERM, INT, HUP and QUIT are forwarded to the command and end the campaign. The lease is renewed until the ' +
-      'command exits. The exit code is then 0, unless the command failed or the lease was lost.',
+    'TERM, INT and QUIT are forwarded to the command and end the campaign. The lease is renewed until the ' +
+      'command exits. The exit code is then 0, unless the command failed or the lease was lost. HUP goes only ' +
+      'to the command, so that it can reload.',
   ],
   examples: [
     ['holdfast elect --store redis://cache:6379 scheduler -- ./scheduler', 'start this on every host'],

@@ -147,7 +147,6 @@ describe('holdfast does not wait', { concurrency: 2 }, () => {
       143,
     ],
     'without /proc': [SLOW_THEN_MORE, 143, 'SIGTERM', IMITATIONS.macOS],
-    'after HUP': [SLOW_THEN_MORE, 129, 'SIGHUP'],
     'after QUIT': [`ulimit -c 0; ${SLOW_THEN_MORE}`, 131, 'SIGQUIT'],
   }
   for (const [name, [script, code, signal = 'SIGTERM', env]] of Object.entries(CASES))
