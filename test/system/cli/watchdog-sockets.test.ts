@@ -51,7 +51,8 @@ test('a command waits for a backup that the process limit keeps from starting', 
   let refusals = 0
   t.mock.method(ChildProcess.prototype, 'spawn', function (options) {
     // The first backup starts. The one that needs the first connection fails twice.
-    if (options.file !== '/bin/sh' || options.stdio.length === 4 || refusals++ >= 2) return spawn.call(this, options)
+    if (options.file !== '/bin/sh' || !Number.isInteger(options.stdio[4]) || refusals++ >= 2)
+      return spawn.call(this, options)
     throw Object.assign(new Error('spawn EAGAIN'), { code: 'EAGAIN' })
   })
   await checkConnections(t, 2)
