@@ -10,7 +10,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { readProcess } from '../../../src/cli/process/processes.js'
 import { WATCHDOG_PROGRAM } from '../../../src/cli/programs.js'
-import { encodeOrders } from '../../../src/cli/watchdog/protocol.js'
+import { encodeOrders, PING, PONG } from '../../../src/cli/watchdog/protocol.js'
 import { systemEnvironment } from '../../../src/runtime/environment.js'
 import {
   alive,
@@ -132,18 +132,19 @@ test('a watchdog that starts slowly obeys the latest of its queued orders, and i
       plan: { graceMs: 1_000, marginMs: 250, lookEveryMs: 100 },
       deadline,
       killAt: null,
+      sent: { host: now, wall: Date.now(), isPrivate: false },
     })
   const watchdog = spawn(process.execPath, [fileURLToPath(WATCHDOG_PROGRAM)], {
     stdio: ['pipe', 'pipe', 'ignore', 'ignore'],
   })
   cli.track(watchdog.pid)
   const replies = createInterface(watchdog.stdout)[Symbol.asyncIterator]()
-  watchdog.stdin.write(ordersUntil(now - 1) + ordersUntil(now + 60_000))
+  watchdog.stdin.write(ordersUntil(now - 1) + ordersUntil(now + 60_000) + PING)
   const first = await replies.next()
   // A service manager or a hangup sends these to every process.
   for (const signal of ['SIGHUP', 'SIGINT', 'SIGQUIT', 'SIGTERM', 'SIGUSR2'] as const) watchdog.kill(signal)
-  watchdog.stdin.write(ordersUntil(now + 60_000))
-  assert.deepEqual([first.value, (await replies.next()).value], ['', ''])
+  watchdog.stdin.write(ordersUntil(now + 60_000) + PING)
+  assert.deepEqual([first.value, (await replies.next()).value], [PONG, PONG])
   assert.ok(alive(command.pid))
   watchdog.stdin.end()
   await eventually('the command is dead', () => !alive(command.pid))
