@@ -5,7 +5,7 @@ import { type TestContext, test } from 'node:test'
 import { CliFixture, CODE_CACHE, type Options, type Running } from '../support/cli/fixture.js'
 import { until } from '../support/waiting/until.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
-import type { Order, Version } from './versions.js'
+import { current, type Order, type Version } from './versions.js'
 
 /** Runs one version in a temporary home directory, and records facts about each command. */
 export class Recorder extends CliFixture {
@@ -22,6 +22,11 @@ export class Recorder extends CliFixture {
 
   override env(more?: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
     return super.env({ XDG_STATE_HOME: this.#stateHome, ...more })
+  }
+
+  /** Earlier versions use their default file, which the current one names, as after an upgrade. */
+  override withStore(more: NodeJS.ProcessEnv = {}): NodeJS.ProcessEnv {
+    return this.version === current ? super.withStore(more) : more
   }
 
   override start(args: readonly string[], options?: Options): Running {
