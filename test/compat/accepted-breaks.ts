@@ -7,6 +7,8 @@ const ACCEPTED_BREAKS: Readonly<Record<string, string>> = {
     'once() rejects for a named slot whose run has failed, instead of reporting it as done.',
   'holdfast.createLeases().history().triggers.mayStillRun: no longer includes "old-replica"':
     'Only a replica older than 0.7.0 caused this value, and none runs beside the current version.',
+  'log warning.code: "HOLDFAST_DEFAULT_STORE"': 'The commands that gave this warning now refuse the default store.',
+  'log warning.fence: string': 'In these runs, only the warning about the default store came after the grant.',
   'run -E 0 exits with 0 if the store is not ready': 'No host has run the job then, so the code is 69.',
   ...Object.fromEntries(
     ['an invalid setting', 'a missing shell', 'a user column', 'no zone'].map((mistake) => [

@@ -47,6 +47,8 @@ async function slotsAndPermits(cli: Recorder): Promise<void> {
   await cli.expect(0, `run --json-log log ${ONCE} k -- true`)
   await cli.expect(75, `run --json-log log ${ONCE} k -- true`)
   await cli.expect(9, `run -E 9 ${ONCE} k -- true`)
+  // The stray quotation mark puts a warning in the log.
+  await cli.expect(0, 'run --json-log log --namespace n" k -- true')
   const holder = await cli.hold()
   cli.facts.push(await cli.expect(0, 'run --json-log log -n --limit 2 k -- printenv HOLDFAST_KEY'))
   await cli.expect(75, 'run --json-log log -n --limit 1 k -- true')
