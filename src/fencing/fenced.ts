@@ -3,7 +3,12 @@ import type { AllowUndefined } from '../util/allow-undefined.js'
 import * as check from '../util/validate.js'
 import { rememberKey, staleError } from './token-keys.js'
 
-/** The part of a lease that a guard needs. Pass a `Lease`, or the result of {@link fencedFrom}. */
+/**
+ * The part of a lease that a guard needs. Pass a `Lease`, or the result of {@link fencedFrom}.
+ *
+ * If the resource has no token, a guard refuses a `Lease` that has ended with a `LeaseLostError`, because a later
+ * holder's token may have been lost. The result of `fencedFrom()` does not show whether its lease has ended.
+ */
 export interface Fenced {
   readonly key: string
   readonly fence: bigint
@@ -74,6 +79,10 @@ export function checkName(option: string, value: unknown): asserts value is stri
   if (value.includes('\0')) throw new RangeError(`${option} must not contain a NUL character`)
 }
 
+/** Whether the value is a group of leases instead of a single one. */
+export const isGroup = (value: unknown): value is { readonly leases: readonly Fenced[] } =>
+  Array.isArray(Object(value).leases) && !('fence' in Object(value))
+
 /** Validates a lease and determines its resource. Throws a TypeError or RangeError if the lease is invalid. */
 export function resolveFence(
   lease: Fenced,
@@ -81,6 +90,8 @@ export function resolveFence(
 ): PresentedFence {
   const { key, fence, scope = '' } = typeof lease === 'object' && lease !== null ? lease : ({} as Partial<Fenced>)
   if (typeof fence !== 'bigint' || typeof key !== 'string' || typeof scope !== 'string') {
+    if (isGroup(lease))
+      throw new TypeError('expected a single lease, but got a group; pass group.get(key) for the key of this resource')
     const [field, value] =
       typeof fence !== 'bigint' ? ['fence', fence] : typeof key !== 'string' ? ['key', key] : ['scope', scope]
     throw new TypeError(

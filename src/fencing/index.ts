@@ -1,5 +1,6 @@
 export { type Fenced, fencedFrom, type GuardOptions } from './fenced.js'
 export { type FileGuard, fileGuard } from './file.js'
+export type { FencedGroup } from './group.js'
 export { fencedFetch } from './http/fetch.js'
 export { type FenceKeeper, type HttpGuard, type HttpGuardOptions, httpGuard } from './http/guard.js'
 export { fencingToken, readFencingToken } from './http/header.js'

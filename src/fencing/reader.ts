@@ -4,9 +4,11 @@
  */
 import { StaleFenceError } from '../errors.js'
 import type { Fenced } from './fenced.js'
+import type { FencedGroup } from './group.js'
 
 /** Returns the token that a read lease records, or `null` for any other value. */
-export function readerToken(lease: Fenced): Fenced | null {
+export function readerToken(given: Fenced | FencedGroup): Fenced | null {
+  const lease = given as Fenced
   if (lease?.fence !== 0n || lease.readFence === undefined || lease.readFence === 0n) return null
   return { key: lease.key, fence: lease.readFence, scope: lease.scope ?? '' }
 }
@@ -20,7 +22,10 @@ function ignoreHigherToken(error: unknown): void {
 }
 
 /** Calls `record` with the token of a writer or a reader. Resolves with nothing if a reader finds a higher one. */
-export async function advance<T>(lease: Fenced, record: (token: Fenced) => T | Promise<T>): Promise<T | undefined> {
+export async function advance<Given extends Fenced | FencedGroup, T>(
+  lease: Given,
+  record: (token: Given | Fenced) => T | Promise<T>,
+): Promise<T | undefined> {
   const token = readerToken(lease)
   if (!token) return record(lease)
   try {
@@ -30,7 +35,7 @@ export async function advance<T>(lease: Fenced, record: (token: Fenced) => T | P
   }
 }
 
-export function advanceSync(lease: Fenced, record: (token: Fenced) => void): void {
+export function advanceSync(lease: Fenced | FencedGroup, record: (token: Fenced | FencedGroup) => void): void {
   const token = readerToken(lease)
   try {
     record(token ?? lease)

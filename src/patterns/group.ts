@@ -15,9 +15,12 @@ import { canonicalOrder, GroupAcquisition } from './group-acquisition.js'
 /**
  * Leases on several keys, acquired by `runAll()` or `acquireAll()`.
  *
- * Each key has its own fencing tokens, so give a guard the lease on its resource's key, as in `group.get('billing')`.
+ * Each key has its own fencing tokens. Give the group to a SQL or Redis guard, which then checks every key. A guard for
+ * a single resource needs the lease on that resource's key, as in `group.get('billing')`.
  */
 export interface LeaseGroup extends AsyncDisposable {
+  /** The leases, one for each key. */
+  readonly leases: readonly Lease[]
   /** Aborts when any of the leases is lost. The others stay locked until the group is released. */
   readonly signal: AbortSignal
   /** Whether every lease is still valid. */
@@ -168,6 +171,7 @@ function createGroup(
     return released
   }
   return {
+    leases: Object.freeze([...byKey.values()]),
     get signal() {
       checkExpiry()
       for (const { signal } of unwatchedJobs) subscriptions.push(follow(signal))

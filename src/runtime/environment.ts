@@ -2,6 +2,7 @@
  * Time and randomness as an injectable dependency. Only modules in this directory use the system's clocks, timers and
  * random numbers. All other code takes an {@link Environment}, so that it can run in a deterministic simulation.
  */
+import * as timers from 'node:timers'
 import type { Cancellation } from '../store.js'
 import type { Clock } from './clock.js'
 import { type HostClock, systemHostClock, systemSuspendMeter } from './host-clock.js'
@@ -59,6 +60,13 @@ export function sleep(
 /** Resolves in the next event loop iteration, after all pending promise callbacks have run. */
 export function nextLoopIteration(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve))
+}
+
+const realSetImmediate = timers.setImmediate
+
+/** Like {@link nextLoopIteration}, but also resolves while an application's test has installed fake timers. */
+export function nextRealLoopIteration(): Promise<void> {
+  return new Promise((resolve) => realSetImmediate(resolve))
 }
 
 /** Blocks this thread until another one changes the cell and notifies it. */

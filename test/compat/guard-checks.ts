@@ -39,11 +39,13 @@ interface Database {
   /** Runs statements on one connection, and returns the first column of the last result. */
   sql(...statements: readonly string[]): Promise<string[]>
   readonly run: Fencing.Run
+  /** Calls `work` in a transaction. Without it, `run` is used. */
+  transaction?(work: (run: Fencing.Run) => Promise<void>): Promise<void>
   /** Runs a statement under the dialect's own guard. */
   guarded(fencing: typeof Fencing, lease: Fencing.Fenced, statement: string): unknown
 }
 
-export function sqlGuardChecks({ dialect, sql, run, guarded }: Database): void {
+export function sqlGuardChecks({ dialect, sql, run, guarded, transaction = (work) => work(run) }: Database): void {
   const openTable = async (table: string, columns = '') => {
     await sql(`CREATE TABLE IF NOT EXISTS ${table} (id INTEGER PRIMARY KEY, value TEXT${columns})`)
     const isNew = (await sql(`SELECT id FROM ${table}`)).length === 0
@@ -61,7 +63,9 @@ export function sqlGuardChecks({ dialect, sql, run, guarded }: Database): void {
     return {
       ...(await openTable(table)),
       write: (lease, value) =>
-        checkFence(lease, { dialect, run }).then(() => sql(`UPDATE ${table} SET value = '${value}'`)),
+        transaction((run) => checkFence(lease, { dialect, run })).then(() =>
+          sql(`UPDATE ${table} SET value = '${value}'`),
+        ),
     }
   })
 

@@ -111,5 +111,12 @@ sqlGuardChecks({
   dialect: 'mysql',
   sql: (...statements) => server.sql(...statements),
   run: ({ sql, params }) => pool.execute(sql, params as string[]),
+  async transaction(work) {
+    const client = await pool.getConnection()
+    await client.query('BEGIN')
+    await work(({ sql, params }) => client.execute(sql, params)).finally(() =>
+      client.query('COMMIT').then(() => client.release()),
+    )
+  },
   guarded: ({ mysqlGuard }, lease, statement) => mysqlGuard(pool).write(lease, (client) => client.query(statement)),
 })

@@ -94,6 +94,13 @@ sqlGuardChecks({
     return column
   },
   run: ({ sql, params }) => pool.query(sql, [...params]),
+  async transaction(work) {
+    const client = await pool.connect()
+    await client.query('BEGIN')
+    await work(({ sql, params }) => client.query(sql, params)).finally(() =>
+      client.query('COMMIT').then(() => client.release()),
+    )
+  },
   guarded: ({ postgresGuard }, lease, statement) =>
     postgresGuard(pool).write(lease, (client) => client.query(statement)),
 })

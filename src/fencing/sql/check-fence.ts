@@ -1,16 +1,11 @@
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import * as check from '../../util/validate.js'
-import {
-  checkName,
-  type Fenced,
-  type GuardOptions,
-  type PresentedFence,
-  presentFence,
-  validateGuardOptions,
-} from '../fenced.js'
+import { hasEnded } from '../ended.js'
+import { checkName, type Fenced, type GuardOptions, validateGuardOptions } from '../fenced.js'
+import { type Claim, type FencedGroup, presentAll } from '../group.js'
 import { assertResultAccepted, FENCE_TABLE, type FenceTableName, fenceStatements } from './fence-table.js'
 import { checkDialect, type Run, type SqlDialect } from './statement.js'
-import { warnOutsideTransaction } from './transaction-check.js'
+import { assertInTransaction, type FenceResults } from './transaction-check.js'
 
 /** The options of `checkFence()`. */
 export interface CheckFenceOptions extends GuardOptions {
@@ -29,12 +24,11 @@ export interface CheckFenceOptions extends GuardOptions {
 
 /**
  * Checks and records a fencing token in your own transaction, with any client or query builder. Call it first in the
- * transaction. Other holders are blocked until the transaction ends.
+ * transaction. Other holders are blocked until the transaction ends. Given a group, it checks every key.
  *
- * If `run` executes outside the transaction, a newer holder can write between the check and your writes. That
- * causes the process warning `HOLDFAST_NO_TRANSACTION` on PostgreSQL, and on MySQL if `run` returns mysql2's result.
- * On SQLite, and on MySQL through Kysely, Prisma, TypeORM, Sequelize or MikroORM, you get no warning, so review your
- * `run` function yourself.
+ * If `run` executes outside the transaction, a newer holder could write between the check and your writes, so the call
+ * rejects. It cannot detect that mistake on SQLite, or on MySQL (unlike MariaDB) through Kysely, Prisma, TypeORM,
+ * Sequelize or MikroORM. Review your `run` function yourself there.
  *
  * If a holder pauses in the middle of a transaction, the next holder's check waits for it. To limit the wait on
  * PostgreSQL, run `SET LOCAL idle_in_transaction_session_timeout = '10s'` before the check. The server then closes the
@@ -65,7 +59,10 @@ export interface CheckFenceOptions extends GuardOptions {
  * })
  * ```
  */
-export async function checkFence(lease: Fenced, options: AllowUndefined<CheckFenceOptions>): Promise<void> {
+export async function checkFence(
+  lease: Fenced | FencedGroup,
+  options: AllowUndefined<CheckFenceOptions>,
+): Promise<void> {
   validateGuardOptions('checkFence', options, ['dialect', 'run', 'table', 'schema'])
   const { dialect, run, table = FENCE_TABLE } = options
   checkDialect(dialect)
@@ -73,20 +70,32 @@ export async function checkFence(lease: Fenced, options: AllowUndefined<CheckFen
   if (schema !== undefined) checkName('schema', schema)
   check.callable('run', run)
   checkName('table', table)
-  const presented = presentFence(lease, options)
-  const raised = await raiseFence(dialect, run, { table, schema }, presented)
-  await warnOutsideTransaction(dialect, run, raised, presented.resource)
+  const results = await raiseFences(dialect, run, { table, schema }, presentAll(lease, options))
+  await assertInTransaction(dialect, run, results)
 }
 
-/** Returns the client's result for the statement that raises the token. */
-export async function raiseFence(
+/** Each token has three parameters, and SQLite may allow only 999 in a statement. */
+const TOKENS_PER_STATEMENT = 300
+
+/** Checks and records the tokens in the given order. Returns the client's results for the last of them. */
+export async function raiseFences(
   dialect: SqlDialect,
   run: Run,
   tableName: FenceTableName,
-  presented: PresentedFence,
-): Promise<unknown> {
-  const { raise, read } = fenceStatements(dialect, tableName, presented)
-  const result = await run(raise)
-  assertResultAccepted(dialect, presented, read ? await run(read) : result)
-  return result
+  claims: readonly Claim[],
+): Promise<FenceResults> {
+  for (let start = 0; ; ) {
+    const next = claims.slice(start, start + TOKENS_PER_STATEMENT)
+    // An ended lease needs a statement of its own.
+    const ended = next.findIndex(({ lease }) => hasEnded(lease))
+    const batch = ended < 0 ? next : next.slice(0, Math.max(ended, 1))
+    const mayInsert = ended !== 0
+    const tokens = batch.map(({ presented }) => presented)
+    const { raise, read } = fenceStatements(dialect, tableName, tokens, mayInsert)
+    const raised = await run(raise)
+    const stored = read ? await run(read) : raised
+    assertResultAccepted(dialect, batch, stored, mayInsert)
+    start += batch.length
+    if (start === claims.length) return { raised, stored }
+  }
 }

@@ -1,7 +1,9 @@
 /** The table that stores the highest fencing token of each resource, and the statements that use it. */
+import { noTokenError } from '../ended.js'
 import { assertAccepted, type PresentedFence, type StoredFence } from '../fenced.js'
+import type { Claim } from '../group.js'
 import { extractRows } from './results.js'
-import { list, quoteName, type SqlDialect, type Statement, sql, text, toStatement } from './statement.js'
+import { type Fragment, list, quoteName, type SqlDialect, type Statement, sql, text, toStatement } from './statement.js'
 
 export const FENCE_TABLE = 'holdfast_fences'
 
@@ -28,56 +30,94 @@ export function createTable(dialect: SqlDialect, tableName: FenceTableName, { ma
 /** A PostgreSQL column that has the same value in all statements of a transaction. */
 export const TRANSACTION_START = text('CAST(now() AS TEXT) AS began')
 
+/** A column that only MariaDB returns, because other servers take it for a comment. */
+const IN_TRANSACTION = text('/*M! , CAST(@@in_transaction AS CHAR) AS inside */')
+
 export interface FenceStatements {
-  /** Raises the stored token if it is lower and has the same scope. Locks the row until the transaction ends. */
+  /** Raises each stored token that is lower and has the same scope. Locks the rows in the given order. */
   readonly raise: Statement
-  /** Reads the stored token. Null if `raise` already returns it. */
+  /** Reads the stored tokens. Null if `raise` already returns them. */
   readonly read: Statement | null
 }
 
-/** Tokens are passed and read as text, because few clients handle 64-bit integers exactly. */
+const toHex = (value: string): string => Buffer.from(value).toString('hex')
+
+/**
+ * Tokens are passed and read as text, because few clients handle 64-bit integers exactly.
+ * @param mayInsert If false, a missing row stays missing. There must then be only one token.
+ */
 export function fenceStatements(
   dialect: SqlDialect,
   tableName: FenceTableName,
-  { resource, fence, scope }: PresentedFence,
+  tokens: readonly PresentedFence[],
+  mayInsert: boolean,
 ): FenceStatements {
   const name = text(qualifiedName(dialect, tableName))
-  const row = text(quoteName(dialect, tableName.table))
-  const digits = String(fence)
+  const isMysql = dialect === 'mysql'
+  // MySQL gets UTF-8 bytes, so that the connection's character set does not matter.
+  const string = (value: string) => (isMysql ? sql`UNHEX(${toHex(value)})` : sql`${value}`)
+  const rows = tokens.map(({ resource, scope, fence }) => ({
+    key: string(resource),
+    scope: string(scope),
+    fence: isMysql ? sql`CAST(${String(fence)} AS SIGNED)` : sql`CAST(${String(fence)} AS BIGINT)`,
+  }))
+  const { key, scope, fence } = rows[0] as Record<'key' | 'scope' | 'fence', Fragment>
   const insert = sql`INSERT INTO ${name} (resource, scope, fence)`
-  if (dialect === 'mysql') {
-    // Send UTF-8 bytes, so that the connection's character set does not matter.
-    const [key, from] = [resource, scope].map((each) => sql`UNHEX(${Buffer.from(each).toString('hex')})`)
+  const values = list(
+    rows.map((row) => sql`(${row.key}, ${row.scope}, ${row.fence})`),
+    ', ',
+  )
+  if (isMysql) {
     const raised = sql`IF(scope = VALUES(scope) AND fence < VALUES(fence), VALUES(fence), fence)`
+    const raise = mayInsert
+      ? sql`${insert} VALUES ${values} ON DUPLICATE KEY UPDATE fence = ${raised}`
+      : sql`UPDATE ${name} SET fence = GREATEST(fence, ${fence}) WHERE resource = ${key} AND scope = ${scope}`
+    const columns = sql`HEX(scope) AS scope, CAST(fence AS CHAR) AS fence ${IN_TRANSACTION}`
+    const keys = list(
+      rows.map((row) => row.key),
+      ', ',
+    )
+    // Without the hint, the server may scan a small table, and so lock the rows of other keys.
+    const source =
+      rows.length > 1
+        ? sql`, HEX(resource) AS resource FROM ${name} FORCE INDEX (PRIMARY) WHERE resource IN (${keys})`
+        : sql` FROM ${name} WHERE resource = ${key}`
+    // FOR UPDATE reads the latest row instead of the transaction's snapshot.
     return {
-      raise: toStatement(
-        dialect,
-        sql`${insert} VALUES (${key}, ${from}, CAST(${digits} AS SIGNED)) ON DUPLICATE KEY UPDATE fence = ${raised}`,
-      ),
-      // FOR UPDATE reads the latest row instead of the transaction's snapshot.
-      read: toStatement(
-        dialect,
-        sql`SELECT HEX(scope) AS scope, CAST(fence AS CHAR) AS fence FROM ${name} WHERE resource = ${key} FOR UPDATE`,
-      ),
+      raise: toStatement(dialect, raise),
+      read: toStatement(dialect, sql`SELECT ${columns}${source} FOR UPDATE`),
     }
   }
+  const row = text(quoteName(dialect, tableName.table))
   const isHigher = sql`${row}.scope = excluded.scope AND ${row}.fence < excluded.fence`
   const began = dialect === 'postgres' ? sql`, ${TRANSACTION_START}` : text('')
   const clauses = [
-    sql`${insert} VALUES (${resource}, ${scope}, CAST(${digits} AS BIGINT))`,
+    insert,
+    mayInsert ? sql`VALUES ${values}` : sql`SELECT resource, ${scope}, ${fence} FROM ${name} WHERE resource = ${key}`,
     sql`ON CONFLICT (resource) DO UPDATE SET fence = CASE WHEN ${isHigher} THEN excluded.fence ELSE ${row}.fence END`,
-    sql`RETURNING scope, CAST(fence AS TEXT) AS fence${began}`,
+    sql`RETURNING scope, CAST(fence AS TEXT) AS fence${began}${text(rows.length > 1 ? ', resource' : '')}`,
   ]
   return { raise: toStatement(dialect, list(clauses, ' ')), read: null }
 }
 
-/** Compares the presented token with the row that the database returned, and throws unless it is accepted. */
-export function assertResultAccepted(dialect: SqlDialect, presented: PresentedFence, result: unknown): void {
-  const { scope, fence } = parseStoredFence(extractRows(result))
-  assertAccepted(presented, { fence, scope: dialect === 'mysql' ? Buffer.from(scope, 'hex').toString() : scope })
+/** Compares the presented tokens with the rows that the database returned, and throws unless all are accepted. */
+export function assertResultAccepted(
+  dialect: SqlDialect,
+  claims: readonly Claim[],
+  result: unknown,
+  mayInsert: boolean,
+): void {
+  const rows = extractRows(result)
+  for (const { lease, presented } of claims) {
+    const name = dialect === 'mysql' ? toHex(presented.resource).toUpperCase() : presented.resource
+    const row = claims.length > 1 ? rows.find(({ resource }) => resource === name) : rows[0]
+    if (!row && !mayInsert) throw noTokenError(lease, presented)
+    const { scope, fence } = parseStoredFence(row)
+    assertAccepted(presented, { fence, scope: dialect === 'mysql' ? Buffer.from(scope, 'hex').toString() : scope })
+  }
 }
 
-function parseStoredFence([row]: readonly Record<string, unknown>[]): StoredFence {
+function parseStoredFence(row: Record<string, unknown> | undefined): StoredFence {
   const { scope, fence } = row ?? {}
   if (typeof scope !== 'string' || typeof fence !== 'string')
     throw new TypeError(

@@ -105,6 +105,7 @@ export function createPermitGroup(core: CompositeLease): PermitGroup {
   const byKey = new Map(permits.map((permit) => [permit.key, permit]))
   return {
     permits,
+    leases: permits,
     get signal() {
       return whole.signal
     },

@@ -27,7 +27,7 @@ const READ = 'SELECT 1'
 const itself = (client) => client
 
 // A process gets each warning once, so this test comes first.
-test('only a late statement causes a warning', async (t) => {
+test('only a statement after a failed write causes a warning', async (t) => {
   const { mock } = t.mock.method(process, 'emitWarning', ignore)
   const warnings = () =>
     mock.calls.filter((call) => call.arguments[1]?.code === 'HOLDFAST_LATE_STATEMENT').map((call) => call.arguments[0])
@@ -55,13 +55,13 @@ test('only a late statement causes a warning', async (t) => {
 
   const { write, failAfter, insert, count } = await poolOfOne(t, postgres)
   const client = await write(itself)
-  await client.query(insert)
-  await client.query(insert)
+  await assert.rejects(client.query(insert), REFUSED)
+  assert.deepEqual(warnings(), [])
   await failAfter()
   await assert.rejects(client.query(insert), REFUSED)
-  assert.equal(await count(), 2)
-  assert.equal(warnings().length, 2)
-  assert.match(warnings().join('\n'), /token was not checked.*\n.*was refused/)
+  assert.equal(await count(), 0)
+  assert.equal(warnings().length, 1)
+  assert.match(warnings()[0], /was refused/)
 })
 
 /** Each runs in the callback, and returns a function that sends the statement. */

@@ -6,14 +6,7 @@ import knex from 'knex'
 import { CompiledQuery, Kysely, MysqlDialect, PostgresDialect } from 'kysely'
 import { createPool as callbackPool } from 'mysql2'
 import pg from 'pg'
-import {
-  checkFence,
-  fenceMigration,
-  type Run,
-  rowGuard,
-  type SqlDialect,
-  type Statement,
-} from '../../../src/fencing/index.js'
+import { checkFence, fenceMigration, type Run, rowGuard, type SqlDialect } from '../../../src/fencing/index.js'
 import { StaleFenceError } from '../../../src/index.js'
 import { type MariadbServer, mariadbServer } from '../../support/servers/mariadb.js'
 import { type PostgresServer, postgresServer } from '../../support/servers/postgres.js'
@@ -117,20 +110,20 @@ describe('checkFence and rowGuard', () => {
     })
   }
 
-  test('checkFence warns once for each run function that is outside a transaction', async (t) => {
-    const emitWarning = t.mock.method(process, 'emitWarning', () => {})
+  test('checkFence rejects a run function that is outside a transaction', async (t) => {
     for (const [name, open] of Object.entries(clients)) {
       const { dialect, transaction, run, end } = open()
       t.after(end)
-      const warningsOf = async (on: Run) => {
-        emitWarning.mock.resetCalls()
-        const named = Object.assign((statement: Statement) => on(statement), { toString: () => name })
-        await checkFence(lease(1n), { dialect, run: named, resource: `outside ${name}` })
-        return emitWarning.mock.calls.map(({ arguments: [, options] }) => (options as { code?: string }).code)
-      }
-      await transaction(async (inside) => assert.deepEqual(await warningsOf(inside), [], name))
-      assert.deepEqual(await warningsOf(run), name === 'kysely on mysql2' ? [] : ['HOLDFAST_NO_TRANSACTION'], name)
-      assert.deepEqual(await warningsOf(run), [], name)
+      const check = (on: Run, given = lease(1n)) => checkFence(given, { dialect, run: on, resource: `outside ${name}` })
+      const ended = { ...lease(1n), held: false }
+      await assert.rejects(
+        transaction((inside) => check(inside, ended)),
+        /no stored token/,
+        name,
+      )
+      await transaction((inside) => check(inside))
+      await transaction((inside) => check(inside, ended))
+      for (const given of [lease(1n), ended]) await assert.rejects(check(run, given), /ran outside a transaction/, name)
     }
   })
 

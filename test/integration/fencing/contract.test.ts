@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { isStaleFence } from '../../../src/fencing/index.js'
-import { KINDS, migrate, openResource } from '../../support/fencing/fenced-resources.js'
+import { createLeases, memoryStore } from '../../../src/index.js'
+import { EMPTY, KINDS, migrate, openResource } from '../../support/fencing/fenced-resources.js'
 import { CONTRACT, type Trial } from '../../support/fencing/guard-contract.js'
 import { FencingFixture } from '../../support/fencing/paused-holders.js'
 
@@ -48,6 +49,28 @@ for (const kind of KINDS)
       await Promise.allSettled(steps.map((step) => step()))
       assert.equal(await resource.read(), 'next')
     })
+
+    if (!CONTRACT[kind].seesOnlyToken)
+      test('an ended lease is refused if no token is stored, and otherwise compared', async (t) => {
+        const { name } = createTrial(t)
+        const resource = await openResource(kind, endpoints, name)
+        const leases = createLeases(memoryStore(), { ttlMs: 60_000 })
+        t.after(() => Promise.all([resource.end?.(), leases.close()]))
+        const former = await leases.run(name, (lease) => lease)
+        const refusal = { name: 'LeaseLostError', message: /has ended.*no stored token.*Acquire the lease again/ }
+        await assert.rejects(async () => resource.advance(former), refusal)
+        await assert.rejects(resource.write(former, 'stale'), refusal)
+        assert.equal(await resource.read(), EMPTY)
+
+        const last = await leases.run(name, async (lease) => {
+          // This is how a lease appears after stopJob().
+          await resource.write({ ...lease, held: false, remainingMs: lease.remainingMs }, 'stopping')
+          return lease
+        })
+        await resource.write(last, 'late')
+        await assert.rejects(resource.write(former, 'stale'), isStaleFence)
+        assert.equal(await resource.read(), 'late')
+      })
 
     for (const [title, plant] of Object.entries(CONTRACT[kind].existing))
       test(`keeps ${title}`, async (t) => {

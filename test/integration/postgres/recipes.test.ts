@@ -160,7 +160,10 @@ describe('a holder that is paused until its lease expires', () => {
   })
 
   test('control: a transfer that checks only its first key loses a deposit', async () => {
-    assert.equal(await transferDuringDeposit(edited(severalKeys(), /keys\.toSorted\(\)/, "['account:1']"), 2), 0)
+    assert.equal(
+      await transferDuringDeposit(edited(severalKeys(), /checkFence\(group/, "checkFence(group.get('account:1')"), 2),
+      0,
+    )
   })
 
   test('in the first of three Knex migrations leaves none pending after its successor', async (t) => {

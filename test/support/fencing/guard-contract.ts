@@ -42,6 +42,8 @@ interface ExistingData {
 interface Contract {
   /** Makes a write to the resource that has a valid token, but rejects. */
   fail(trial: FailingTrial): Promise<unknown>
+  /** Set if the resource gets only the token, and so cannot tell that its lease has ended. */
+  readonly seesOnlyToken?: true
   readonly existing: Record<string, (trial: Trial) => Promise<ExistingData>>
 }
 
@@ -106,6 +108,7 @@ const row = (connect): Contract => ({
 })
 
 const trigger = (connect): Contract => ({
+  seesOnlyToken: true,
   fail: writeNull,
   existing: {
     async "a column of the token's name"(trial) {
@@ -213,6 +216,7 @@ export const CONTRACT: Record<Kind, Contract> = {
     }),
   },
   http: {
+    seesOnlyToken: true,
     async fail({ endpoints, name, lease }) {
       const send = fencedFetch({ ...lease, scope: 'another store' })
       if (!(await send(`${endpoints.http}/${name}`, { method: 'PUT', body: 'failed' })).ok) fault()

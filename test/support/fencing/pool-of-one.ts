@@ -25,6 +25,7 @@ export async function poolOfOne(t, database, { url = database.url, idleMs = 60_0
   const write = (work) => guard.write({ key: table, fence: 1n }, work)
   return {
     pool,
+    guard,
     table,
     write,
     insert: `INSERT INTO ${table} VALUES (1)`,

@@ -1,0 +1,33 @@
+/**
+ * A resource without a token may have lost it, as when Redis evicts a key or a schema tool drops a table. Only a lease
+ * that is still valid may store the first token, because a later holder may have written since an ended one.
+ */
+import { LeaseLostError } from '../errors.js'
+import { quoteInput } from '../util/redact.js'
+import type { Fenced, PresentedFence } from './fenced.js'
+
+/** The members that a `Lease` has, but a token from another process lacks. */
+interface LeaseState {
+  readonly held?: boolean
+  readonly remainingMs?: number
+  readonly signal?: AbortSignal
+}
+
+/** Whether the lease is known to have ended. `held` is also false for a valid lease whose job was asked to stop. */
+export function hasEnded(lease: Fenced): boolean {
+  const state = lease as LeaseState
+  return state.held === false && !state.remainingMs
+}
+
+/** Creates the error for an ended lease that is presented to a resource without a token. */
+export function noTokenError(lease: Fenced, { resource, key, fence }: PresentedFence): LeaseLostError {
+  const cause: unknown = (lease as LeaseState).signal?.reason
+  const lost = cause instanceof LeaseLostError ? cause : undefined
+  return new LeaseLostError(
+    `the lease on ${quoteInput(key)} has ended, and ${quoteInput(resource)} has no stored token that could show ` +
+      'whether a later holder has written; nothing was written. Acquire the lease again, and call advance() or ' +
+      'write while it is held',
+    { key, fence, reason: lost?.reason ?? 'closed', heldForMs: lost?.heldForMs ?? 0, lateByMs: lost?.lateByMs ?? 0 },
+    lost && { cause: lost },
+  )
+}
