@@ -12,6 +12,8 @@ export interface Request {
   readonly url: string
   /** The token of a write. */
   readonly fence?: number
+  /** Makes the lease appear to have ended. */
+  readonly hasEnded?: boolean
   /** Statements to run in the write's transaction, before the check. */
   readonly statements?: readonly string[]
   /** Sets the total of the first invoice through `rowGuard`, instead of the check. */
@@ -32,11 +34,11 @@ const parse = (members = ''): object => new Function(`return {${members}}`)()
 const readSockets = () => sleep(50).then(nextTurn).then(nextTurn)
 process.on('warning', ({ name, message }) => name === 'HoldfastWarning' && report({ event: 'warning', message }))
 
-function write({ scope }: Orm, { url, fence, statements, total, pause }: Request): Promise<void> {
+function write({ scope }: Orm, { url, fence, hasEnded, statements, total, pause }: Request): Promise<void> {
   const code = edited(example('guides/orms', name.split(' ')[0], 'ts'), /'postgres'/, `'${url.split(':')[0]}'`)
   return runExample(code, {
     ...scope,
-    lease: { key: 'billing', fence: BigInt(fence) },
+    lease: { key: 'billing', fence: BigInt(fence), held: !hasEnded },
     async checkFence(lease: Fenced, options: CheckFenceOptions) {
       if (total) return rowGuard({ ...options, table: 'invoices' }).update(lease, { id: 1 }, { total })
       for (const sql of statements) await options.run({ sql, strings: [sql], params: [] })
