@@ -4,36 +4,27 @@
  *
  * The evidence is the async stack trace, which is read only in those two situations. `AsyncLocalStorage` would slow
  * every promise in the process while a job runs. A trace can show that a call belongs to a job, but not that it does
- * not, so a drain lets other calls through unless they would wait long. Tested in `test/unit/core/call-gate.test.ts`.
+ * not, so a drain passes the other calls to `standby-screen.ts`. `docs/reference/jobs.md` has the rules.
+ * Tested in `test/unit/core/call-gate.test.ts`.
  */
 import { CallMarker, callerNames, untilAwaited } from '../runtime/call-marker.js'
-import { type Clock, sleep } from '../runtime/environment.js'
+import type { Clock } from '../runtime/environment.js'
 import type { Holding } from '../store.js'
 import { deferred } from '../util/async.js'
-import { LazyAbortController } from '../util/cancellation.js'
 import { LinkedList } from '../util/linked-list.js'
 import type { ActiveLease } from './active-lease.js'
 import { ownKeyError } from './messages.js'
 import type { AcquireRequest, Settings } from './options.js'
-
-/** How long a drain lets a new call wait, if no job is seen to await it. */
-const PATIENCE_MS = 1_000
-
-/** A call that has begun to acquire its keys. */
-export interface Waiter {
-  /** Whether it has found that it cannot have them at once. */
-  readonly isWaiting: boolean
-  cancel(reason: unknown): void
-}
+import { type Drain, isGrant, PATIENCE_MS, type ScreenedCall, StandbyScreen, type Waiter } from './standby-screen.js'
 
 /** Starts the acquisition, which must call `settle` exactly once unless this throws. */
 type Begin<T> = (settle: (result: T | Promise<T>) => void) => Waiter
 
-interface PendingCall {
+type Keys = string | readonly string[]
+
+interface PendingCall extends ScreenedCall {
   readonly number: number
-  readonly request: AcquireRequest
-  waiter: Waiter | undefined
-  resolve: (result: unknown) => void
+  readonly keys: Keys
 }
 
 /** A job or a leader. */
@@ -41,12 +32,6 @@ interface Holder {
   readonly gate: CallGate
   readonly lease: ActiveLease
   readonly marker: CallMarker
-}
-
-interface Drain {
-  readonly drainMs: number
-  readonly acceptCalls: boolean
-  readonly error: Error
 }
 
 /** By key. They belong to a clock, because each simulated process has its own. */
@@ -61,8 +46,11 @@ export class CallGate {
   /** The jobs of this instance in the order of their grants, each with the number of the last call before it. */
   readonly #jobs = new Map<ActiveLease, { readonly marker: CallMarker; readonly lastCall: number }>()
   readonly #pending = new LinkedList<PendingCall>()
+  /** The calls that have just timed out, oldest first, by their keys. */
+  readonly #timedOut = new Map<string, { readonly at: number; readonly waitsSince: number }>()
   #calls = 0
-  #drain: Drain | undefined
+  /** Set during a drain. */
+  #screen: StandbyScreen | undefined
 
   constructor({ environment: { clock }, label }: Settings, inspect: (key: string) => Promise<Holding | null>) {
     this.#clock = clock
@@ -94,11 +82,11 @@ export class CallGate {
   }
 
   /** Runs the acquisition of a caller, as opposed to one of its parts. `keys` are those that a job could hold. */
-  admit<T>(keys: string | readonly string[], request: AcquireRequest, begin: Begin<T>): Promise<T> {
+  admit<T>(keys: Keys, request: AcquireRequest, begin: Begin<T>): Promise<T> {
     const holders = this.#holders
     const mayBeOwn =
       holders.size > 0 && (typeof keys === 'string' ? holders.has(keys) : keys.some((key) => holders.has(key)))
-    if (!mayBeOwn && !(this.#drain && request.isOnce)) return this.#track(request, begin)
+    if (!mayBeOwn && !(this.#screen && request.isOnce)) return this.#track(keys, request, begin)
     return this.#checkAndTrack([keys].flat(), request, begin)
   }
 
@@ -118,27 +106,36 @@ export class CallGate {
 
   /** Turns away the calls that the running jobs do not need. Without this, `close()` cancels them all. */
   beginDrain(drain: Drain): void {
-    this.#drain = drain
+    this.#screen = new StandbyScreen(this.#clock, drain, () => this.#includesJob(callerNames()))
     const [firstJob] = this.#jobs.values()
     for (const call of this.#pending.toArray()) {
       if (drain.acceptCalls && !call.request.isOnce) continue
-      if (!firstJob || call.number <= firstJob.lastCall) call.waiter?.cancel(drain.error)
-      else this.#screen(call, drain, false)
+      if (!firstJob || call.number <= firstJob.lastCall || this.#followsLeader(call)) call.waiter?.cancel(drain.error)
+      else this.#screen.add(call)
     }
   }
 
+  /** Call this when `close()` begins to refuse all calls. */
+  endDrain(): void {
+    this.#screen?.end()
+  }
+
+  /** Without the drain, such a call would have waited for the whole term. */
+  #followsLeader({ keys }: PendingCall): boolean {
+    const holders = [keys].flat().flatMap((key) => [...(this.#holders.get(key) ?? [])])
+    return holders.some(({ gate, lease }) => gate === this && !this.#jobs.has(lease))
+  }
+
   async #checkAndTrack<T>(keys: readonly string[], request: AcquireRequest, begin: Begin<T>): Promise<T> {
-    const { waitMs, isOnce } = request
-    const madeBy = callerNames()
+    const madeBy = this.#screen ? callerNames() : []
     await untilAwaited()
+    // A call that the job only sets off, as through a listener, skips or waits like one from outside.
     const awaitedBy = callerNames()
-    // A call that waits, and that the job does not await, gets the key when the job has ended.
-    const names = new Set(waitMs === 0 ? [...madeBy, ...awaitedBy] : awaitedBy)
     for (const key of keys)
       for (const holder of this.#holders.get(key) ?? [])
-        if (names.has(holder.marker.name) && (await this.#sharesLock(holder))) throw ownKeyError(key)
-    if (this.#drain && isOnce && !this.#includesJob([...madeBy, ...awaitedBy])) throw this.#drain.error
-    return await this.#track(request, begin)
+        if (awaitedBy.includes(holder.marker.name) && (await this.#sharesLock(holder))) throw ownKeyError(key)
+    if (this.#screen && request.isOnce && !this.#includesJob([...madeBy, ...awaitedBy])) throw this.#screen.drain.error
+    return await this.#track(keys, request, begin)
   }
 
   /** Another instance may have another store or namespace, in which the same key is another lock. */
@@ -152,11 +149,18 @@ export class CallGate {
     return ours.namespace === theirs.namespace && ours.fence === theirs.fence && ours.label === theirs.label
   }
 
-  #track<T>(request: AcquireRequest, begin: Begin<T>): Promise<T> {
+  #track<T>(keys: Keys, request: AcquireRequest, begin: Begin<T>): Promise<T> {
     const { promise, resolve, reject } = deferred<unknown>()
+    const mayTimeOut = request.waitMs > 0 && request.waitMs !== Number.POSITIVE_INFINITY
+    // No drain asks for the age of a call that began before its jobs.
+    const startedAt = mayTimeOut || this.#jobs.size > 0 ? this.#clock.now() : 0
+    const earlier = mayTimeOut ? this.#timedOut.get(String(keys)) : undefined
     const call: PendingCall = {
       number: ++this.#calls,
+      keys,
       request,
+      startedAt,
+      waitsSince: earlier && startedAt - earlier.at < PATIENCE_MS ? earlier.waitsSince : startedAt,
       waiter: undefined,
       resolve: resolve as PendingCall['resolve'],
     }
@@ -164,6 +168,7 @@ export class CallGate {
     try {
       call.waiter = begin((result) => {
         position.remove()
+        if (mayTimeOut) this.#noteEnd(call, result)
         call.resolve(result)
       })
     } catch (error) {
@@ -171,30 +176,22 @@ export class CallGate {
       reject(error)
     }
     // `#checkAndTrack()` has decided about a call of `once()`.
-    const drain = position.list && !request.isOnce ? this.#drain : undefined
-    if (drain && !drain.acceptCalls && !this.#includesJob(callerNames())) this.#screen(call, drain, true)
+    const screen = position.list && !request.isOnce ? this.#screen : undefined
+    if (screen && !screen.drain.acceptCalls && !this.#includesJob(callerNames())) screen.add(call)
     return promise as Promise<T>
   }
 
-  /** Makes the caller wait for a function of this class, whose stack trace then shows who awaits the call. */
-  #screen(call: PendingCall, { drainMs, error }: Drain, isNew: boolean): void {
-    const { waitMs, isOnce } = call.request
-    // A standby waits for longer than this.
-    if (waitMs <= drainMs && !isOnce) return
-    const result = deferred<unknown>()
-    const settled = new LazyAbortController()
-    const turnAwayUnlessNeeded = async () => {
-      await untilAwaited()
-      for (let mayWait = isNew; !settled.aborted && !this.#includesJob(callerNames()); mayWait = false) {
-        if (isOnce || (call.waiter?.isWaiting && !mayWait)) return call.waiter?.cancel(error)
-        await sleep(this.#clock, PATIENCE_MS, { signal: settled })
-      }
+  /** A standby with a `waitMs` calls again after each timeout, and all of that counts as one wait. */
+  #noteEnd({ keys, waitsSince }: PendingCall, result: unknown): void {
+    const name = String(keys)
+    this.#timedOut.delete(name)
+    if (isGrant(result) || name === '') return
+    const now = this.#clock.now()
+    for (const [each, { at }] of this.#timedOut) {
+      if (now - at < PATIENCE_MS) break
+      this.#timedOut.delete(each)
     }
-    call.resolve(Promise.all([result.promise, turnAwayUnlessNeeded()]).then(([value]) => value))
-    call.resolve = (value) => {
-      ;(result.resolve as PendingCall['resolve'])(value)
-      settled.abort()
-    }
+    this.#timedOut.set(name, { at: now, waitsSince })
   }
 
   #includesJob(names: readonly string[]): boolean {

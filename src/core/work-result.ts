@@ -1,12 +1,17 @@
 /** Waits for what work returns unfinished, and refuses a result whose code would run after the release, or never. */
 import type { ChildProcess } from 'node:child_process'
-import { isGeneratorObject, isPromise, isProxy } from 'node:util/types'
+import { PassThrough, Readable } from 'node:stream'
+import { isGeneratorObject, isProxy } from 'node:util/types'
 
 /**
  * Whose work it is. A `lock` may return a synchronous generator, which is often a snapshot for the caller. Only a `job`
  * waits for a child process, because other work may hold a key just to start one.
  */
 export type WorkKind = 'lock' | 'job' | 'leader'
+
+const MAX_OUTPUT_MIB = 16
+/** Deeper arrays are data, and could overflow the stack. */
+const MAX_DEPTH = 100
 
 const GENERATOR_ADVICE = 'Pass an async function that consumes the generator with "for await"'
 
@@ -24,20 +29,11 @@ export async function finishWork<T>(key: string, kind: WorkKind, returned: T | P
 }
 
 /** Like `finishWork`, but creates no promise for an ordinary result, and throws synchronously. */
-export function restOfWork<T>(key: string, kind: WorkKind, result: T): Promise<T> | undefined {
+export function restOfWork<T>(key: string, kind: WorkKind, result: T, seen?: Set<unknown>): Promise<T> | undefined {
   // A proxy, such as an RPC client, may claim to have every member.
   if (typeof result !== 'object' || result === null || isProxy(result)) return undefined
-  const isChild = (value: unknown): value is ChildProcess => kind === 'job' && isChildProcess(value)
-  if (Array.isArray(result)) {
-    if (!result.some((item) => isThenable(item) || isChild(item))) return undefined
-    // A query builder runs its query each time that it is awaited, so the caller gets a promise in its place.
-    const isForeign = (item: unknown) => isThenable(item) && !isPromise(item)
-    const items = result.some(isForeign)
-      ? result.map((each) => (isForeign(each) ? Promise.resolve(each) : each))
-      : result
-    return settleAll(items.map((item) => (isChild(item) ? exitOf(key, item) : item))).then(() => items as T)
-  }
-  if (isChild(result)) return exitOf(key, result).then(() => result)
+  if (Array.isArray(result)) return restOfArray(key, kind, result, seen ?? new Set()) as Promise<T> | undefined
+  if (kind === 'job' && isChildProcess(result)) return exitOf(key, result).then(() => result)
   if (isGeneratorObject(result) && (kind !== 'lock' || Symbol.asyncIterator in result))
     throw lazyError(key, 'a generator, which holdfast does not iterate', GENERATOR_ADVICE)
   if (isObservable(result))
@@ -47,6 +43,44 @@ export function restOfWork<T>(key: string, kind: WorkKind, result: T): Promise<T
       'Return lastValueFrom(observable) instead',
     )
   return undefined
+}
+
+/** Treats each item, and what it resolves with, as a result of the work. `seen` holds the enclosing arrays. */
+function restOfArray(key: string, kind: WorkKind, array: unknown[], seen: Set<unknown>): Promise<unknown> | undefined {
+  if (seen.has(array) || seen.size >= MAX_DEPTH) return undefined
+  seen.add(array)
+  const rests: Promise<unknown>[] = []
+  let items = array
+  let enclosing: unknown[] | undefined
+  const replace = (index: number, item: unknown) => {
+    if (items === array) items = [...array]
+    items[index] = item
+  }
+  array.forEach((item, index) => {
+    try {
+      if (!isThenable(item)) {
+        const rest = restOfWork(key, kind, item, seen)
+        if (rest) rests.push(rest.then((value) => value !== item && replace(index, value)))
+        return
+      }
+      // A query builder runs each time that it is awaited. The caller of a lock may mean to run it later.
+      const isLazy = isProxy(item) || item.constructor?.name !== 'Promise'
+      if (isLazy && kind === 'lock') return
+      const promise = Promise.resolve(item)
+      if (isLazy) replace(index, promise)
+      enclosing ??= [...seen]
+      rests.push(
+        promise.then(async (value) => {
+          const rest = await restOfWork(key, kind, value, new Set(enclosing))
+          if (rest && rest !== value) replace(index, Promise.resolve(rest))
+        }),
+      )
+    } catch (error) {
+      rests.push(Promise.reject(error))
+    }
+  })
+  seen.delete(array)
+  return rests.length > 0 ? settleAll(rests).then(() => items) : undefined
 }
 
 const lazyError = (key: string, what: string, advice: string): TypeError =>
@@ -60,11 +94,26 @@ async function settleAll(items: readonly unknown[]): Promise<void> {
   for (const outcome of await Promise.allSettled(items)) if (outcome.status === 'rejected') throw outcome.reason
 }
 
+/** The child would block once a pipe that nobody reads is full. Returns a stream with the output. */
+function keepOutput(pipe: Readable): Readable {
+  const kept = new PassThrough()
+  const overflow = `the child process wrote more than ${MAX_OUTPUT_MIB} MiB of unread output. Read it in the job`
+  kept.on('error', () => {})
+  pipe.on('error', (error) => kept.destroy(error)).on('close', () => kept.end())
+  pipe.on('data', (chunk) => {
+    if (kept.writableLength > MAX_OUTPUT_MIB * 2 ** 20) kept.destroy(new Error(overflow))
+    else if (!kept.destroyed) kept.write(chunk)
+  })
+  // Only a reader of this stream gets the error.
+  return Readable.from(kept, { objectMode: false, encoding: pipe.readableEncoding ?? undefined })
+}
+
 async function exitOf(key: string, child: ChildProcess): Promise<void> {
   let cause: Error | undefined
   if (child.exitCode === null && child.signalCode === null) {
-    // The child would block once a pipe that nobody reads is full.
-    for (const pipe of [child.stdout, child.stderr]) if (pipe?.readableFlowing === null) pipe.resume()
+    if (child.stdout?.readableFlowing === null) child.stdout = keepOutput(child.stdout)
+    if (child.stderr?.readableFlowing === null) child.stderr = keepOutput(child.stderr)
+    Object.assign(child.stdio, { 1: child.stdout, 2: child.stderr })
     await new Promise<void>((resolve) => {
       child.once('exit', () => resolve())
       child.on('error', (error) => {
@@ -85,7 +134,7 @@ async function exitOf(key: string, child: ChildProcess): Promise<void> {
 }
 
 /** Includes the lazy promises of ORMs, some of which are proxies. */
-function isThenable(value: unknown): boolean {
+function isThenable(value: unknown): value is PromiseLike<unknown> {
   try {
     return typeof value === 'object' && typeof (value as PromiseLike<unknown> | null)?.then === 'function'
   } catch {
@@ -95,7 +144,7 @@ function isThenable(value: unknown): boolean {
 }
 
 /** Recognizes a `ChildProcess` by its fields, because some runtimes lack `node:child_process`. Calls no getter. */
-function isChildProcess(value: unknown): boolean {
+function isChildProcess(value: unknown): value is ChildProcess {
   if (typeof value !== 'object' || value === null || isProxy(value)) return false
   return Object.hasOwn(value, 'spawnfile') && Object.hasOwn(value, 'exitCode') && 'once' in value
 }

@@ -189,12 +189,13 @@ function checkRefusalAfterClose(world: World, call: Call): void {
   if (at <= closing.at && !call.isAfterClose && error?.code !== 'ERR_LEASE_CLOSED') return
   const { acceptCalls, drainMs } = closing.options
   const describe = () => `close() began at ${ms(closing.at)}, and it ended with ${error ?? call.result} at ${ms(at)}`
+  const isStandby = closing.at - call.startedAt > atMost(5_000)
   if (acceptCalls && drainMs > 0 && action.pattern !== 'once') {
     const isRunning = (hold) => hold.call.client === client && hold.from < closing.at && hold.until() > at
     if (at < closing.at + atLeast(drainMs) && world.holds.some(isRunning))
       world.tally.expect('acceptCalls', call, call.holds.length > 0 || error?.code !== 'ERR_LEASE_CLOSED', describe)
     if (call.holds.length > 0) world.tally.expect('close ends calls', call, at <= drainedAt(world, client), describe)
-  } else if (action.pattern !== 'once' && mayDrainJob(world, client, call.startedAt)) {
+  } else if (action.pattern !== 'once' && !isStandby && mayDrainJob(world, client, call.startedAt)) {
     if (call.holds.length > 0) world.tally.expect('close ends calls', call, at <= drainedAt(world, client), describe)
   } else if (call.isAfterClose)
     world.tally.expect('close ends calls', call, error?.code === 'ERR_LEASE_CLOSED' || error === CANCELLED, describe)

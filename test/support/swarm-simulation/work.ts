@@ -129,11 +129,13 @@ async function takeStep(world: World, call: Call, handle: Handle, finish: () => 
 async function nest(world: World, call: Call, lease: Lease): Promise<void> {
   const { client, action, options } = call
   if (!/^(run|tryRun|runAll|once|elect)$/.test(action.method) || !lease.held) return
+  const isRefused = !options.reentrant && /^(once|elect)$/.test(action.method)
   const nested = await client.leases
     .tryRun(lease.key, ({ owner }) => owner === lease.owner)
     .catch((error) => {
-      if (error.code !== 'ERR_LEASE_OWN_KEY' || !/^(once|elect)$/.test(action.method)) throw error
+      if (error.code !== 'ERR_LEASE_OWN_KEY' || !isRefused) throw error
     })
+  if (isRefused && lease.held) world.tally.expect('reentrant', call, !nested, () => 'its own key was not refused')
   const hasJoined = Boolean(nested?.ran && nested.value)
   const describe = () => `a nested call ${hasJoined ? 'joined' : 'did not join'} the lease`
   world.tally.expect('reentrant', call, hasJoined === Boolean(options.reentrant), describe)

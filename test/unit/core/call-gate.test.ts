@@ -1,12 +1,13 @@
 /** What a job may acquire: never its own key, and other keys even during a drain. */
 import assert from 'node:assert/strict'
-import { once } from 'node:events'
+import { EventEmitter, once } from 'node:events'
 import { test } from 'node:test'
 import { createLeases, sleep } from '../../../src/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { deferred } from '../../../src/util/async.js'
 import { fixture, onFixture } from '../../support/core/fixture.js'
+import { TAKES_WORK } from '../../support/core/lazy-work.js'
 
 const OWN_KEY = { code: 'ERR_LEASE_OWN_KEY', message: /"job": the job or leader .* Remove the inner lock/ }
 const CLOSED = { code: 'ERR_LEASE_CLOSED' }
@@ -132,14 +133,84 @@ for (const [name, call] of Object.entries(WAITING))
     const job = leases.once('job', { slot: 'a' }, () => call(leases, 'customer', () => done++))
     await f.advance(100)
     standbys.push(standby())
-    await f.advance(100)
+    await f.advance(5_000)
     const closed = leases.close(DRAIN)
     await f.runUntil(Promise.all(standbys), 50)
-    await f.runUntil(standby(), 1_100)
+    await f.runUntil(standby(), 5_100)
     await Promise.all([worker.release(), f.advance(3_000).then(() => customer.release())])
     await f.runUntil(Promise.all([job, closed]), 3_000)
     assert.equal(done, 1)
   })
+
+/** As in `knex.transaction()`, no stack trace leads from the callback to the caller. */
+const inCallback = (callback) => new Promise((resolve, reject) => void callback().then(() => resolve(), reject))
+
+for (const [name, call] of Object.entries(WAITING).filter(([name]) => name !== 'once'))
+  for (const waitedMs of [0, 200]) {
+    onFixture(`a standby in ${name} that began ${waitedMs} ms before a drain does not take over`, async (f) => {
+      const primary = await f.others.acquire('worker')
+      const job = f.leases.once('job', { slot: 'a' }, () => sleep(f.env.clock, 3_000))
+      await f.advance(100)
+      const standby = assert.rejects(call(f.leases, 'worker', mustNotRun), CLOSED)
+      if (waitedMs) await f.advance(waitedMs)
+      const closed = f.leases.close(DRAIN)
+      await f.advance(300)
+      await f.runUntil(Promise.all([primary.release(), standby, job, closed]), 3_000)
+      assert.equal(f.ownerOf('worker'), null)
+    })
+
+    onFixture(`a job's callback gets a key for which ${name} began ${waitedMs} ms before a drain`, async (f) => {
+      const busy = await f.others.acquire('customer')
+      let done = 0
+      const job = f.leases.once('job', { slot: 'a' }, () => inCallback(() => call(f.leases, 'customer', () => done++)))
+      await f.advance(waitedMs + 1)
+      const closed = f.leases.close(DRAIN)
+      await f.advance(2_000)
+      await f.runUntil(Promise.all([busy.release(), job, closed]), 3_100)
+      assert.equal(done, 1)
+    })
+  }
+
+onFixture("a drain turns away a standby that repeats short waits, and one behind the process's leader", async (f) => {
+  const { leases } = f
+  const primary = await f.others.acquire('worker')
+  leases.elect('leader', nothing)
+  const job = leases.once('job', { slot: 'a' }, () => sleep(f.env.clock, 20_000))
+  await f.advance(100)
+  const repeat = () =>
+    leases
+      .run('worker', { waitMs: 2_000 }, mustNotRun)
+      .catch((error) => (error.code === 'ERR_LEASE_HELD' ? repeat() : Promise.reject(error)))
+  const standbys = [assert.rejects(repeat(), CLOSED)]
+  await f.advance(6_500)
+  standbys.push(assert.rejects(leases.run('leader', mustNotRun), CLOSED))
+  await f.advance(100)
+  const closed = leases.close(DRAIN)
+  await f.runUntil(Promise.all([primary.release(), ...standbys]), 50)
+  await f.runUntil(Promise.all([job, closed]))
+})
+
+onFixture('a node-cron task waits for further keys during a drain', async (f) => {
+  const busy = [await f.others.acquire('customer 0'), await f.others.acquire('customer 1')]
+  let done = 0
+  const task = TAKES_WORK['a task of node-cron that uses its lease'](f.leases, async () => {
+    for (let n = 0; n < 3; n++) await f.leases.run(`customer ${n}`, () => done++)
+  })
+  await f.advance(200)
+  const closed = f.leases.close(DRAIN)
+  for (const lease of busy) await f.advance(4_000).then(() => lease.release())
+  await f.runUntil(Promise.all([task, closed]))
+  assert.equal(done, 3)
+})
+
+onFixture("a listener that the job sets off skips the job's key", async (f) => {
+  const events = new EventEmitter()
+  const results = []
+  events.on('change', () => results.push(f.leases.tryRun('job', mustNotRun)))
+  events.on('change', async () => results.push(await f.leases.tryRun('job', mustNotRun)))
+  await f.runUntil(f.leases.once('job', { slot: 'a' }, () => events.emit('change') && sleep(f.env.clock, 100)))
+  assert.deepEqual(await Promise.all(results), Array(2).fill({ ran: false, reason: 'held' }))
+})
 
 onFixture('a job also finishes if it takes its locks in callbacks, which no stack trace connects to it', async (f) => {
   const { leases } = f

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { PassThrough, Readable } from 'node:stream'
+import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { Redis } from 'ioredis'
 import { createClient } from 'redis'
@@ -57,13 +58,32 @@ onFixture('a generator function is refused before it takes a key or a slot', asy
   assert.equal((await leases.once('k', { slot: 'a' }, () => {})).ran, true)
 })
 
-onFixture('the caller gets the array of promises, and a lazy query runs once, under the lease', async ({ leases }) => {
+onFixture('a lazy query in an array runs once in a job, and is left to the caller of a lock', async ({ leases }) => {
   const promises = [1, 2].map(async (n) => n)
   assert.equal(await leases.run('k', () => promises), promises)
   const held = []
   // biome-ignore lint/suspicious/noThenProperty: it imitates a query builder
-  const queries = await leases.run('k', (lease) => [{ then: (resolve) => resolve(held.push(lease.held)) }])
-  assert.deepEqual([await Promise.all(queries), held], [[1], [true]])
+  const query = { then: (resolve) => resolve(held.push(leases.heldKeys().includes('k'))) }
+  assert.deepEqual([await leases.run('k', () => [query, [query]]), held], [[query, [query]], []])
+  const { value } = await leases.once('k', { slot: 'a' }, () => [query, [query]])
+  assert.deepEqual([await value[0], await value[1][0], held], [1, 2, [true, true]])
+})
+
+onFixture('the items of an array count as results, at any depth', async ({ leases }) => {
+  const observable = { subscribe() {}, pipe() {}, lift() {} }
+  const failures = [
+    [() => [observable], /an Observable/],
+    [() => [1].map(pages), /a generator/],
+    [() => [1].map(async () => observable), /an Observable/],
+    [() => [[1].map(async () => [Promise.reject(new Error('nested'))])], /nested/],
+  ]
+  for (const [index, [work, message]] of failures.entries()) {
+    await assert.rejects(leases.run('k', work), message)
+    await assert.rejects(leases.once('k', { slot: String(index) }, work), message)
+  }
+  const cycle = []
+  cycle.push(cycle, Promise.resolve(cycle))
+  assert.equal(await leases.run('k', () => cycle), cycle)
 })
 
 onFixture('work can return a snapshot, or a later call on its key inside an object', async ({ leases, runUntil }) => {
@@ -112,6 +132,7 @@ test('a job waits for the child process that it returns, whose exit decides the 
     [() => node('process.exit(3)'), /exited with code 3/],
     [() => ended(node('process.exit(3)')), /exited with code 3/],
     [() => [node(''), node('process.exit(4)')], /exited with code 4/],
+    [() => [1].map(async () => node('process.exit(3)')), /exited with code 3/],
     [() => spawn('holdfast-no-such-program'), /could not start/],
     [() => node(forever, { signal: AbortSignal.timeout(1) }), /ended by SIGTERM/],
   ]
@@ -122,6 +143,9 @@ test('a job waits for the child process that it returns, whose exit decides the 
   // Nothing reads this output, which is more than a pipe holds.
   const { value } = await leases.once('k', { slot: 'a' }, () => node('console.log("x".repeat(2e6))'))
   assert.deepEqual([value.exitCode, (await leases.history('k')).runs[0].outcome], [0, 'succeeded'])
+  assert.equal((await text(value.stdout)).length, 2e6 + 1)
+  const flood = await leases.once('k', { slot: 'b' }, () => node('console.log("x".repeat(2e7))'))
+  await assert.rejects(text(flood.value.stdout), /more than 16 MiB/)
 })
 
 test('other work can start a daemon and return it, as can a job inside an object', async (t) => {

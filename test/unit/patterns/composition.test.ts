@@ -118,8 +118,7 @@ onFixture(
     const successor = others.run('a', () => env.clock.now())
     const waiter = leases.acquire('b')
     const closed = leases.close({ drainMs: 25_000 }).then(() => env.clock.now())
-    await assert.rejects(waiter, { code: 'ERR_LEASE_CLOSED' })
-    await env.advance(6_000)
+    await Promise.all([assert.rejects(waiter, { code: 'ERR_LEASE_CLOSED' }), env.advance(6_000)])
     await assert.rejects(
       leases.run('new', () => {}),
       { code: 'ERR_LEASE_CLOSED', message: /is shutting down/ },
