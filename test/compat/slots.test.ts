@@ -78,6 +78,29 @@ test(`a failure of ${previous.name} alone is remembered once the current version
   }
 })
 
+test(`${previous.name} does not take a success for a death when its history has expired`, async () => {
+  for (const isUpgraded of [false, true]) {
+    const { fleet, older, newer } = await setup()
+    if (isUpgraded) await older('v1')
+    await newer('v1')
+    await fleet.env.advance(8 * DAY)
+    const { leases } = fleet.replica({ ownCode: await codeOf(previous) })
+    assert.equal((await fleet.env.runUntil(leases.history('job')))?.problem, undefined)
+    assert.equal((await older('v1')).reason, 'done')
+    assert.deepEqual(fleet.warnings, [])
+    await older('v2', { retainMs: 500 * DAY })
+    assert.equal((await newer('v1')).reason, 'done')
+  }
+})
+
+test(`${previous.name} reads the mark of a success that the history lacks`, async () => {
+  const { fleet, older, newer } = await setup()
+  await newer('v1', {}, () => {
+    fleet.intercept = ({ name }) => name.endsWith('history') && Promise.reject(new Error('disk full'))
+  })
+  for (const call of [newer, older]) assert.equal((await call('v1')).reason, 'done')
+})
+
 test(`${previous.name} shares the attempts of a schedule that has retryDelayMs`, async () => {
   const { fleet } = await setup()
   const options = { cron: '@daily', retries: 3, onError() {} }

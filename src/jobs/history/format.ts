@@ -57,7 +57,7 @@ export interface StoredRun extends Ordered {
   readonly retry?: readonly [maxAttempts: number, until: number]
   /** The option of the schedule that would retry the run, if it was set. */
   readonly retryDelayMs?: number
-  /** Set if the run has used up a named slot before its work: how long the store must keep it, unless it succeeds. */
+  /** Set if the run has used up a named slot before its work: how long the store must keep it. See `storedMs`. */
   readonly keepMs?: number
   /** The request, if the slot is that of a trigger. */
   readonly trigger?: Pick<StoredTrigger, 'id' | 'by' | 'plannedAt'> | undefined

@@ -4,16 +4,18 @@ import { LeaseError } from '../../errors.js'
 import { forAudience } from '../../util/message-style.js'
 import { type StoredRun, shorten, slotId } from '../history/format.js'
 import type { HistoryRecord } from '../history/record.js'
-import { openRuns } from '../history/status.js'
+import { isHeldBy, openRuns } from '../history/status.js'
 import type { Jobs } from '../jobs.js'
+import { findOlderName } from '../older-names.js'
 import { digest, type Slot, type SlotRecord } from '../slot-record.js'
 import type { SlotPlan } from './slot-plan.js'
 
-/** What the holder of the key has found out about a slot that is used up. */
+/** What a caller has found out about a slot that is used up. */
 export interface UsedSlot {
   readonly slots: SlotRecord
   /** Whether the name is marked as failed. */
   readonly hasFailed: boolean
+  readonly hasSucceeded?: boolean
 }
 
 const NO_END =
@@ -47,40 +49,83 @@ export function markFailures({ runs }: HistoryRecord, slots: SlotRecord, own?: S
     .includes(true)
 }
 
+export async function findUsedName(
+  jobs: Jobs,
+  key: string,
+  slots: SlotRecord,
+  name: string,
+): Promise<UsedSlot | undefined> {
+  const found = slots.findName(name) ?? (await findOlderName(jobs, key, slots, name))
+  return found && { ...found, slots }
+}
+
 /**
- * Reads the history for a call that does not run its slot. With `used`, it rejects if a named slot's run has not
- * succeeded, or if only the history could tell and the store fails.
+ * Reads the history for a call that does not run its slot. It rejects if a named slot is used up by a run that has not
+ * succeeded. Unless the key was held, it also rejects if only the history could tell and the store fails.
  */
 export async function readSkipped(
   jobs: Jobs,
   key: string,
   plan: SlotPlan,
-  used?: UsedSlot,
+  used?: UsedSlot | 'held',
   onRead: (record: HistoryRecord | undefined) => void = () => {},
 ): Promise<HistoryRecord | undefined> {
-  const { slot } = plan
-  const id = used && typeof slot === 'string' && !plan.acceptsFailure ? digest(slot) : undefined
-  const isOpen = id !== undefined && !used?.hasFailed && used?.slots.fenceOf(id) !== undefined
+  const name = typeof plan.slot === 'string' && !plan.acceptsFailure ? plan.slot : undefined
+  const id = name === undefined ? undefined : digest(name)
+  const isOpen = id && typeof used === 'object' && !used.hasFailed && !used.hasSucceeded && used.slots.fenceOf(id)
   const onError = (error: LeaseError) => {
     // A damaged history lasts, and must not keep an application from starting.
     if (isOpen && error.code !== 'ERR_LEASE_BAD_RECORD') throw error
     return undefined
   }
-  const record = plan.history && jobs.isSupported ? await jobs.peek(key).catch(onError) : undefined
+  const reading = peekHistory(jobs, key, plan)
+  // A call that finds the key held claims no success, so it can do without an answer.
+  const checking = id && used === 'held' && jobs.isSupported && checkHeld(jobs, key, plan, reading).catch(() => {})
+  const record = await reading.catch(onError)
   onRead(record)
-  const ending = id && used && describeFailure(record, used, id, plan)
+  const ending = id && typeof used === 'object' ? describeFailure(record, used, id, plan) : await checking
   if (!ending) return record
-  const subject = `the slot ${JSON.stringify(shorten(slot as string))} of ${JSON.stringify(key)}`
+  const subject = `the slot ${JSON.stringify(shorten(name as string))} of ${JSON.stringify(key)}`
   throw new LeaseError('ERR_LEASE_SLOT_FAILED', `${subject} is used up, but its run ${ending}. ${forAudience(REMEDY)}`)
+}
+
+const peekHistory = (jobs: Jobs, key: string, { history }: SlotPlan): Promise<HistoryRecord | undefined> =>
+  history && jobs.isSupported ? jobs.peek(key) : Promise.resolve(undefined)
+
+/** Like `describeFailure`, without the key. Its holder may be the slot's run, or only be checking the slot. */
+async function checkHeld(
+  jobs: Jobs,
+  key: string,
+  plan: SlotPlan,
+  reading: Promise<HistoryRecord | undefined>,
+): Promise<string | undefined> {
+  const slot = plan.slot as string
+  const id = digest(slot)
+  const look = async (history: typeof reading) => {
+    const [record, slots] = await Promise.all([history.catch(() => undefined), jobs.peekSlots(key)])
+    const used = await findUsedName(jobs, key, slots, slot)
+    const run = record?.runs.find((each) => slotId(each) === id)
+    const fence = slots.fenceOf(id) ?? run?.fence
+    const entry = run?.fence === fence ? run : undefined
+    const hasEnded = entry ? entry.outcome !== 'running' : used?.hasFailed
+    const open = hasEnded || fence === undefined ? undefined : (entry ?? { slot, attempt: 0, fence })
+    return { ending: used && describeFailure(record, used, id, plan), open }
+  }
+  const { ending, open } = await look(reading)
+  if (!ending || (open && isHeldBy(open, await jobs.sideRecords.inspect(key)))) return undefined
+  // The run may have succeeded since the records were read.
+  const again = await look(peekHistory(jobs, key, plan))
+  return again.open && again.open.fence !== open?.fence ? undefined : again.ending
 }
 
 /** Says how the run of the used slot `id` ended, unless it succeeded or nothing shows otherwise. */
 function describeFailure(
   record: HistoryRecord | undefined,
-  { slots, hasFailed }: UsedSlot,
+  { slots, hasFailed, hasSucceeded }: UsedSlot,
   id: string,
   { retry, wallMs }: SlotPlan,
 ): string | undefined {
+  if (hasSucceeded) return undefined
   const run = record?.runs.find((each) => slotId(each) === id)
   if (!run) {
     if (hasFailed) return 'did not succeed'

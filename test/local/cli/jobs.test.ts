@@ -43,6 +43,19 @@ describe('jobs and history', { concurrency: 2 }, () => {
     assert.equal((await run('v2', '--retry', '--no-retry', 'k', '--', 'true')).code, 64)
   })
 
+  isolatedTest('a slot that has failed is refused while another process holds the key', async (cli) => {
+    const run = (slot, ...more) => cli.run(['run', '-n', '-E', '0', '--quiet', '--slot', slot, ...more])
+    assert.equal((await run('v1', 'k', '-c', 'exit 3')).code, 3)
+    assert.equal((await cli.run(['acquire', '--ttl', '10m', 'k'])).code, 0)
+    const refused = await run('v1', 'k', '-c', 'echo ran')
+    assert.deepEqual([refused.code, refused.stdout], [1, ''])
+    assert.match(refused.stderr, /"v1" of "k".* failed \(exit status 3\)/)
+    for (const flags of [['v2'], ['v1', '--no-retry']]) {
+      const { code, stdout } = await run(...flags, 'k', '-c', 'echo ran')
+      assert.deepEqual([code, stdout], [0, ''])
+    }
+  })
+
   isolatedTest('a command that cannot start leaves the slot, and a new slot name repairs a failure', async (cli) => {
     const log = `${cli.directory}/log`
     const codes = []

@@ -73,7 +73,7 @@ function* damage(value: string, random): Generator<[what: string, value: string]
     const [parent, name] = [path.slice(0, -1).reduce((each, step) => each[step], copy), path.at(-1)]
     const type = typeof parent[name]
     const wrong = [true, false, ...(type === 'object' ? ['text'] : [{}, []])]
-    const mayBeEither = name === 'slot' || shape.startsWith('reported') || shape.startsWith('promised')
+    const mayBeEither = name === 'slot' || /^(reported|promised|lasting)/.test(shape)
     if (!mayBeEither && parent[name] !== null) wrong.push(type === 'number' ? '7' : 7)
     const replacements = [pick(wrong), ...(REQUIRED.includes(name) ? [undefined] : [])]
     for (const replacement of replacements) {

@@ -242,7 +242,7 @@ test('a history that hangs or fails delays one run briefly, and fails none', asy
     const { leases } = fleet.replica()
     fleet.intercept = ({ name }) => isHistory(name) && fault()
     const durations = []
-    for (const slot of ['a', 'b', 'c']) {
+    for (const slot of ['a', new Date(1), new Date(2), 'b']) {
       const from = fleet.now()
       const result = await fleet.env.runUntil(leases.once('job', { slot, maxHoldMs: 500 }, () => slot))
       assert.equal(result.value, slot)
@@ -250,6 +250,8 @@ test('a history that hangs or fails delays one run briefly, and fails none', asy
       await fleet.env.advance(SECOND)
     }
     assert.ok(durations[0] < 2_200 && durations[1] <= 400 && durations[2] <= 400, String(durations))
+    // A name needs one more request, which marks its success in the slot record.
+    assert.ok(durations[3] <= 500, String(durations))
     await fleet.env.runUntil(leases.close())
     assert.deepEqual(fleet.warnings, ['HOLDFAST_HISTORY'])
   }
