@@ -1,6 +1,6 @@
 /** Signals, hangups and descriptors reach a command under holdfast as they do under `flock`. */
 import assert from 'node:assert/strict'
-import { existsSync, readdirSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs'
+import { chmodSync, existsSync, readdirSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -22,8 +22,9 @@ const needs = (...commands) => (process.platform === 'linux' ? needsCommands('fl
 describe('after TERM, the next holder waits for a program under a wrapper', { concurrency: 2 }, () => {
   const WRAPPED = {
     timeout: 'timeout 300 sh slow; true',
-    su: `su -s /bin/sh -c 'sh slow; true'`,
-    'runuser and timeout': `runuser -s /bin/sh -c 'timeout 300 sh slow; true'`,
+    // These start a session only for a user other than root.
+    su: `su -m nobody -s /bin/sh -c 'sh slow; true'`,
+    'runuser and timeout': `runuser -m nobody -s /bin/sh -c 'timeout 300 sh slow; true'`,
   }
   for (const [name, script] of Object.entries(WRAPPED)) {
     const options = name === 'timeout' || process.getuid?.() === 0 ? needs(script.split(' ')[0]) : { skip: true }
@@ -31,6 +32,9 @@ describe('after TERM, the next holder waits for a program under a wrapper', { co
       name,
       async (cli) => {
         const slow = slowProgram(cli)
+        write(cli, 'log', '')
+        for (const [name, mode] of Object.entries({ '.': 0o755, slow: 0o644, log: 0o666 }))
+          chmodSync(join(cli.directory, name), mode)
         const holder = cli.start(['run', 'key', '-c', script], withStore(cli))
         await slow.logged('started')
         const next = cli.start(['run', 'key', '-c', NEXT], withStore(cli))
@@ -88,7 +92,7 @@ isolatedLinuxTest('an agent in NODE_OPTIONS that exits on TERM does not cut a dr
 
 describe('HUP without a hangup', { concurrency: 2 }, () => {
   const SERVICE = `trap 'echo reloaded' HUP; sleep 300 & echo pid $!
-    until [ -e finish ]; do sleep 0.1; done; rm finish; kill $! && echo the worker was alive`
+    until [ -e finish ]; do sleep 0.1; done; rm finish; kill $!; wait $!; [ $? = 143 ] && echo the worker was alive`
 
   isolatedLinuxTest('flock --no-fork, for comparison', async (cli) => {
     const holder = cli.spawn('flock', ['--no-fork', 'lock', 'sh', '-c', SERVICE])
