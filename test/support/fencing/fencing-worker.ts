@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Redis } from 'ioredis'
 import { isStaleFence } from '../../../src/fencing/index.js'
-import { createLeases, type Lease } from '../../../src/index.js'
+import { createLeases, type Lease, LeaseLostError } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { withLongTimeout } from '../core/long-timeout.js'
 import { type Endpoints, type Kind, openResource, type Resource } from './fenced-resources.js'
@@ -54,7 +54,7 @@ async function take(command: Command): Promise<boolean> {
   try {
     if (command.advances) await resource.advance(lease)
   } catch (error) {
-    if (!isStaleFence(error)) throw error
+    if (!isStaleFence(error) && !(error instanceof LeaseLostError)) throw error
     return false
   }
   seen = await resource.read()
