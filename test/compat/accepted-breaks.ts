@@ -7,6 +7,8 @@ const ACCEPTED_BREAKS: Readonly<Record<string, string>> = {
     'once() rejects for a named slot whose run has failed, instead of reporting it as done.',
   'holdfast.GroupWork(argument 1).leases: now required':
     'A guard reads the leases of a group from it. Only a hand-made group, as in a test, must add it.',
+  'holdfast.LeaseErrorCode: may now be "ERR_LEASE_OWN_KEY"':
+    'A job that locks its own key gets an error, instead of succeeding without work or hanging.',
   'holdfast.createLeases().history().triggers.mayStillRun: no longer includes "old-replica"':
     'Only a replica older than 0.7.0 caused this value, and none runs beside the current version.',
   'log warning.code: "HOLDFAST_DEFAULT_STORE"': 'The commands that gave this warning now refuse the default store.',

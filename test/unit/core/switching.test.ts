@@ -1,5 +1,6 @@
 /** Calls that programs bring along from other lock libraries. */
 import assert from 'node:assert/strict'
+import { inspect } from 'node:util'
 import { test } from 'node:test'
 import { createLeases, sleep } from '../../../src/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
@@ -163,7 +164,9 @@ test('options that are undefined have the same effect as absent ones', async () 
     await runUntil(leases.close(unset('close')))
     await close()
     assert.ok(events.includes('ran'))
-    return events
+    // Each call of testLeases() has higher tokens, so they are counted from the first.
+    const text = inspect(events, { depth: null, maxArrayLength: null, breakLength: Number.POSITIVE_INFINITY })
+    return text.replace(/\d{16}/g, (token) => String(BigInt(token) - lease.fence))
   }
   const allUndefined = (list) => Object.fromEntries(OPTION_NAMES[list].map((name) => [name, undefined]))
   assert.deepEqual(await play(allUndefined), await play(() => ({})))
