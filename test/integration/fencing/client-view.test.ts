@@ -237,6 +237,24 @@ for (const database of databases)
     })
   })
 
+for (const [name, finish] of Object.entries({
+  cursor: (client) => client.query(new Cursor('SELECT 1')).read(2),
+  'query stream': (client) => client.query(new QueryStream('SELECT 1')).toArray(),
+  COPY: (client, table) => pipeline(Readable.from('1\n'), client.query(copy.from(`COPY ${table} FROM STDIN`))),
+}))
+  test(`the commit waits for the statement that follows a ${name} which the callback has not awaited`, async (t) => {
+    const { write, table, insert, count } = await poolOfOne(t, postgres)
+    const work = async (client) => {
+      // The answer must take longer than a turn of the event loop.
+      client.query(new Cursor('SELECT pg_sleep(0.05)')).read(2)
+      await finish(client, table)
+      await client.query(insert)
+    }
+    const [working] = await write((client) => [work(client)])
+    await working
+    assert.equal(await count(), name === 'COPY' ? 2 : 1)
+  })
+
 sessionState(postgres, mysql, { Cursor, QueryStream })
 
 for (const setUp of ['PREPARE once AS SELECT 1', 'CREATE TEMPORARY TABLE once (id INTEGER)', 'SELECT set_up()'])
