@@ -19,6 +19,14 @@ export function hasEnded(lease: Fenced): boolean {
   return state.held === false && !state.remainingMs
 }
 
+/** Returns a copy of `token` that ends when `lease` does. */
+export function withStateOf(lease: Fenced, token: Fenced): Fenced & LeaseState {
+  const copy = { ...token }
+  for (const name of ['held', 'remainingMs', 'signal'] as const)
+    Object.defineProperty(copy, name, { get: () => (lease as LeaseState)[name] })
+  return copy
+}
+
 /** Creates the error for an ended lease that is presented to a resource without a token. */
 export function noTokenError(lease: Fenced, { resource, key, fence }: PresentedFence): LeaseLostError {
   const cause: unknown = (lease as LeaseState).signal?.reason

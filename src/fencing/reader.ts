@@ -3,6 +3,7 @@
  * `readFence`. A guard never lowers its token, so a reader cannot affect a later writer.
  */
 import { StaleFenceError } from '../errors.js'
+import { withStateOf } from './ended.js'
 import type { Fenced } from './fenced.js'
 import type { FencedGroup } from './group.js'
 
@@ -10,7 +11,7 @@ import type { FencedGroup } from './group.js'
 export function readerToken(given: Fenced | FencedGroup): Fenced | null {
   const lease = given as Fenced
   if (lease?.fence !== 0n || lease.readFence === undefined || lease.readFence === 0n) return null
-  return { key: lease.key, fence: lease.readFence, scope: lease.scope ?? '' }
+  return withStateOf(lease, { key: lease.key, fence: lease.readFence, scope: lease.scope ?? '' })
 }
 
 /**

@@ -40,6 +40,21 @@ test('advance() ignores only a higher token of the same key and scope', async ()
   await assert.rejects(objectGuard({}, 'report', { by: 'owner' }).advance(reader), /by: 'fence'/)
 })
 
+test('an ended reader cannot store the first token, which would let an ended writer in', async () => {
+  await using leases = createLeases(memoryStore())
+  const lock = leases.readWrite('k', { fencedReads: true })
+  const formerReader = await lock.read.acquire()
+  await formerReader.release()
+  const formerWriter = await lock.write.acquire()
+  await formerWriter.release()
+  const guard = sqliteGuard(openDatabase())
+  const refusal = { name: 'LeaseLostError', message: /no stored token/ }
+  assert.throws(() => guard.advance(formerReader), refusal)
+  assert.throws(() => guard.write(formerWriter, assert.fail), refusal)
+  await lock.read.run((lease) => guard.advance(lease))
+  guard.advance(formerReader)
+})
+
 function service(options) {
   const { hono } = httpGuard(sqliteGuard(openDatabase()), options)
   return async (method: string, token: string) => {
