@@ -1,7 +1,9 @@
 /** Waits for what work returns unfinished, and refuses a result whose code would run after the release, or never. */
+
 import type { ChildProcess } from 'node:child_process'
 import { PassThrough, Readable } from 'node:stream'
 import { isGeneratorObject, isProxy } from 'node:util/types'
+import { quoteInput } from '../util/redact.js'
 
 /**
  * Whose work it is. A `lock` may return a synchronous generator, which is often a snapshot for the caller. Only a `job`
@@ -85,7 +87,7 @@ function restOfArray(key: string, kind: WorkKind, array: unknown[], seen: Set<un
 
 const lazyError = (key: string, what: string, advice: string): TypeError =>
   new TypeError(
-    `the work for ${JSON.stringify(key)} returned ${what}, so its code would not run under the lease. ${advice}. ` +
+    `the work for ${quoteInput(key)} returned ${what}, so its code would not run under the lease. ${advice}. ` +
       'If it needs no lease, return it inside an object',
   )
 
@@ -130,7 +132,7 @@ async function exitOf(key: string, child: ChildProcess): Promise<void> {
       : child.signalCode
         ? `was ended by ${child.signalCode}`
         : `exited with code ${child.exitCode}`
-  throw new Error(`the child process that the job ${JSON.stringify(key)} returned ${ending}`, cause && { cause })
+  throw new Error(`the child process that the job ${quoteInput(key)} returned ${ending}`, cause && { cause })
 }
 
 /** Includes the lazy promises of ORMs, some of which are proxies. */

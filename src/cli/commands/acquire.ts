@@ -20,7 +20,7 @@ export async function acquire(parsed: Parsed): Promise<number> {
   if (!has(parsed, 'ttl'))
     throw usageError(
       'acquire requires --ttl, because nothing renews the lease or stops your work when it expires; pass a TTL that ' +
-        'is longer than the work, such as --ttl 10m. The default used to be --ttl 10s',
+        'is longer than the work, such as --ttl 10m',
     )
   const { key, durations } = request
   const report = new Report(null, systemEnvironment().clock, key)

@@ -41,7 +41,7 @@ const ASSIGNMENT = /^([\w-]+)=(["']?)(.*)\2$/s
 
 /** No message may quote a value. */
 export const invalidSettings = (problem: string): Error =>
-  new Error(`${problem}. To do without the settings of this comment, begin it with ##`)
+  new Error(`${problem}. To disable this comment, begin it with ##`)
 
 /**
  * Returns `undefined` for prose without a setting.

@@ -60,6 +60,7 @@ function missingZone(entries: readonly CrontabEntry[], defaults: Defaults, wallM
   return [
     `line ${entry.line}: no time zone is named, and "${entry.cron}" has other times in UTC than in this host's zone. ` +
       `For the times that cron would use, pass --time-zone ${zone ?? 'with the name of that zone'}. ` +
-      "If holdfast already runs this file, --time-zone UTC keeps today's times",
+      "If holdfast already runs this file, --time-zone UTC keeps today's times. " +
+      'The variable TZ applies only to commands',
   ]
 }

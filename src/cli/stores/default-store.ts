@@ -19,8 +19,9 @@ export function assertStoreChosen({ isDefault, url }: Target, feature: string | 
   if (!reason) return
   const isNested = process.env.HOLDFAST_STORE !== undefined
   throw usageError(
-    `no store is set${isNested ? ' for the enclosing holdfast' : ''}. To keep using this host's default file, pass ` +
-      `--store ${shellWord(url)}. A store is required because ${reason}. To coordinate several hosts, pass the URL ` +
-      'of a shared store, or set HOLDFAST_STORE. A shared store lacks the slots that have run here, so they can rerun',
+    `no store is set${isNested ? ' for the enclosing holdfast' : ''}. If every process that uses the key is on this ` +
+      `host and uses its default file, pass --store ${shellWord(url)}. Otherwise pass the URL of a shared store, or ` +
+      `set HOLDFAST_STORE. A store is required because ${reason}. ` +
+      'A shared store lacks the slots that have run here, so they can rerun',
   )
 }

@@ -1,4 +1,5 @@
 import { onAbort } from '../../util/cancellation.js'
+import { quoteInput } from '../../util/redact.js'
 import type { Schedule } from './schedule.js'
 
 /** Knows which function each key of one `Leases` instance is scheduled for. One function can have several schedules. */
@@ -10,7 +11,7 @@ export class KeyClaims {
     const claim = this.#claims.get(key) ?? { work, schedules: 0 }
     if (claim.work !== work)
       throw new TypeError(
-        `the key ${JSON.stringify(key)} is already scheduled with another function, and each planned time would run ` +
+        `the key ${quoteInput(key)} is already scheduled with another function, and each planned time would run ` +
           'only one of the two. Give each job its own key, pass the same function, or stop the first schedule before ' +
           'you replace it',
       )

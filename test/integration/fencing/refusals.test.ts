@@ -72,7 +72,7 @@ for (const database of [postgres, mysql])
         timeOut('b', (client) => client.query(insert)).catch(String),
       ])
       assert.equal(await count(), 1)
-      assert.match(unused, /transaction was rolled back.*never used its client.*may still commit/)
+      assert.match(unused, /transaction was rolled back.*never used its client.*may have committed/)
       assert.doesNotMatch(unused, /nothing was written/)
       assert.match(used, /transaction was rolled back.*Changes remain if/)
     })

@@ -73,9 +73,24 @@ for (let seed = 1; seed <= 20; seed++)
       new StaleFenceError({ resource: other, key, presented: 1n, current: 2n }),
       new FenceScopeError({ resource: key, presented: label, current: other }),
     ]
-    await leases.once(key, { slot: new Date() }, () => {})
-    await leases.run(key, function* () {})
+    errors.push(await rejection(leases.run(key, () => (async function* () {})())))
+    const job = schedule(leases, key, { cron: '@yearly', timeZone: 'UTC' }, () => {})
+    errors.push(await rejection((async () => schedule(leases, key, { cron: '@yearly' }, () => 1))()))
+    await job.stop()
+    await leases.once(key, { slot: 'a' }, async () => {
+      errors.push(await rejection(leases.tryRun(key, assert.fail)))
+      // A call that the job does not await gets a warning, which names the key.
+      await new Promise((done) =>
+        setImmediate(() =>
+          leases
+            .tryRun(key, assert.fail)
+            .catch(() => {})
+            .finally(done),
+        ),
+      )
+    })
     const lease = await leases.acquire(key)
+    errors.push(await rejection(lease.renew(3_600_000)))
     const held = await rejection(leases.acquire(key, once))
     assert.deepEqual([held.key, held.holder], [key, label])
     errors.push(held, await rejection(leases.acquireAll([key, other], once)))
