@@ -9,6 +9,7 @@ import type { ProcessTree } from '../process/tree.js'
 import type { CommandDeadline } from './command-deadline.js'
 
 interface StopScope {
+  readonly mode: string
   readonly signals: Signals
   readonly environment: Environment
   say(message: string): void
@@ -16,7 +17,7 @@ interface StopScope {
 
 const POLL_MS = 50
 const ANNOUNCE_AFTER_MS = 1_000
-/** A command that exits this soon after an INT is taken to have got it. */
+/** A command that exits this soon after an INT or HUP is taken to have stopped because of it. */
 const REACTION_MS = 1_000
 
 /**
@@ -29,8 +30,7 @@ export async function waitForStopping(
   deadline: CommandDeadline,
   ended: CommandResult,
 ): Promise<void> {
-  const diedOfHup = ended.exitCode === signalExitCode(constants.signals.SIGHUP) && scope.signals.hasReloaded(tree)
-  if (deadline.isWatching && diedOfHup) tree.stop('SIGHUP')
+  if (deadline.isWatching && diedOfHup(scope, tree, ended)) scope.signals.hangUp(tree)
   if (deadline.isWatching) await waitForOwnSignal(scope, tree, ended)
   const { clock } = scope.environment
   // On a terminal, `kill -INT` looks like Ctrl-C, but reaches only holdfast. The command's end tells them apart.
@@ -47,6 +47,14 @@ export async function waitForStopping(
     // All runs wake together, and so share the scan that follows.
     await sleep(clock, POLL_MS - (clock.now() % POLL_MS), { keepAlive: true })
   }
+}
+
+/** A script with `trap 'exit 1' HUP` has its own exit code. `elect` ends what such a script leaves in any case. */
+function diedOfHup({ mode, signals, environment }: StopScope, tree: ProcessTree, { exitCode }: CommandResult): boolean {
+  const sentAt = signals.reloadedAt(tree)
+  if (sentAt === undefined) return false
+  if (exitCode === signalExitCode(constants.signals.SIGHUP)) return true
+  return mode === 'run' && environment.clock.now() - sentAt <= REACTION_MS
 }
 
 /** A service manager can signal every process in turn, so the command may die before holdfast has its own signal. */

@@ -189,7 +189,7 @@ async function watchCommand(
     const awaitsBackground = leftovers?.action === 'wait'
     const wasBackgroundKilled = awaitsBackground && wasKilledAfterDrain && ended.exitCode === 0
     const cutShort = wasBackgroundKilled ? STOPPED : await waitForBackground(context, tree, deadline)
-    if (awaitsBackground || signals.interrupted.aborted || signals.hasReloaded(tree)) await readNotices()
+    if (awaitsBackground || signals.interrupted.aborted || signals.reloadedAt(tree) !== undefined) await readNotices()
     return { ended, cutShort, wasProtected: deadline.commandEnded() }
   })
   // Do not wait forever for a command that cannot be killed; report it along with the loss.

@@ -143,6 +143,32 @@ describe('HUP without a hangup', { concurrency: 2 }, () => {
     assert.deepEqual(slow.log(), ['started', 'HUP', 'cleaned up', 'next'])
     assert.equal(code, 129)
   })
+
+  isolatedLinuxTest('the same holds if the command traps it and exits', async (cli) => {
+    const slow = slowProgram(cli)
+    const holder = cli.start(['run', 'key', '-c', `trap 'exit 1' HUP; sh slow & wait`], withStore(cli))
+    await slow.logged('started')
+    const next = cli.start(['run', 'key', '-c', NEXT], withStore(cli))
+    holder.process.kill('SIGHUP')
+    await holder.waitForOutput(KEEPING)
+    slow.finish()
+    const [{ code }] = await Promise.all([holder.ended, next.ended])
+    assert.deepEqual(slow.log(), ['started', 'HUP', 'cleaned up', 'next'])
+    assert.equal(code, 1)
+  })
+
+  isolatedLinuxTest('a service that outlives its shell gets each later one', async (cli) => {
+    const slow = slowProgram(cli)
+    const holder = cli.start(['run', 'key', '-c', SLOW_THEN_MORE], withStore(cli))
+    await slow.logged('started')
+    for (const times of [1, 2]) {
+      holder.process.kill('SIGHUP')
+      await slow.logged('HUP', times)
+    }
+    slow.finish()
+    await holder.ended
+    assert.deepEqual(slow.log(), ['started', 'HUP', 'HUP', 'cleaned up'])
+  })
 })
 
 describe('the terminal closes', { concurrency: 2 }, () => {
