@@ -4,9 +4,15 @@ import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import type { Store, WarningListener } from '../../store.js'
 import * as check from '../../util/validate.js'
 import { asUsage } from '../exit.js'
-import type { Parsed } from '../parser/args.js'
+import { has, type Parsed } from '../parser/args.js'
+import { STORE_FLAGS } from '../specs/spec.js'
 import { ignoredNamespace, namingOf, openStore, type Target } from '../stores/target.js'
+import { isStoreUrl } from '../stores/url-hint.js'
 import { describesWait, printWarning } from '../warnings.js'
+
+/** Whether the key will be refused as a store URL. No file may record it, because it can contain a password. */
+export const hasUrlAsKey = (parsed: Parsed): boolean =>
+  isStoreUrl(parsed.positionals[0] ?? '') && !has(parsed, STORE_FLAGS.allowUnusualNames.name)
 
 export function parseKey(parsed: Parsed): string {
   const key = parsed.positionals[0] ?? ''

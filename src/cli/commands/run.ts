@@ -5,7 +5,7 @@ import { assertExecutable } from '../process/child.js'
 import { Report } from '../run/report.js'
 import { acquireAndRun, withReport, withSession } from '../run/runner.js'
 import { RUN_FLAGS } from '../specs/run.js'
-import { parseKey } from './common.js'
+import { hasUrlAsKey, parseKey } from './common.js'
 
 /** `holdfast run`: acquires the lease, holds it while the command runs, and returns the exit code. */
 export const run = (parsed: Parsed): Promise<number> =>
@@ -22,7 +22,7 @@ export const run = (parsed: Parsed): Promise<number> =>
 
 async function openMetrics(parsed: Parsed): Promise<MetricsFile | undefined> {
   const path = readFlag(parsed, RUN_FLAGS.metricsFile)
-  return path === undefined
+  return path === undefined || hasUrlAsKey(parsed)
     ? undefined
     : (await import('../metrics/metrics-file.js')).openMetricsFile(path, parseKey(parsed))
 }

@@ -7,7 +7,8 @@ import type { Target } from './target.js'
 const SERVER_VARIABLES = ['DATABASE_URL', 'REDIS_URL']
 
 function environmentReason(): string | undefined {
-  if (!['', 'false', '0'].includes(process.env.CI ?? '')) return 'CI is set, and each runner has its own file'
+  if (!['', 'false', '0'].includes(process.env.CI?.toLowerCase() ?? ''))
+    return 'CI is set, and each runner has its own file'
   const variable = SERVER_VARIABLES.find((name) => process.env[name])
   return variable && `${variable} is set, and the file would not exclude processes that keep their leases on a server`
 }

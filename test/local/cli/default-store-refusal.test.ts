@@ -36,7 +36,7 @@ describe('without a store', { concurrency: 2 }, () => {
   })
 
   isolatedTest('a plain run is refused only in CI or beside a server', async (cli) => {
-    for (const CI of [undefined, '', 'false', '0'])
+    for (const CI of [undefined, '', 'false', 'False', '0'])
       await assertRuns(cli, ['k'], { CI, DATABASE_URL: '', REDIS_URL: '' })
     for (const name of ['CI', 'DATABASE_URL', 'REDIS_URL']) {
       await assertRefused(cli, ['run', 'k', ...ECHO], new RegExp(`${name} is set`), { [name]: 'x' })

@@ -1,5 +1,7 @@
 /** Tests acquire, renew and release. */
 import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { cliFixture, MAIN, ONE_LINE } from '../../support/cli/fixture.js'
 import { LINUX_ONLY } from '../../support/host/platform.js'
@@ -43,6 +45,9 @@ test('the evaluated output of a failed acquire ends a script, but not an interac
   const { stdout: failure } = await cli.run(['acquire', '--ttl=5m', '-n', 'evaluated'])
   const interactive = await cli.spawn('sh', ['-i', '+m', '-c', 'eval "$0"; echo $?', failure]).ended
   assert.equal(interactive.stdout, '75\n')
+  writeFileSync(join(cli.directory, 'listing (1)'), '')
+  const unquoted = await cli.spawn('sh', ['-c', 'eval $0; echo went on', failure]).ended
+  assert.deepEqual([unquoted.code, unquoted.stdout, unquoted.stderr], [75, '', ''])
 })
 
 test('a revoked lease can be released but not renewed, and old or wrong variables change nothing', async () => {

@@ -1,4 +1,6 @@
 import assert from 'node:assert/strict'
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { cliFixture, MAIN, ONE_LINE } from '../../support/cli/fixture.js'
 
@@ -52,6 +54,15 @@ test('a key that ends with CR or is a store URL needs a flag, unless the command
     const { stdout, stderr } = await cli.run(['run', key, ...ECHO])
     assert.deepEqual([stdout, stderr], ['ran\n', ''])
   }
+})
+
+test('the password of a URL that is refused as a key reaches neither the log nor the metrics', async () => {
+  const files = ['--json-log=refused.log', '--metrics-file=refused.prom']
+  const { code, stderr } = await cli.run(['run', ...files, 'redis://user:hunter2@127.0.0.1:1', ...ECHO])
+  const log = readFileSync(join(cli.directory, 'refused.log'), 'utf8')
+  assert.deepEqual([code, JSON.parse(log).outcome], [64, 'usage'])
+  assert.doesNotMatch(stderr + log, /hunter2/)
+  assert.equal(existsSync(join(cli.directory, 'refused.prom')), false)
 })
 
 test('nested ls and show warn on stderr and keep stdout valid', async () => {
