@@ -134,7 +134,7 @@ export function nestjsCases(project: string): void {
     await eventually('both reports', () => logged('log', /s late/).length && logged('warn', /SCHEDULE_MISSED/).length)
   })
 
-  test('a method that returns an Observable warns, and one that is a generator also fails', async () => {
+  test('a method that returns an Observable or is a generator fails, and the log names the cause', async () => {
     const { defer } = createRequire(consumerTool('rxjs/package.json'))('rxjs')
     const ran = []
     const app = await start([
@@ -150,9 +150,9 @@ export function nestjsCases(project: string): void {
     const hasEnded = (key, outcome) => async () =>
       (await leases.history(key))?.runs.some((run) => run.outcome === outcome)
     await until('the generator has failed', hasEnded('generator', 'failed'))
-    await until('the other job has ended', hasEnded('observable', 'succeeded'))
-    assert.equal(logged('warn', /"observable".*lastValueFrom/).length, 1)
-    assert.equal(logged('warn', /"generator".*for await/).length, 1)
+    await until('the other job has failed', hasEnded('observable', 'failed'))
+    for (const cause of [/"observable".*lastValueFrom/, /"generator".*for await/])
+      await eventually(`the log has ${cause}`, () => logged('error', cause).length > 0)
     assert.deepEqual(ran, [])
   })
 

@@ -1,4 +1,5 @@
 /** Pools and the conformance harness for the PostgreSQL table store. */
+import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import pg from 'pg'
 import { rowId } from '../../../src/stores/postgres/table/encoding.js'
@@ -37,8 +38,11 @@ export function tableHarness(name: string, pool: pg.Pool, schema = 'holdfast', p
         return rows
       }
       const store = postgresTableStore({ query }, { schema })
-      // Complete the server checks first, so that the lost reply is that of a write.
-      await store.inspect({ namespace: 'warm', name: 'up' }, { signal: new AbortController().signal })
+      // Complete what precedes the first grant, so that the lost reply is that of the request itself.
+      const call = { signal: new AbortController().signal }
+      const claim = { key: { namespace: 'warm', name: randomUUID() }, owner: 'warm-up', fenceFloor: 0n }
+      await store.acquire({ ...claim, ttlMs: 1_000, lockDelayMs: 0, minHoldMs: 0 }, call)
+      await store.release(claim, call)
       const setLosing = (value: boolean) => () => {
         isLosing = value
       }
