@@ -80,6 +80,13 @@ function findInherited(): Inherited {
 /** Read as the module loads, before the store or a log is opened. */
 const INHERITED = findInherited()
 let nullDevice: number | undefined
+const openNull = (): number => (nullDevice ??= openSync('/dev/null', 'r'))
+let withheld: number | undefined
+
+/** Keeps a descriptor such as `/dev/fd/3` from commands, so that its reader does not wait for a daemon of theirs. */
+export function withholdDescriptor(path: string): void {
+  withheld = Number(/^\/(?:dev|proc\/self)\/fd\/(\d+)$/.exec(path)?.[1])
+}
 
 function extend<T>(stdio: readonly T[], fds: readonly number[], source: (fd: number) => number) {
   const all: (T | IOType | number)[] = [...stdio]
@@ -91,9 +98,12 @@ function extend<T>(stdio: readonly T[], fds: readonly number[], source: (fd: num
 }
 
 /** Extends the `stdio` of a command, so that it has the inherited descriptors under the same numbers. */
-export const withInherited = <T>(stdio: readonly T[]): (T | IOType | number)[] =>
-  extend(stdio, INHERITED.marked, (fd) => fd)
+export const withInherited = <T>(stdio: readonly T[]): (T | IOType | number)[] => {
+  const marked = INHERITED.marked.filter((fd) => fd !== withheld)
+  const replaced = INHERITED.unmarked.filter((fd) => fd === withheld)
+  return extend(stdio, [...marked, ...replaced], (fd) => (fd === withheld ? openNull() : fd))
+}
 
 /** Extends the `stdio` of a helper, so that it keeps none of them open. `ignore` would leave them as they are. */
 export const withoutInherited = <T>(stdio: readonly T[]): (T | IOType | number)[] =>
-  extend(stdio, INHERITED.unmarked, () => (nullDevice ??= openSync('/dev/null', 'r')))
+  extend(stdio, INHERITED.unmarked, openNull)

@@ -5,6 +5,7 @@ import { usageError } from '../exit.js'
 import { describeOpenError } from '../output/file-errors.js'
 import { say } from '../output/output.js'
 import { maskPasswords } from '../output/printable.js'
+import { withholdDescriptor } from '../process/descriptors.js'
 
 /** How long to wait for pending writes at the end of a run. */
 const FLUSH_TIMEOUT_MS = 2_000
@@ -84,6 +85,7 @@ export async function openJsonLog(path: string): Promise<JsonLog> {
   const fd = await new Promise<number>((resolve, reject) =>
     open(path, OPEN_FLAGS, 0o600, (error, fd) => (error ? reject(openError(path, error.code)) : resolve(fd))),
   )
+  withholdDescriptor(path)
   return new JsonLog(path, fd)
 }
 

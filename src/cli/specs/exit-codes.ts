@@ -88,8 +88,9 @@ export const EXIT_CODES: readonly ExitCode[] = [
   {
     code: `${EXIT.unavailable}`,
     commands: ['run', ...STORE_COMMANDS],
-    meaning: 'the store is unavailable, so the state of the key is unknown, or it was not ready under `-E 0`',
+    meaning: 'the store is unavailable, so the state of the key is unknown',
   },
+  { code: `${EXIT.unavailable}`, commands: ['run'], meaning: 'the store was not ready under `-E 0`' },
   { code: `${EXIT.software}`, meaning: 'internal error; set `HOLDFAST_DEBUG=1` for a stack trace' },
   {
     code: `${EXIT.output}`,
@@ -99,11 +100,14 @@ export const EXIT_CODES: readonly ExitCode[] = [
   {
     code: `${EXIT.held}`,
     commands: ['run', 'acquire', 'tune', 'torture'],
-    meaning:
-      'the key was held or the store was not ready when the wait ended, ' +
-      'the slot of `--once-per` or `--slot` is used or its job is paused, ' +
-      'or `torture` was inconclusive',
+    meaning: 'the key was held or the store was not ready when the wait ended',
   },
+  {
+    code: `${EXIT.held}`,
+    commands: ['run'],
+    meaning: 'the slot of `--once-per` or `--slot` is used, or its job is paused',
+  },
+  { code: `${EXIT.held}`, commands: ['torture'], meaning: 'the test was inconclusive' },
   { code: `${EXIT.held}`, commands: ['pause', 'resume', 'trigger', 'stop'], meaning: 'the store was not ready' },
   {
     code: `${EXIT.held}`,

@@ -50,3 +50,33 @@ isolatedLinuxTest('naming the zone UTC keeps the keys and times of a crontab wit
   write(cli, '*/5 * * * * a\n@every 1d b\nCRON_TZ=Europe/Berlin\n0 9 * * * c')
   assert.equal((await cli.run(argsOf(cli, '--dry-run'), inTokyo)).code, 0)
 })
+
+isolatedLinuxTest('a dry run warns of each nested call that would be refused, and of no other', async (cli) => {
+  const [OWN, NAMESPACE] = ['own key', '--namespace default']
+  // Each line has its warning without a namespace, and then in the namespace "eu". KEY is the job's name.
+  const LINES = [
+    ['@hourly holdfast run -n -E 0 KEY -- true', OWN, NAMESPACE],
+    [`@hourly cd / && A=1 /usr/bin/holdfast run 'KEY' -c "a; b" 2>&1`, OWN, NAMESPACE],
+    ['@hourly holdfast run --namespace=eu KEY -- true', undefined, OWN],
+    ['@hourly holdfast run --namespace default KEY -- true', OWN],
+    [`@hourly holdfast run --store sqlite:${cli.db} KEY -- true`, OWN],
+    ['@hourly holdfast run --label KEY other -- echo --namespace eu', undefined, NAMESPACE],
+    ['@hourly holdfast run --limit 2 KEY -- true', undefined, NAMESPACE],
+    ['@hourly HOLDFAST_STORE=sqlite:other.db holdfast run KEY -- true', undefined, NAMESPACE],
+    ['@reboot holdfast run KEY -- true', undefined, NAMESPACE],
+    ['@hourly holdfast run --store sqlite:other.db KEY -- true'],
+    ['@hourly holdfast run $OPTIONS KEY -- true'],
+    ['@hourly ssh host holdfast run KEY -- true'],
+    ["@hourly echo 'a; holdfast run KEY -- true' # b; holdfast run KEY -- true"],
+    ['@hourly holdfast show KEY'],
+  ]
+  write(cli, LINES.map(([line], index) => `# name: KEY\n${line}`.replaceAll('KEY', `job${index}`)).join('\n'))
+  for (const [column, flags] of [[], ['--namespace=eu']].entries()) {
+    const { code, stderr } = await cli.run(argsOf(cli, '--dry-run', '--strict', '--time-zone=UTC', ...flags))
+    const expected = LINES.flatMap(([, ...warnings], index) =>
+      warnings[column] ? `${2 * index + 2} ${warnings[column]}` : [],
+    )
+    const found = [...stderr.matchAll(/tab, line (\d+): (?:.*(own key|--namespace default))?/g)]
+    assert.deepEqual([code, found.map(([, line, warning]) => `${line} ${warning}`)], [1, expected], stderr)
+  }
+})

@@ -257,6 +257,16 @@ describe('descriptors', { concurrency: 2 }, () => {
     assert.equal((await cli.spawn('sh', ['-c', `${RUN} ${LIST}`], withStore(cli, env)).ended).stdout, '0\n1\n2\n')
   })
 
+  isolatedLinuxTest('the command does not inherit the descriptor of --json-log', async (cli) => {
+    for (const fd of [3, 40]) {
+      const command = `sh -c 'readlink /proc/$$/fd/*' ${fd}>log${fd} 9>other`
+      const script = `${HOLDFAST} run --json-log /dev/fd/${fd} key -- ${command}`
+      const { stdout } = await cli.spawn('bash', ['-c', script], withStore(cli)).ended
+      assert.deepEqual(stdout.match(/\/(?:log\d+|other)$/gm), ['/other'])
+      assert.match(read(cli, `log${fd}`), /"outcome":"completed"/)
+    }
+  })
+
   isolatedLinuxTest('the watchdogs keep none of them open', async (cli) => {
     const script = `exec ${RUN} sh -c 'echo pid $$; exec sleep 300' 9> >(cat) 40>&9`
     const holder = cli.spawn('bash', ['-c', script], withStore(cli))

@@ -60,6 +60,15 @@ test('every exit code has a description', () => {
   )
 })
 
+test("a command's exit codes mention no option or command that is foreign to it", () => {
+  for (const { name, options } of COMMANDS) {
+    const own = [name, ...options.flatMap((each) => [`--${each.name}`, `-${each.short}`])]
+    for (const { meaning } of EXIT_CODES.filter(({ commands }) => commands?.includes(name)))
+      for (const word of meaning.match(/(?<=`)(?:--?\w[\w-]*|torture)/g) ?? [])
+        assert.ok(own.includes(word), `${name}: ${word}`)
+  }
+})
+
 test('every command has an exit code for success', () => {
   const succeeding = EXIT_CODES.filter(({ code }) => /^0$|own/.test(code)).flatMap(({ commands }) => commands)
   for (const { name } of COMMANDS) assert.ok(succeeding.includes(name), name)
