@@ -52,8 +52,10 @@ test('reused etcd leases make a lease take two round trips, once() four, and eig
   assert.equal(await turnsOf(() => leases.run('k', () => {})), 2)
   for (const slot of ['first', 'second']) {
     assert.equal(await turnsOf(() => leases.once('plain', { slot, history: false }, () => {})), 4)
-    assert.equal(await turnsOf(() => leases.once('recorded', { slot }, () => {})), 8)
+    assert.equal(await turnsOf(() => leases.once('recorded', { slot, retainMs: 86_400_000 }, () => {})), 8)
   }
+  // While a name runs, its history is kept as long as the name. The shorter retention then needs a new etcd lease.
+  assert.equal(await turnsOf(() => leases.once('named', { slot: 'first' }, () => {})), 10)
 })
 
 // An etcd lease of more than a minute is revoked instead of pooled.
