@@ -267,7 +267,8 @@ for (const setUp of ['PREPARE once AS SELECT 1', 'CREATE TEMPORARY TABLE once (i
       const known = new WeakSet()
       const work = async (client) => known.has(client) || ((await send(client)) && known.add(client))
       await write(work)
-      await failAfter(work)
+      // The view cannot see what a function sets up, so the program gets a new view and repeats it.
+      await (setUp.startsWith('SELECT') ? assert.rejects(write(work)) : failAfter(work))
       await assert.rejects(write(work))
       await write(work)
       // A failed callback that has sent PREPARE always loses its connection.

@@ -1,5 +1,6 @@
 /** The writes that a guard refuses because it cannot protect them, and correct programs that resemble them. */
 import assert from 'node:assert/strict'
+import { AsyncResource } from 'node:async_hooks'
 import { after, describe, test } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { Redis } from 'ioredis'
@@ -47,6 +48,28 @@ for (const database of [postgres, mysql])
       if (database === mysql) await assert.rejects(client.connection.query(insert).stream().toArray(), ENDED)
       await pool.query(insert)
       assert.deepEqual([await count(), await connectionId()], [1, id])
+    })
+
+    test("a late statement does not join the connection's next write", async (t) => {
+      const { guard, table, write, insert, count } = await poolOfOne(t, database)
+      const next = deferred()
+      const outside = new AsyncResource('event')
+      const late = await write((client) => [
+        next.promise.then(() => client.query(insert)),
+        next.promise.then(() => outside.runInAsyncScope(() => client.query(insert))),
+      ])
+      await guard.write({ key: table, fence: 2n }, () => {
+        next.resolve()
+        return Promise.all(late.map((each) => assert.rejects(each, ENDED)))
+      })
+      assert.equal(await count(), 0)
+    })
+
+    test('a later write may use a client that the program has cached for the connection', async (t) => {
+      const { write, insert, count } = await poolOfOne(t, database)
+      const cached = await write((client) => client)
+      await write(() => void cached.query(insert).then(() => cached.query(insert)))
+      assert.equal(await count(), 2)
     })
 
     test('an endless loop on the client fails the write, and frees the next holder', async (t) => {
@@ -145,16 +168,40 @@ test("the commit waits for a chain of pg's callbacks", async (t) => {
   assert.equal(await count(), 3)
 })
 
-test("a late MySQL statement does not join the connection's next write", async (t) => {
-  const { write, insert, count } = await poolOfOne(t, mysql)
-  const next = deferred()
-  const [late] = await write((client) => [next.promise.then(() => client.query(insert))])
-  await write(() => {
-    next.resolve()
-    return assert.rejects(late, ENDED)
+test("the commit waits for a chain of callbacks in pg's query objects, which stay unchanged", async (t) => {
+  const { write, insert, count } = await poolOfOne(t, postgres)
+  class Insert {
+    get text() {
+      return insert
+    }
+  }
+  await write((client) => {
+    let left = 3
+    const query = Object.freeze(Object.assign(new Insert(), { callback: () => left-- > 0 && client.query(query) }))
+    client.query(query)
   })
-  assert.equal(await count(), 0)
+  assert.equal(await count(), 4)
 })
+
+for (const [name, setUp] of Object.entries({
+  PREPARE: (client) => client.query('PREPARE once (int) AS SELECT $1'),
+  'a temporary table': (client) => client.query({ text: 'CREATE TEMP TABLE once (id INTEGER)' }),
+  'a listener': (client) => client.on('notice', ignore),
+}))
+  test(`${name} for each pg client is set up once, and a late statement is still refused`, async (t) => {
+    const { write, insert, count } = await poolOfOne(t, postgres)
+    const known = new Set()
+    const work = async (client) => known.has(client) || ((await setUp(client)) && known.add(client))
+    const next = deferred()
+    const [late] = await write((client) => work(client).then(() => [next.promise.then(() => client.query(insert))]))
+    await write(async (client) => {
+      await work(client)
+      next.resolve()
+      await assert.rejects(late, ENDED)
+      client.query(insert, () => client.query(insert, ignore))
+    })
+    assert.deepEqual([await count(), known.size], [2, 1])
+  })
 
 test('a write completes under fake timers', async (t) => {
   const { write, insert, count } = await poolOfOne(t, postgres)
