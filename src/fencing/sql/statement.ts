@@ -30,14 +30,27 @@ export type { Fragment }
 
 /** A template tag that inlines fragments and turns all other values into parameters. */
 export function sql(texts: TemplateStringsArray, ...values: unknown[]): Fragment {
-  const strings = [texts[0] ?? '']
+  const strings: string[] = []
   const params: unknown[] = []
-  for (const [index, value] of values.entries()) {
-    const [first = '', ...rest] = value instanceof Fragment ? value.strings : ['', '']
-    strings.push(strings.pop() + first, ...rest)
-    strings.push(strings.pop() + (texts[index + 1] ?? ''))
-    params.push(...(value instanceof Fragment ? value.params : [value]))
+  // Every guarded write runs this many times, so it creates no temporary arrays.
+  let last = texts[0] ?? ''
+  for (let index = 0; index < values.length; index++) {
+    const value = values[index]
+    if (value instanceof Fragment) {
+      last += value.strings[0]
+      for (let at = 0; at < value.params.length; at++) {
+        strings.push(last)
+        params.push(value.params[at])
+        last = value.strings[at + 1] ?? ''
+      }
+    } else {
+      strings.push(last)
+      params.push(value)
+      last = ''
+    }
+    last += texts[index + 1] ?? ''
   }
+  strings.push(last)
   return new Fragment(strings, params)
 }
 
