@@ -18,15 +18,15 @@ export interface S3Like {
   deleteObject(input: { Bucket: string; Key: string }): Promise<unknown>
 }
 
-/** The buckets in which each client has been seen to honour `If-Match`. A program may create an adapter per write. */
+/** The buckets in which each client has been seen to honour conditions. A program may create an adapter per write. */
 const checkedBuckets = new WeakMap<S3Like, Set<string>>()
 const UNMATCHED_ETAG = `"${'0'.repeat(32)}"`
 
 /**
  * Adapts an S3 bucket for {@link objectGuard}. The service must honour `If-Match` and `If-None-Match` on writes.
  *
- * Before a client's first write to the bucket, the adapter sends a write to an unused name, with an `If-Match` that
- * must fail. If the client or the service ignores it, the adapter deletes that object, and every write rejects.
+ * Before a client's first write to the bucket, the adapter creates an empty object `NAME.ID.probe`, tests both
+ * conditions on it, and deletes it. If the client or the service ignores either condition, every write rejects.
  *
  * Grant `s3:GetObject`, `s3:PutObject` and `s3:DeleteObject` on the guard's `NAME` and `NAME.*`, plus `s3:ListBucket`.
  * @param client An `S3` instance, not an `S3Client`. The caller closes it.
@@ -66,19 +66,16 @@ export function s3Objects(client: S3Like, bucket: string): Objects {
     }
   }
 
-  async function checkIfMatch(name: string): Promise<void> {
+  async function checkConditions(name: string): Promise<void> {
     // The name is among those that the guard has permission to write.
     const probe = `${name}.${systemEnvironment().random.id()}.probe`
-    if (await put(probe, '', UNMATCHED_ETAG)) {
+    try {
       // Some services compare the ETag only if the object exists, which is enough for the guard.
-      const isIgnored = await put(probe, '', UNMATCHED_ETAG).finally(() =>
-        client.deleteObject(locate(probe)).catch(() => {}),
-      )
-      if (isIgnored)
-        throw new Error(
-          's3Objects: the client or the service ignores If-Match and would accept a stale write, so nothing was ' +
-            'written; use @aws-sdk/client-s3 3.700 or later, and a service that supports conditional writes',
-        )
+      await put(probe, '', null)
+      if (await put(probe, '', UNMATCHED_ETAG)) throw ignoredError('If-Match')
+      if (await put(probe, '', null)) throw ignoredError('If-None-Match')
+    } finally {
+      await client.deleteObject(locate(probe)).catch(() => {})
     }
     checked.add(bucket)
   }
@@ -100,7 +97,7 @@ export function s3Objects(client: S3Like, bucket: string): Objects {
       }
     },
     async put(name, body, version) {
-      if (!checked.has(bucket)) await checkIfMatch(name)
+      if (!checked.has(bucket)) await checkConditions(name)
       return put(name, body, version)
     },
     async delete(name) {
@@ -108,6 +105,12 @@ export function s3Objects(client: S3Like, bucket: string): Objects {
     },
   }
 }
+
+const ignoredError = (header: string): Error =>
+  new Error(
+    `s3Objects: the client or the service ignores ${header} and would accept a stale write, so nothing was ` +
+      'written; use @aws-sdk/client-s3 3.700 or later, and a service that supports conditional writes',
+  )
 
 const statusOf = (error: unknown): number =>
   (error as { $metadata?: { httpStatusCode?: number } } | null)?.$metadata?.httpStatusCode ?? 0

@@ -108,15 +108,15 @@ describe('objectGuard', () => {
     assert.throws(() => s3Objects({ send() {} } as never, 'bucket'), /not an S3Client/)
   })
 
-  /** A client that leaves out `If-Match` whenever `isDropped` says so, and lists the names that it writes. */
-  function dropping(isDropped: (name: string) => boolean) {
+  /** A client that leaves out a condition whenever `isDropped` says so, and lists the names that it writes. */
+  function dropping(isDropped: (name: string) => boolean, condition = 'IfMatch') {
     const written: string[] = []
     const wrapper = {
       getObject: (input) => client.getObject(input),
       deleteObject: (input) => client.deleteObject(input),
       putObject(input) {
         written.push(input.Key)
-        return client.putObject(isDropped(input.Key) ? { ...input, IfMatch: undefined } : input)
+        return client.putObject(isDropped(input.Key) ? { ...input, [condition]: undefined } : input)
       },
     }
     return { written, open: (name: string) => objectGuard(s3Objects(wrapper, 'bucket'), name) }
@@ -134,16 +134,25 @@ describe('objectGuard', () => {
     assert.equal(await text(open('ignored')), 'first')
   })
 
-  for (const [service, isLenient, probes] of [
-    ['S3', false, 1],
-    ['a service that applies If-Match only to existing objects', true, 2],
+  test('a service that ignores only If-None-Match is refused, and no object changes', async () => {
+    await guardOf('exists').write(lease(1n), 'first')
+    const before = new Map(server.objects)
+    const { open } = dropping(() => true, 'IfNoneMatch')
+    for (const name of ['exists', 'missing'])
+      await assert.rejects(open(name).write(lease(2n), 'second'), /ignores If-None-Match/)
+    assert.deepEqual(server.objects, before)
+  })
+
+  for (const [service, isLenient] of [
+    ['S3', false],
+    ['a service that applies If-Match only to existing objects', true],
   ] as const)
     test(`${service} is checked once for each client, and keeps nothing of the check`, async () => {
       const { open, written } = dropping((name) => isLenient && !server.objects.has(`/bucket/${name}`))
-      const name = `checked-${probes}`
+      const name = `checked-${isLenient}`
       for (const fence of [1n, 2n]) await open(name).write(lease(fence), `${fence}`)
       assert.equal(await text(open(name)), '2')
-      assert.deepEqual([written.length, names(name).length], [4 + probes, 2])
+      assert.deepEqual([written.length, names(name).length], [7, 2])
     })
 
   // `npm run soak -- object-races` runs 1,000 races.
