@@ -80,15 +80,20 @@ function findInherited(): Inherited {
 /** Read as the module loads, before the store or a log is opened. */
 const INHERITED = findInherited()
 let nullDevice: number | undefined
-const openNull = (): number => (nullDevice ??= openSync('/dev/null', 'r'))
 let withheld: number | undefined
+
+/** Node.js's permission model may forbid this. The child then inherits the descriptor that it would have replaced. */
+function openNull(): number | 'ignore' {
+  nullDevice ??= attempt(() => openSync('/dev/null', 'r'))
+  return nullDevice ?? 'ignore'
+}
 
 /** Keeps a descriptor such as `/dev/fd/3` from commands, so that its reader does not wait for a daemon of theirs. */
 export function withholdDescriptor(path: string): void {
   withheld = Number(/^\/(?:dev|proc\/self)\/fd\/(\d+)$/.exec(path)?.[1])
 }
 
-function extend<T>(stdio: readonly T[], fds: readonly number[], source: (fd: number) => number) {
+function extend<T>(stdio: readonly T[], fds: readonly number[], source: (fd: number) => number | 'ignore') {
   const all: (T | IOType | number)[] = [...stdio]
   for (const fd of fds) {
     while (all.length < fd) all.push('ignore')

@@ -38,10 +38,11 @@ export async function createClosedTable(run: Run, tableName: FenceTableName): Pr
   return `${create}; ${revokeAll(qualifiedName('postgres', tableName), roles)}`
 }
 
-/** Does the same in one statement, for a migration. `tableName` must contain neither quotes nor dollar signs. */
+/** Does the same in one statement, for a migration. `tableName` must contain neither quotes nor backslashes. */
 export function closedTableMigration(tableName: FenceTableName): string {
   const name = qualifiedName('postgres', tableName)
-  return `DO $holdfast$
+  const block = `
+-- The semicolons are escaped, because some migration tools split a script at each one.
 DECLARE api_role TEXT;
 BEGIN
   IF to_regclass('${name}') IS NOT NULL THEN RETURN; END IF;
@@ -50,8 +51,9 @@ BEGIN
   FOR api_role IN ${ROLES_TO_REVOKE} LOOP
     EXECUTE format('${revokeAll(name, '%I')}', api_role);
   END LOOP;
-END
-$holdfast$`
+END`
+  // Prisma's driver adapter splits a migration at every semicolon, even inside a string.
+  return `DO E'${block.replaceAll("'", "''").replaceAll(';', '\\x3b')}'`
 }
 
 /** The tables that have been checked, for each pool. A program may create a guard for each write. */

@@ -13,16 +13,23 @@ after(() => server.end())
 
 const ROOT = join(MAIN, '../../../..')
 const [PROC, SPAWN] = ['--allow-fs-read=/proc', '--allow-child-process']
+const READABLE = [ROOT, realpathSync(join(ROOT, 'node_modules')), cli.directory]
+  .filter((path, i) => i === 0 || !path.startsWith(ROOT))
+  .map((path) => `--allow-fs-read=${path}`)
+const STORE = ['--quiet', '--trust-restart', '--store', `redis://127.0.0.1:${server.port}`]
 
 function start(flags: string[], command: string, ...args: string[]) {
-  const paths = [ROOT, realpathSync(join(ROOT, 'node_modules')), cli.directory]
-  const readable = paths.filter((path, i) => i === 0 || !path.startsWith(ROOT)).map((path) => `--allow-fs-read=${path}`)
-  const store = ['--quiet', '--trust-restart', '--store', `redis://127.0.0.1:${server.port}`]
-  return cli.spawn(process.execPath, [...RESTRICTED, ...readable, ...flags, MAIN, command, ...store, ...args])
+  return cli.spawn(process.execPath, [...RESTRICTED, ...READABLE, ...flags, MAIN, command, ...STORE, ...args])
 }
 
 test('with the documented flags, run prints no warning', async () => {
   const { code, stdout, stderr } = await start([PROC, SPAWN], 'run', 'k', '-c', 'echo ran').ended
+  assert.deepEqual([code, stdout, stderr], [0, 'ran\n', ''])
+})
+
+test('an inherited descriptor does not keep the watchdog from starting', async () => {
+  const node = [process.execPath, ...RESTRICTED, ...READABLE, PROC, SPAWN, MAIN, 'run', ...STORE, 'k', '-c', 'echo ran']
+  const { code, stdout, stderr } = await cli.spawn('bash', ['-c', 'exec "$@" 40</dev/zero', 'bash', ...node]).ended
   assert.deepEqual([code, stdout, stderr], [0, 'ran\n', ''])
 })
 

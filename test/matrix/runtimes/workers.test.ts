@@ -13,6 +13,7 @@ import { installTools, ROOT, writeFiles } from '../../support/host/packaging.js'
 import { establishedMysql } from '../../support/servers/mariadb.js'
 import { establishedPostgres } from '../../support/servers/postgres.js'
 import { establishedRedis } from '../../support/servers/redis.js'
+import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 import { until } from '../../support/waiting/until.js'
 
 const workerd = createRequire(await installTools('workerd'))('workerd')
@@ -35,7 +36,6 @@ import * as ioredis from 'ioredis'
 import * as mysql2 from 'mysql2'
 import manifest from 'mysql2/package.json'
 import * as pg from 'pg'
-import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 
 registerDrivers({ ioredis, mysql2, 'mysql2/package.json': manifest, pg })
 let step = 'idle'

@@ -21,7 +21,7 @@ const PATIENT = { ttlMs: 30_000, callTimeoutMs: 15_000 }
 const POSTGRES = {
   fences: 'holdfast.fences',
   records: 'holdfast.lease_records',
-  setupStatements: 3,
+  setupStatements: 4,
   acquireStatements: 1,
   lockId: (name: string) => postgresKeys.lockOf(claimOf(name).key).id,
   bucketOf: (id: string) => Number((BigInt(id) >> 1n) & 63n),
@@ -30,7 +30,7 @@ const POSTGRES = {
 const MYSQL = {
   fences: 'holdfast_lease_fences',
   records: 'holdfast_lease_records',
-  setupStatements: 4,
+  setupStatements: 5,
   acquireStatements: 2,
   lockId: (name: string) => mysqlKeys.lockOf(claimOf(name).key).id,
   bucketOf: mysqlKeys.bucketOf,
