@@ -141,7 +141,8 @@ function nonBlockingDescriptor(fd: number): number {
   let own = fd
   try {
     const { O_WRONLY, O_NONBLOCK, O_NOCTTY } = constants
-    const stats = fstatSync(fd)
+    // For `bigint`, see `findFiles()` in descriptors.ts.
+    const stats = fstatSync(fd, { bigint: true })
     // Reopening must not make a read-only descriptor writable.
     const flags = /^flags:\s*(\d+)/m.exec(readFileSync(`/proc/self/fdinfo/${fd}`, 'latin1'))?.[1]
     const isWritable = (Number.parseInt(flags ?? '0', 8) & O_ACCMODE) !== constants.O_RDONLY

@@ -63,7 +63,9 @@ const openFilesLimit = (): number =>
 function findFiles(): number[] {
   const candidates = Array.from({ length: LAST_MARKED - 2 }, (_, index) => index + 3)
   return candidates.filter((fd) => {
-    const stats = attempt(() => fstatSync(fd))
+    // After a plain stat of a pipe or a socket, Node.js stops resolving symbolic links, and so cannot load a driver
+    // that pnpm has installed. A bigint stat does not have that effect.
+    const stats = attempt(() => fstatSync(fd, { bigint: true }))
     return stats?.isFile() || stats?.isCharacterDevice() || stats?.isSocket()
   })
 }

@@ -21,7 +21,7 @@ export function checkOutputPaths(report: string | undefined, history: string | u
 
 function checkPath(what: Output, path: string): void {
   try {
-    const existed = lstatSync(path, { throwIfNoEntry: false })
+    const existed = lstatSync(path, { bigint: true, throwIfNoEntry: false })
     appendFileSync(path, '')
     if (!existed) rmSync(path)
   } catch (error) {
