@@ -134,7 +134,7 @@ test('a job waits for the child process that it returns, whose exit decides the 
     [() => [node(''), node('process.exit(4)')], /exited with code 4/],
     [() => [1].map(async () => node('process.exit(3)')), /exited with code 3/],
     [() => spawn('holdfast-no-such-program'), /could not start/],
-    [() => node(forever, { signal: AbortSignal.timeout(1) }), /ended by SIGTERM/],
+    [() => node(forever, { signal: AbortSignal.timeout(1), killSignal: 'SIGKILL' }), /ended by SIGKILL/],
   ]
   for (const [index, [work, message]] of failures.entries()) {
     await assert.rejects(leases.once(`k${index}`, { slot: 'a' }, work), message)
