@@ -27,7 +27,7 @@ test('the output is safe for eval with any key, and a failed acquire stops the s
 test('acquire requires --ttl', async () => {
   const { code, stdout, stderr } = await cli.run(['acquire', '--json', 'brief'])
   assert.deepEqual([code, stdout], [64, ''])
-  assert.match(stderr, /requires --ttl.*--ttl 10s/)
+  assert.match(stderr, /requires --ttl.*longer than the work, such as --ttl 10m/)
   assert.equal((await cli.run(['show', 'brief'])).code, 1)
 })
 
