@@ -167,6 +167,11 @@ export type AcquireOutcome =
       readonly retryAfterMs: number
       /** Marks a restart grace period that ends in `retryAfterMs`. The core then emits a warning that quotes `why`. */
       readonly restartGrace?: boolean
+      /**
+       * The store pauses only as a precaution, which ends in `retryAfterMs`. For example, it has noticed a promotion
+       * that may be hours old. The call then waits and asks again, even if its own `waitMs` has passed.
+       */
+      readonly waitOut?: boolean
     }
 
 /**
