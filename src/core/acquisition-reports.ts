@@ -37,8 +37,8 @@ export function attemptEvent(call: AcquisitionView, result: AttemptResult): Leas
   }
   if (result.kind === 'unavailable') return { type: 'attempt', ...common, outcome: 'unavailable', error: result.error }
   if (result.outcome.kind === 'not-ready') {
-    const { why, retryAfterMs } = result.outcome
-    return { type: 'attempt', ...common, why, retryAfterMs, outcome: 'not-ready' }
+    const { why, retryAfterMs, waitOut } = result.outcome
+    return { type: 'attempt', ...common, why, retryAfterMs, outcome: 'not-ready', ...(waitOut && { waitOut }) }
   }
   const { kind, ...details } = result.outcome
   return { type: 'attempt', ...common, ...details, outcome: kind }

@@ -59,7 +59,8 @@ export class AcquisitionWarnings {
       this.#noteHolder(failure.holder)
       return this.#watchForDeadlock()
     }
-    const hasOwnWarning = failure.kind === 'not-ready' ? failure.restartGrace : this.#awaitsFirstResponse
+    const hasOwnWarning =
+      failure.kind === 'not-ready' ? failure.restartGrace || failure.waitOut : this.#awaitsFirstResponse
     if (hasOwnWarning) return this.#failures?.end()
     this.#failures ??= new FailureStreak(call.options)
     this.#failures.onFailure(call.attemptedAt, () => failureError(call, failure))

@@ -11,6 +11,7 @@
  * 6. `done`: the caller has a lease or a refusal. A cancellation leads here from any state.
  *
  * `patience.ts` sets the timeouts and decides which errors are retried, and `retry-scheduler.ts` decides when.
+ * `precaution.ts` measures the time that does not count towards `waitMs`.
  * Tested in `test/unit/core/acquisition.test.ts`.
  */
 import { AsyncResource } from 'node:async_hooks'
@@ -27,6 +28,7 @@ import { emit, isObserved } from './events.js'
 import type { LocalKey, LocalWaiter, Successor } from './local-key.js'
 import type { AcquireRequest, ResolvedAcquireOptions } from './options.js'
 import { attemptLimitMs, isRetryable, reliesOnCheck, repeatsAfterSwitchover, requestTimeoutMs } from './patience.js'
+import { isPrecaution } from './precaution.js'
 import type { Registry } from './registry.js'
 import { RetryScheduler } from './retry-scheduler.js'
 import type { WaitTrace } from './tracing.js'
@@ -64,6 +66,8 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
   readonly #resolve: (result: ActiveLease | Refusal) => void
   readonly #registration: ListNode<unknown>
   readonly #trace: WaitTrace | undefined
+  /** How long the key had been withheld as a precaution before this call began. */
+  readonly #earlierPrecautionMs: number
 
   #state: State = 'queued'
   /** The current owner token. All earlier ones are retired. */
@@ -111,6 +115,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     this.#trace = traceWait(this)
     this.#registration = registry.acquisitions.push(this)
     this.attemptedAt = this.startedAt = this.now()
+    this.#earlierPrecautionMs = this.localKey.precaution?.elapsedMs(this.startedAt) ?? 0
   }
 
   /** Must directly follow the constructor, whose clock reading it uses for the first request. */
@@ -151,12 +156,13 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     const { waking, responses } = this.registry.dispatcher
     // While the store wakes up, its connection timeout applies instead.
     if (waking) return void waking.then(() => this.#isUnsent && this.#limitUnsentWait())
+    if (this.localKey.precaution && this.now() < this.endsAt) return this.#limitUnsentWait()
     const isInDispatcher = this.#state === 'attempting'
     const { lastFailure, holder, asking } = this.localKey
     // If this call never got to send its request, it does not report an older refusal. That holder may be gone.
     const isOldRefusal = lastFailure?.kind === 'held' && lastFailure === before.lastFailure
     const isStale = isOldRefusal && isInDispatcher && this.attempts === 1 && !holder?.isHeld
-    if (lastFailure && !isStale) return this.fail(lastFailure)
+    if (lastFailure && !isStale && !(isPrecaution(lastFailure) && asking > 0)) return this.fail(lastFailure)
     if (asking > 0) return this.#follow()
     this.#failUnsent(responses !== before.responses)
   }
@@ -171,6 +177,13 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     const limitMs = Math.max(this.endsAt + callTimeoutMs - this.now(), callTimeoutMs / 2)
     const limit = environment.clock.timer(limitMs, () => this.#failUnsent(false), { afterIo: true })
     this.#following = { position: this.localKey.follow(this), limit }
+  }
+
+  onFollowed(failure: Failure): void {
+    if (!isPrecaution(failure)) return this.fail(failure)
+    this.#following?.limit.cancel()
+    this.#following = undefined
+    if (this.#isUnsent) this.#limitUnsentWait()
   }
 
   onFatalError(failure: Extract<Failure, { kind: 'unavailable' }>): void {
@@ -294,7 +307,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
 
   #retryOrFail(failure: Failure): void {
     this.#setAsking(false)
-    this.localKey.onFailure(failure)
+    this.localKey.onFailure(failure, this.attemptedAt, this.now())
     this.#warnings.onAttemptFailed(failure)
     if (failure.kind === 'unavailable' && !isRetryable(this, failure.error)) {
       this.localKey.failQueued(failure)
@@ -313,7 +326,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
   #wait(failure: Failure): void {
     if (!this.#enter('waiting')) return
     this.#warnings.onWaiting(failure)
-    this.#retries ??= new RetryScheduler(this.store, this.options.environment, this.endsAt, () => this.#startAttempt())
+    this.#retries ??= new RetryScheduler(this.store, this.options.environment, this, () => this.#startAttempt())
     if (failure.kind === 'held') {
       this.request.onHeld?.()
       this.#retries.subscribe(this.#owner as Owner)
@@ -357,7 +370,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     this.#trace?.end(this.attempts)
     this.#lease = new ActiveLease(this, owner, grant)
     this.#resolve(this.#lease)
-    this.localKey.onGrant(this.request.label)
+    this.localKey.onGrant(this.request.label, grant.receivedAt)
     this.registry.fenceMonitor.onGrant(this.key.name, grant, this.options)
   }
 
@@ -427,7 +440,9 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
   }
 
   get endsAt(): number {
-    return this.startedAt + this.request.waitMs
+    const { precaution } = this.localKey
+    const endsAt = this.startedAt + this.request.waitMs
+    return precaution ? Math.max(endsAt + precaution.totalMs - this.#earlierPrecautionMs, precaution.endsAt) : endsAt
   }
 
   now(): number {

@@ -37,6 +37,8 @@ export type LeaseEvent = EventBase &
         readonly holder?: string | undefined
         readonly retryAfterMs?: number | undefined
         readonly why?: string
+        /** With `not-ready`: the store pauses only as a precaution, so the call waits regardless of `waitMs`. */
+        readonly waitOut?: boolean
         /** With `granted`: the fencing token. */
         readonly fence?: bigint
         /** With `granted`: the TTL that the store granted. */

@@ -1,11 +1,12 @@
 import { LinkedList, type ListNode } from '../util/linked-list.js'
 import type { Failure } from './attempt.js'
+import { isPrecaution, Precaution } from './precaution.js'
 
 export interface LocalWaiter {
   /** Called when the waiter may compete at the store. It must eventually call `LocalKey.leave`. */
   onAdmitted(): void
-  /** Ends the wait. */
-  fail(failure: Failure): void
+  /** Called with the result of the attempt that the waiter follows. */
+  onFollowed(failure: Failure): void
   /** Called while the waiter is queued, if an error has ended another call's wait early. */
   onFatalError(failure: Extract<Failure, { kind: 'unavailable' }>): void
 }
@@ -31,6 +32,8 @@ export class LocalKey {
   missedHandovers = 0
   /** The number of calls that have sent an attempt, and have not yet reported its result here. */
   asking = 0
+  /** Present once the store has withheld the key as a precaution. */
+  precaution: Precaution | undefined
   #followers: LinkedList<LocalWaiter> | undefined
   #successors: LinkedList<Successor> | undefined
   #vacancies: number
@@ -81,19 +84,24 @@ export class LocalKey {
     return this.#followers.push(waiter)
   }
 
-  onFailure(failure: Failure): void {
+  onFailure(failure: Failure, sentAt: number, now: number): void {
     this.lastFailure = failure
+    if (isPrecaution(failure)) {
+      this.precaution ??= new Precaution()
+      this.precaution.extend(sentAt, now + Math.max(failure.retryAfterMs, 0) + 1)
+    } else if (failure.kind !== 'unavailable') this.precaution?.end(now)
     this.#failFollowers(failure)
   }
 
   /** A grant shows that any outage is over, and that the key is held by the call with this label. */
-  onGrant(holder: string): void {
+  onGrant(holder: string, now: number): void {
+    this.precaution?.end(now)
     if (this.lastFailure?.kind !== 'held') this.lastFailure = undefined
     if (this.#followers) this.#failFollowers({ kind: 'held', queued: false, holder })
   }
 
   #failFollowers(failure: Failure): void {
-    while (this.#followers?.size) this.#followers.shift()?.fail(failure)
+    while (this.#followers?.size) this.#followers.shift()?.onFollowed(failure)
   }
 
   /** Tells every queued waiter of an error that each would otherwise have to discover in turn. */

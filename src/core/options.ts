@@ -248,6 +248,9 @@ export interface AcquireOptions extends TryAcquireOptions {
    * for their turn in the queue, so pass a `signal` to limit that wait. On a quorum, a call can exceed `waitMs` by 0.1
    * seconds plus twelve round trips.
    *
+   * A store can pause as a precaution, such as after a promotion that it cannot date. Every call then waits, and that
+   * time does not count towards `waitMs`. A `signal` still ends the wait.
+   *
    * On a store that serves waiters in order, only the first 64 calls of one `Leases` object for a key join the line.
    * The rest wait inside the process, where later callers from other processes can overtake them.
    */

@@ -20,7 +20,7 @@ const SUSTAINED_HINT_GAP_MS = 100
 export class RetryScheduler {
   readonly #store: Store
   readonly #environment: Environment
-  readonly #endsAt: number
+  readonly #wait: { readonly endsAt: number }
   readonly #retry: () => void
   readonly #hintLimiter = new HintLimiter(SUSTAINED_HINT_GAP_MS)
   #watch: Watch | undefined
@@ -30,10 +30,10 @@ export class RetryScheduler {
   #timer: Timer | undefined
   #retryAt = 0
 
-  constructor(store: Store, environment: Environment, endsAt: number, retry: () => void) {
+  constructor(store: Store, environment: Environment, wait: { readonly endsAt: number }, retry: () => void) {
     this.#store = store
     this.#environment = environment
-    this.#endsAt = endsAt
+    this.#wait = wait
     this.#retry = retry
   }
 
@@ -89,7 +89,7 @@ export class RetryScheduler {
     if (delayMs <= 0) return this.#wake()
     const now = this.#now()
     this.#retryAt = now + delayMs
-    const ms = Math.max(Math.min(delayMs, this.#endsAt - now), 0)
+    const ms = Math.max(Math.min(delayMs, this.#wait.endsAt - now), 0)
     this.#timer = this.#environment.clock.timer(ms, () => this.#wake(), { keepAlive: true })
   }
 

@@ -20,8 +20,8 @@ export { type SqliteOptions, sqliteTraits } from './sqlite/options.js'
  * time namespaces. macOS and Windows always wait for the lease to expire.
  *
  * After a reboot, the store cannot tell how old a lease is. A key that was held when the host went down therefore stays
- * taken for one more TTL, counted from the first attempt to acquire it. A call that does not wait, such as
- * `tryAcquire()`, finds the key held.
+ * taken for one more TTL, counted from the first attempt to acquire it. Even `tryAcquire()` waits for that, if the
+ * TTL is at most five minutes.
  *
  * @throws {TypeError} If the argument is invalid or refers to an in-memory database.
  * @example

@@ -86,7 +86,7 @@ export class Progress {
   }
 
   #onAttempt(event: AttemptEvent): void {
-    if (this.#options.quiet || this.#options.waitMs === 0) return
+    if (this.#options.quiet || (this.#options.waitMs === 0 && !event.waitOut)) return
     const now = this.#clock.now()
     this.#obstacle = toObstacle(event)
     if (this.#obstacle) this.#statusLine?.update(this.#obstacle)
@@ -106,7 +106,7 @@ export class Progress {
       this.#isWaiting = true
       return say(
         `${location} is not ready to grant ${this.#name}${formatDelay(current.retryAfterMs)}: ${current.why}; ` +
-          `waiting${this.#upTo}`,
+          `waiting${current.waitOut ? '' : this.#upTo}`,
       )
     }
     // On a terminal, the status line shows later holders.

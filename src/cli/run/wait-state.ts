@@ -6,7 +6,7 @@ export type AttemptEvent = LeaseEvent & { readonly type: 'attempt' }
 /** Why the key was not granted. */
 export type Obstacle =
   | { readonly kind: 'held'; readonly holder: string | undefined }
-  | { readonly kind: 'not-ready'; readonly why: string; readonly retryAfterMs: number }
+  | { readonly kind: 'not-ready'; readonly why: string; readonly retryAfterMs: number; readonly waitOut?: true }
   | { readonly kind: 'unavailable'; readonly error: string }
 
 /** The minimum interval between reports of a new holder, so that a busy key does not flood the log. */
@@ -44,8 +44,10 @@ export function toObstacle(event: AttemptEvent): Obstacle | null {
       return null
     case 'held':
       return { kind: 'held', holder: event.holder }
-    case 'not-ready':
-      return { kind: 'not-ready', why: event.why ?? 'no reason given', retryAfterMs: event.retryAfterMs ?? 0 }
+    case 'not-ready': {
+      const { why = 'no reason given', retryAfterMs = 0, waitOut } = event
+      return { kind: 'not-ready', why, retryAfterMs, ...(waitOut && { waitOut }) }
+    }
     case 'unavailable':
       return event.attempt === 1 ? null : { kind: 'unavailable', error: errorMessage(event.error) }
   }

@@ -45,7 +45,7 @@ export function acquire(
   const free = !snapshot || snapshot.status.expired || sameVersion(deadVersion, snapshot.row)
   if (!free && !isOwn(snapshot, claim)) {
     if (observer.needsObservation(snapshot)) observer.recordObservation(rows, snapshot.row)
-    return heldOutcome(snapshot)
+    return refusalFor(snapshot, observer)
   }
   const reservation = free && claim.queue ? turns.ahead(rows, key) : null
   if (reservation) {
@@ -75,7 +75,13 @@ export function acquire(
 export const isOwn = ({ row }: Snapshot, { owner }: { owner: string }): boolean =>
   row.owner === owner && row.state === 'held'
 
-export function heldOutcome({ row, status }: Snapshot): AcquireOutcome {
+/** Returns the answer to a caller that has found another owner's lease. */
+export function refusalFor(snapshot: Snapshot, { leftovers }: Observer): AcquireOutcome {
+  const { row, status } = snapshot
+  return (status.foreign && leftovers.refusal(row, status.remainingMs)) || heldOutcome(snapshot)
+}
+
+function heldOutcome({ row, status }: Snapshot): AcquireOutcome {
   const holder = row.label === null ? {} : { holder: row.label }
   return { kind: 'held', queued: false, retryAfterMs: status.remainingMs, ...holder }
 }

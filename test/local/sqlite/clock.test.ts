@@ -43,10 +43,11 @@ async function withHosts(body: (path: string, open: (host: Host) => Store) => Pr
 }
 
 const kind = async (store: Store, overrides: Claim = longClaim()) => (await store.acquire(overrides, call())).kind
+/** `reboot.test.ts` checks which of the two refusals a caller gets. */
 const retryAfter = async (store: Store, overrides = longClaim()) => {
   const outcome = await store.acquire(overrides, call())
-  assert.equal(outcome.kind, 'held')
-  return outcome.kind === 'held' ? outcome.retryAfterMs : undefined
+  assert.ok(outcome.kind === 'held' || outcome.waitOut, outcome.kind)
+  return outcome.retryAfterMs
 }
 
 test('B110, B193: on a shared clock, expiry is exact and an old row is taken immediately', async () => {
@@ -124,7 +125,7 @@ test('I15: foreign clock: takeover requires observing one version for its whole 
       there.at += 1_000
       assert.equal(await retryAfter(contender, request), observationMs(1_500) - 1_000)
       there.at += observationMs(500) - 1
-      assert.equal(await kind(contender, request), 'held')
+      assert.equal(await retryAfter(contender, request), 21)
       there.at += 21
       assert.equal(count(path, 'holdfast_sightings', name), 1)
       assert.equal(await kind(contender, request), 'granted')
@@ -161,11 +162,11 @@ test('foreign clock: successive processes share an observation, but different bo
     await open(here).acquire(longClaim({ ttlMs: 1_000 }), call())
     for (let i = 0; i < 10; i++) {
       const visitor = open(there)
-      assert.equal(await kind(visitor), 'held')
+      assert.ok((await retryAfter(visitor)) > 0)
       await visitor.close()
       there.at += observationMs(1_000) / 10
       elsewhere.at += 5
-      assert.equal(await kind(open(elsewhere)), 'held')
+      assert.ok((await retryAfter(open(elsewhere))) > 0)
     }
     assert.equal(await kind(open(there)), 'granted')
   })

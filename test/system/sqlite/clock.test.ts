@@ -43,7 +43,7 @@ for (const [what, how] of foreignClocks) {
       assert.equal((await holder.acquire(longClaim({ ttlMs }))).kind, 'granted')
       await holder.kill()
       await sleep(ttlMs)
-      assert.equal(await visit(), 'held', 'the wait starts when a contender first sees the lease')
+      assert.equal(await visit(), 'not-ready', 'the wait starts when a contender first sees the lease')
       // The store waits 2% and 50 ms longer than the TTL.
       await sleep(ttlMs + 100)
       assert.equal(await visit(), 'granted')

@@ -1,0 +1,32 @@
+import type { Failure } from './attempt.js'
+
+/** Whether the store pauses only as a precaution, for which no call may fail. */
+export const isPrecaution = (failure: Failure): failure is Failure & { kind: 'not-ready'; waitOut: true } =>
+  failure.kind === 'not-ready' && failure.waitOut === true
+
+/**
+ * Measures the time for which a store has withheld one key as a precaution. That time does not count towards the
+ * `waitMs` of any call. Tested in `test/unit/core/precaution.test.ts`.
+ */
+export class Precaution {
+  /** When the latest precaution has ended, or is expected to end. */
+  endsAt = Number.NEGATIVE_INFINITY
+  /** The length of all precautions until `endsAt`. */
+  totalMs = 0
+
+  /** The store has refused a request that was sent at `sentAt`, and expects to be ready at `endsAt`. */
+  extend(sentAt: number, endsAt: number): void {
+    this.totalMs += endsAt - Math.max(sentAt, this.endsAt)
+    this.endsAt = endsAt
+  }
+
+  /** The store has given another answer, perhaps sooner than it expected. */
+  end(now: number): void {
+    if (now < this.endsAt) this.extend(now, now)
+  }
+
+  /** Returns the part of `totalMs` that has passed. */
+  elapsedMs(now: number): number {
+    return this.totalMs - Math.max(this.endsAt - now, 0)
+  }
+}

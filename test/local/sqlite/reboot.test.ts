@@ -1,0 +1,92 @@
+/** The first call after a reboot finds a lease whose age it cannot prove. A reboot is a new identity of the host's clock. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { createLeases } from '../../../src/index.js'
+import { sqliteStore } from '../../../src/stores/sqlite.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
+import { claim, withSandbox } from '../../support/sqlite/actors.js'
+import { hold } from '../../support/sqlite/holds.js'
+
+const HOUR_MS = 3_600_000
+const call = () => ({ signal: new AbortController().signal })
+
+function onHosts(name, body) {
+  test(name, () =>
+    withSandbox(async (directory) => {
+      const env = virtualEnvironment(1)
+      const opened = []
+      const boot = (identity, wallLeadMs = 0) => {
+        const bootedAt = env.clock.now() - (opened.length === 0 ? HOUR_MS : 0)
+        const { clock: virtual, random } = env
+        const timer = virtual.timer.bind(virtual)
+        const clock = { now: () => virtual.now(), timer, wall: () => virtual.wall() + wallLeadMs }
+        const environment = { clock, random, host: { identity, now: () => virtual.now() - bootedAt } }
+        const store = sqliteStore({ path: `${directory}/leases.db`, environment })
+        const leases = createLeases(store, { environment })
+        opened.push({ store, leases })
+        return { store, leases }
+      }
+      /** The file is real, so virtual time must leave room for the event loop. */
+      const timed = async (work) => {
+        const startedAt = env.clock.now()
+        let isDone = false
+        work.finally(() => (isDone = true)).catch(() => {})
+        for (await new Promise(setImmediate); !isDone; await new Promise(setImmediate)) await env.advance(50)
+        return { result: await work, ms: env.clock.now() - startedAt }
+      }
+      try {
+        await body({ env, boot, timed })
+      } finally {
+        for (const { store, leases } of opened) await timed(leases.close().then(() => store.close()))
+      }
+    }),
+  )
+}
+
+const backup = (ttlMs) => claim({ key: { namespace: 'default', name: 'backup' }, ttlMs, life: 'outlives-process' })
+
+for (const [system, before, after] of [
+  ['Linux', 'first boot', 'second boot'],
+  ['a system without boot IDs', null, null],
+]) {
+  onHosts(`on ${system}, a job runs although the host went down during its last run`, async ({ env, boot, timed }) => {
+    await hold(boot(before).store, backup(10_000))
+    await env.advance(24 * HOUR_MS)
+    const { leases } = boot(after)
+    // Another key's grant starts the observation of all rows.
+    await timed(leases.run('other', () => {}))
+    await env.advance(2_000)
+    const { result, ms } = await timed(leases.once('backup', { slot: 'tuesday' }, () => 'done'))
+    assert.equal(result.value, 'done')
+    assert.ok(ms > 7_000 && ms < 12_000, `waited ${ms} ms`)
+  })
+}
+
+onHosts('a lease with a long TTL is named as the cause, and is not reported as held', async ({ env, boot, timed }) => {
+  await hold(boot('first boot').store, backup(HOUR_MS))
+  await env.advance(24 * HOUR_MS)
+  const { leases } = boot('second boot')
+  const refusal = { code: 'ERR_LEASE_NOT_READY', message: /before a reboot.*holdfast revoke KEY --force/ }
+  await assert.rejects(timed(leases.tryAcquire('backup')), refusal)
+  await timed(leases.revoke('backup', { force: true }))
+  assert.ok((await timed(leases.tryAcquire('backup'))).result)
+})
+
+onHosts('a recent lease on another clock is reported as held at once', async ({ env, boot, timed }) => {
+  await hold(boot('one kernel').store, backup(10_000))
+  await env.advance(9_000)
+  const { result, ms } = await timed(boot('another kernel').leases.tryAcquire('backup'))
+  assert.deepEqual([result, ms < 500], [null, true])
+})
+
+onHosts('a live lease that looks old delays one call until its next renewal', async ({ env, boot, timed }) => {
+  const { store } = boot('one kernel')
+  const held = await hold(store, backup(10_000))
+  const renewLater = () => env.clock.timer(3_000, () => void store.renew(held, call()).then(renewLater, () => {}))
+  renewLater()
+  const { leases } = boot('another kernel', HOUR_MS)
+  const first = await timed(leases.tryAcquire('backup'))
+  const second = await timed(leases.tryAcquire('backup'))
+  assert.deepEqual([first.result, second.result], [null, null])
+  assert.ok(first.ms >= 2_900 && first.ms < 4_000 && second.ms < 500, `waited ${first.ms} and ${second.ms} ms`)
+})

@@ -1,0 +1,123 @@
+/** A store that pauses as a precaution makes every kind of call wait, and fails none. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { createLeases } from '../../../src/index.js'
+import { memoryServer } from '../../../src/stores/memory.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
+import { settling } from '../../support/core/fixture.js'
+
+const PAUSE_MS = 11_000
+
+/** The first request for a key starts the pause, as it does on a server whose promotion has no date. */
+function scene({ waitOut = true, maxWaitersPerKey = 64, startsAtMs = 0 } = {}) {
+  const env = virtualEnvironment(1)
+  const server = memoryServer({ environment: env })
+  const origin = env.clock.now()
+  const now = () => env.clock.now() - origin
+  const pause = (ms) => new Promise((resolve) => env.clock.timer(ms, resolve))
+  const state = { endsAt: undefined, requests: 0, failsAt: undefined }
+  const open = () => {
+    const store = server.connect()
+    const acquire = async (claim, call) => {
+      state.requests++
+      await pause(30)
+      if (state.failsAt <= now()) {
+        state.failsAt = undefined
+        throw new Error('connection reset')
+      }
+      if (now() >= startsAtMs) state.endsAt ??= now() + PAUSE_MS
+      const retryAfterMs = state.endsAt - now()
+      if (!(retryAfterMs > 0)) return store.acquire(claim, call)
+      return { kind: 'not-ready', why: 'promoted', retryAfterMs, restartGrace: true, waitOut }
+    }
+    const changed = { acquire, tuning: { ...store.tuning, maxWaitersPerKey } }
+    const get = (_, name) => changed[name] ?? (store[name]?.bind ? store[name].bind(store) : store[name])
+    return createLeases(new Proxy(store, { get }), { environment: env, onWarning() {} })
+  }
+  return { env, open, now, pause, state }
+}
+
+const CALLS = {
+  tryRun: (leases, work) => leases.tryRun('k', work),
+  'run with a short wait': (leases, work) => leases.run('k', { waitMs: 5 }, work),
+  once: (leases, work) => leases.once('k', { slot: 'monday' }, work),
+  runAll: (leases, work) => leases.runAll(['a', 'b', 'c', 'd', 'e', 'f'], { waitMs: 0 }, work),
+  'a permit': (leases, work) => leases.semaphore('k', { limit: 3 }).tryRun(work),
+  'a permit with a short wait': (leases, work) => leases.semaphore('k', { limit: 3 }).run({ waitMs: 100 }, work),
+  'several permits': (leases, work) => leases.semaphore('k', { limit: 3 }).runMany(2, { waitMs: 0 }, work),
+  'a reader': (leases, work) => leases.readWrite('k').read.tryRun(work),
+  'a writer': (leases, work) => leases.readWrite('k').write.tryRun(work),
+}
+
+for (const [name, call] of Object.entries(CALLS)) {
+  test(`${name} waits until the precaution has ended, and then does its work`, async () => {
+    const { env, open, now } = scene()
+    const leases = open()
+    const startedAt = []
+    await env.runUntil(call(leases, () => void startedAt.push(now())))
+    assert.equal(startedAt.length, 1)
+    assert.ok(startedAt[0] >= PAUSE_MS && startedAt[0] < PAUSE_MS + 500, `started after ${startedAt[0]} ms`)
+    await env.runUntil(leases.close())
+  })
+}
+
+test('a call that does not wait still fails in a grace period whose cause is certain', async () => {
+  const { env, open, now } = scene({ waitOut: false })
+  await assert.rejects(env.runUntil(open().tryAcquire('k')), { code: 'ERR_LEASE_NOT_READY' })
+  assert.equal(now(), 30)
+})
+
+test('of several calls that do not wait, one gets the key and the others learn at once that it is held', async () => {
+  const { env, open, now, state } = scene()
+  const calls = [open().tryAcquire('k')]
+  await env.advance(4_000)
+  calls.push(open().tryAcquire('k'), open().tryAcquire('k'))
+  const results = await env.runUntil(Promise.all(calls))
+  assert.equal(results.filter(Boolean).length, 1)
+  assert.ok(now() < PAUSE_MS + 200)
+  assert.ok(state.requests < 200, `${state.requests} requests`)
+})
+
+for (const waitMs of [10, 1_000]) {
+  test(`calls that queue inside the process keep their wait of ${waitMs} ms`, async () => {
+    const { env, open, now, pause } = scene({ maxWaitersPerKey: 1 })
+    const leases = open()
+    const calls = Array.from({ length: 5 }, () => leases.run('k', { waitMs }, () => pause(100)))
+    const results = await env.runUntil(Promise.allSettled(calls))
+    const later = waitMs === 10 ? 'ERR_LEASE_HELD' : undefined
+    assert.deepEqual(
+      results.map(({ reason }) => reason?.code),
+      [undefined, later, later, later, later],
+    )
+    assert.ok(now() > PAUSE_MS)
+  })
+}
+
+test('only the precaution is added to a wait that began before it', async () => {
+  const { env, open, now } = scene({ startsAtMs: 3_000 })
+  await env.runUntil(open().acquire('k'))
+  await assert.rejects(env.runUntil(open().acquire('k', { waitMs: 8_000 })), { code: 'ERR_LEASE_HELD' })
+  assert.ok(Math.abs(now() - 8_000 - PAUSE_MS) < 200, `ended after ${now()} ms`)
+})
+
+test('a failed request does not end the wait', async () => {
+  const { env, open, state } = scene()
+  const call = open().tryAcquire('k')
+  for (let failures = 0; failures < 50; failures++) {
+    await env.advance(20)
+    if (failures > 2) state.failsAt = 0
+  }
+  assert.ok(await env.runUntil(call))
+})
+
+test('a signal or close() ends the wait', async () => {
+  const { env, open } = scene()
+  const [leases, stop] = [open(), new AbortController()]
+  const [aborted, closed] = [leases.tryAcquire('a', { signal: stop.signal }), leases.tryAcquire('b')].map(settling)
+  await env.advance(2_000)
+  stop.abort('enough')
+  await env.advance(1)
+  assert.deepEqual([aborted.error, closed.state], ['enough', 'pending'])
+  await env.runUntil(leases.close(), 1_000)
+  assert.equal(closed.error.code, 'ERR_LEASE_CLOSED')
+})
