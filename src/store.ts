@@ -154,7 +154,7 @@ export type AcquireOutcome =
       readonly retryAfterMs?: number
       /**
        * The other owner is a contender that may be giving up too. A caller that does not wait asks again with a new
-       * owner token, at most twice.
+       * owner token, and reports the store as unavailable after six such refusals.
        */
       readonly uncertain?: boolean
       /** The other owner needs this long to take over what the caller gave up. The call pauses before it continues. */

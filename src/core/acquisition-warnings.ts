@@ -7,13 +7,7 @@ import type { AcquisitionView } from './acquisition-view.js'
 import type { Failure } from './attempt.js'
 import { FailureStreak } from './failure-streak.js'
 import type { LocalKey } from './local-key.js'
-import {
-  describeRestartGrace,
-  describeSelfDeadlock,
-  describeUncertainRefusal,
-  describeUnreachable,
-  RENEWAL_OVERLOAD,
-} from './messages.js'
+import { describeRestartGrace, describeSelfDeadlock, describeUnreachable, RENEWAL_OVERLOAD } from './messages.js'
 import { runningJob, warnIfOwnJob } from './running-jobs.js'
 
 /** A call that is granted at once needs no instance of this class. */
@@ -36,11 +30,6 @@ export class AcquisitionWarnings {
     const { options, store } = this.#call
     if (failure.kind === 'not-ready' && failure.restartGrace)
       options.warn('HOLDFAST_RESTART_GRACE', describeRestartGrace(store, failure))
-  }
-
-  onStillUncertain(): void {
-    const { options, key, attempts } = this.#call
-    options.warn('HOLDFAST_UNCERTAIN_REFUSAL', describeUncertainRefusal(key.name, attempts))
   }
 
   /** The condition may pass, as in a failover. If it does not, an unlimited wait would otherwise hide it. */

@@ -26,6 +26,7 @@ import { ActiveLease } from './active-lease.js'
 import { Attempt, type AttemptListener, type AttemptResult, type Failure, type Grant, Owner } from './attempt.js'
 import { emit, isObserved } from './events.js'
 import type { LocalKey, LocalWaiter, Successor } from './local-key.js'
+import { undecidedError } from './messages.js'
 import type { AcquireRequest, ResolvedAcquireOptions } from './options.js'
 import { attemptLimitMs, isRetryable, reliesOnCheck, repeatsAfterSwitchover, requestTimeoutMs } from './patience.js'
 import { isPrecaution } from './precaution.js'
@@ -34,8 +35,10 @@ import { RetryScheduler } from './retry-scheduler.js'
 import type { WaitTrace } from './tracing.js'
 import { judge, retire, retireAndRelease } from './verdict.js'
 
-/** How many attempts a call that does not wait makes, if the store is unsure of each refusal. */
-const MAX_UNCERTAIN_ATTEMPTS = 3
+/** A call that does not wait fails after this many uncertain refusals. Its pauses double, so a winner can emerge. */
+const MAX_UNCERTAIN_REFUSALS = 6
+/** From this attempt on, a waiter counts as being behind others even if the refusal is uncertain. */
+const BEHIND_FROM_ATTEMPT = 3
 
 type State = 'queued' | 'deferring' | 'attempting' | 'pausing' | 'waiting' | 'done'
 
@@ -95,6 +98,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
   #missedHandovers = 0
   /** The refusal by a former primary. It is reported if the repeat fails too, whose error may have another code. */
   #staleRefusal: Failure | undefined
+  #uncertainRefusals = 0
   #retries: RetryScheduler | undefined
   #warningsIfAny: AcquisitionWarnings | undefined
 
@@ -297,10 +301,13 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     // Queued waiters are notified differently, so the watch is replaced after joining the queue.
     if (refusal.queued && !this.#hasQueueEntry) this.#retries?.unsubscribe()
     this.#hasQueueEntry = refusal.queued
-    if (!refusal.pauseMs) return this.#retryOrFail(refusal)
+    let { pauseMs = 0 } = refusal
+    if (refusal.uncertain && this.request.waitMs === 0 && ++this.#uncertainRefusals < MAX_UNCERTAIN_REFUSALS)
+      pauseMs *= 2 ** (this.#uncertainRefusals - 1)
+    if (!pauseMs) return this.#retryOrFail(refusal)
     this.#enter('pausing')
     const { clock } = this.options.environment
-    this.#timer = clock.timer(refusal.pauseMs, () => this.#retryOrFail(refusal), { keepAlive: true })
+    this.#timer = clock.timer(pauseMs, () => this.#retryOrFail(refusal), { keepAlive: true })
   }
 
   // 5. Waiting
@@ -315,8 +322,8 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     }
     // An uncertain refusal may be due to a rival that also gives up. Without a retry, nobody would get the key.
     if (failure.kind === 'held' && failure.uncertain && this.request.waitMs === 0) {
-      if (this.attempts < MAX_UNCERTAIN_ATTEMPTS) return this.#startAttempt()
-      this.#warnings.onStillUncertain()
+      if (this.#uncertainRefusals < MAX_UNCERTAIN_REFUSALS) return this.#startAttempt()
+      return this.fail({ kind: 'unavailable', error: undecidedError(this.attempts) })
     }
     if (this.now() >= this.endsAt) return this.fail(failure)
     if (failure.kind === 'unavailable') this.#warnings.onErrorRetried(failure.error)
@@ -330,7 +337,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     if (failure.kind === 'held') {
       this.request.onHeld?.()
       this.#retries.subscribe(this.#owner as Owner)
-      if (!failure.uncertain || this.attempts >= MAX_UNCERTAIN_ATTEMPTS) this.request.onBehind?.()
+      if (!failure.uncertain || this.attempts >= BEHIND_FROM_ATTEMPT) this.request.onBehind?.()
     }
     this.#retries.schedule(failure, this.attemptedAt, this.#hasQueueEntry)
     if (this.store.tuning?.handsOver) this.#awaitHandover(failure)

@@ -153,7 +153,11 @@ export class SplitVote {
       (rival) => this.#hasPrecedence(rival) || this.#hasStayed(rival) || this.#isKept(rival, rivals),
     )
     if (!isBusy && !isStuck) return 'stay'
-    return rivals.some((rival) => hasMajority(rival, this.#ageMs + this.#reactionMs / 2)) ? 'held' : 'give-up'
+    if (rivals.some((rival) => hasMajority(rival, this.#ageMs + this.#reactionMs / 2))) return 'held'
+    // Old leases need none of this attempt's votes, so it can wait for a distant member that may show their majority.
+    const unheard = refusers.length - rivals.length + votes.countExpected(all)
+    const mayBeHeld = unheard > 0 && rivals.length + unheard >= majority && !rivals.some((rival) => rival.isContender)
+    return mayBeHeld && !this.#contender.isWaiter ? 'stay' : 'give-up'
   }
 
   stop(): void {

@@ -245,10 +245,9 @@ for (const [name, setup] of Object.entries({
 }))
   test(`a waiter gets its turn despite ${name}`, async () => {
     for (const resolutionMs of [0, 1_000]) {
-      const { client, run, pause, warnings } = casWorld(name, resolutionMs)
+      const { client, run, pause } = casWorld(name, resolutionMs)
       const [busy, waiter] = [client(4, { ttlMs: setup.ttlMs }), client(setup.roundTripMs, { ttlMs: 40_000 })]
       await run(() => checkTurns(busy, waiter, pause, setup))
-      assert.ok(!warnings.includes('HOLDFAST_UNCERTAIN_REFUSAL'))
     }
   })
 

@@ -42,9 +42,21 @@ test('a call that is aborted during the pause sends nothing more', async () => {
   assert.equal(owners.length, 1)
 })
 
-test('the third refusal is final, and is reported', async () => {
-  const { env, owners, warnings, leases } = unsureStore(3)
-  assert.equal(await env.runUntil(leases.tryAcquire('k')), null)
-  assert.equal(owners.length, 3)
-  assert.deepEqual(warnings, ['HOLDFAST_UNCERTAIN_REFUSAL'])
+test('a call that does not wait can still get the key after five refusals', async () => {
+  const { env, leases } = unsureStore(5)
+  assert.ok(await env.runUntil(leases.tryAcquire('k')))
+})
+
+test('after the sixth refusal, the store is unavailable and the key is not reported as held', async () => {
+  const work = () => assert.fail('the work ran')
+  for (const call of [
+    (leases) => leases.tryRun('k', work),
+    (leases) => leases.once('k', { slot: 'a' }, work),
+    (leases) => leases.semaphore('k', { limit: 2 }).tryRun(work),
+  ]) {
+    const { env, warnings, leases } = unsureStore(Number.POSITIVE_INFINITY)
+    const message = /after 6 attempts it is still unknown whether anyone holds the key.*waitMs/
+    await env.runUntil(assert.rejects(call(leases), { code: 'ERR_LEASE_UNAVAILABLE', message }))
+    assert.deepEqual(warnings, [])
+  }
 })

@@ -95,3 +95,15 @@ virtualTest('a holder whose tokens differ after a split vote is no cause for a w
   }
   assert.deepEqual(warnings, [])
 })
+
+virtualTest('a holder is recognized although a distant member completes its majority', async (environment) => {
+  const { servers, client } = cluster(environment, 4)
+  const { leases } = client([2, 2, 2, 100])
+  await leases.run('warm-up', () => sleep(environment.clock, 300))
+  for (const name of KEYS) {
+    for (const index of [1, 2, 3])
+      await servers[index].store.acquire(claimOf(name, 'holder', 2n ** 60n + BigInt(index)), call)
+    await sleep(environment.clock, 1_000)
+    await assert.rejects(leases.acquire(name, { waitMs: 0 }), { code: 'ERR_LEASE_HELD', attempts: 1 })
+  }
+})
