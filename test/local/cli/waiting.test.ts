@@ -6,6 +6,8 @@ import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { cliFixture, eventually, ONE_LINE, type Running } from '../../support/cli/fixture.js'
+import { LINUX_ONLY } from '../../support/host/platform.js'
+import { withRaw } from '../../support/sqlite/raw.js'
 
 const cli = cliFixture()
 const hold = async (key: string, ...options: string[]): Promise<Running> => {
@@ -107,3 +109,18 @@ describe('waiting without a terminal', { concurrency: 2 }, () => {
     assert.deepEqual([result.code, result.stdout, result.stderr], [0, 'ran\n', ''])
   })
 })
+
+test(
+  '--no-wait says why it waits for a lease from before a reboot, and then runs the command',
+  LINUX_ONLY,
+  async () => {
+    const path = join(cli.directory, 'rebooted.db')
+    const store = ['--store', `sqlite:${path}`]
+    assert.equal((await cli.run(['acquire', ...store, '--ttl', '1s', 'backup'])).code, 0)
+    withRaw(path, (raw) => raw.exec("UPDATE holdfast_leases SET clock = 'an earlier boot'"))
+    await delay(1_100)
+    const { code, stdout, stderr } = await cli.run(['run', ...store, '--no-wait', 'backup', '--', 'echo', 'ran'])
+    assert.deepEqual([code, stdout], [0, 'ran\n'], stderr)
+    assert.match(stderr, /not ready to grant "backup".*before a reboot.*; waiting\n/)
+  },
+)
