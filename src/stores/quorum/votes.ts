@@ -184,8 +184,11 @@ export function explainDefeat(
     const hasAdvice = notReady.some(({ cause }: NotReady) => cause)
     const advice = hasAdvice ? `. ${graceAdvice(undefined, "each member's URL")}` : ''
     const cause = `too few members are ready (${majority} of ${votes.length} are needed): ${details}`
+    // Waiting out a precaution helps only if a majority is ready afterwards.
+    const precautions = notReady.filter((vote) => vote.waitOut).length
     return {
       kind: 'not-ready',
+      ...(precautions > 0 && ready + precautions + notAwaited >= majority && { waitOut: true }),
       ...(notReady.some((vote) => vote.restartGrace) && { restartGrace: true }),
       ...(hasAdvice && { cause }),
       why: cause + advice,

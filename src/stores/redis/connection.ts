@@ -11,6 +11,7 @@ import { Responsiveness } from '../shared/responsiveness.js'
 import type { Announcement, DriverConnection, OpeningConnection, RedisClient, ReplyHandler } from './drivers/driver.js'
 import { describeDisconnect, isDemoted, isLoggedOut, redactError, toStoreError } from './errors.js'
 import type { Settings } from './options.js'
+import { PromotionState } from './promotion.js'
 import type { ServerInfo } from './server-info.js'
 import { detectPlainPort } from './tls.js'
 
@@ -98,6 +99,7 @@ export class Connection {
   scriptsSeeRunId = true
   /** Server time minus local monotonic time, in µs. Updated when a server clock jump is detected. */
   clockOffsetUs = 0
+  readonly promotion = new PromotionState()
 
   /** Refreshes `server`. Assigned by `ConnectionManager`. */
   inspect: () => Promise<ServerInfo> = () =>

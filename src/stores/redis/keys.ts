@@ -44,6 +44,8 @@ export class KeySpace {
   readonly counter: Counter
   /** The key that records restarts if scripts cannot check the `run_id`. */
   readonly incarnation: string
+  /** The key that records when a promotion of the server was first noticed. */
+  readonly promotion: string
   /** The key that lists the settings of recent clients. */
   readonly clients: string
   /** The channel for revocations. The payload is the lease key. */
@@ -57,6 +59,7 @@ export class KeySpace {
     const base = tag === undefined ? prefix : `${prefix}:{${tag}}`
     this.counter = { value: `${base}:fence`, durableSince: `${base}:born` }
     this.incarnation = `${base}:incarnation`
+    this.promotion = `${base}:promotion`
     this.clients = `${base}:clients`
     this.revoked = `${prefix}:revoked`
     this.prefixes = { lease: `${base}:lease:`, queue: `${base}:line:`, record: `${base}:record:` }

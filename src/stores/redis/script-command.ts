@@ -22,6 +22,7 @@ export function scriptFor(connection: Connection, name: ScriptName, keys: KeySpa
     connection.server.runId ?? '',
     isSharded(keys.counter.value),
     gracePeriodMs(settings),
+    settings.trustRestart,
   )
   built.set(connection, scripts.set(name, script))
   return script
@@ -42,9 +43,11 @@ export function buildCommand(
 ): string[] {
   const { secondKey, usesCounter, isPlain } = SCRIPTS[operation.script]
   const usesRecord = checksRecord(script.check)
-  const keyCount = requests.length * (secondKey ? 2 : 1) + (usesCounter ? 1 : 0) + (usesRecord ? 1 : 0)
+  const { checksPromotion } = script
+  const sharedKeyCount = (usesCounter ? 1 : 0) + (usesRecord ? 1 : 0) + (checksPromotion ? 1 : 0)
+  const keyCount = requests.length * (secondKey ? 2 : 1) + sharedKeyCount
   // Growing the array would allocate it three times over.
-  const command = new Array<string>(3 + keyCount + requests.length + 5)
+  const command = new Array<string>(3 + keyCount + requests.length + (checksPromotion ? 7 : 5))
   let count = 0
   command[count++] = sendsSource ? 'EVAL' : 'EVALSHA'
   command[count++] = sendsSource ? script.text : script.sha
@@ -52,13 +55,18 @@ export function buildCommand(
   for (const { path } of requests) command[count++] = isPlain ? path : keys.prefixes.lease + path
   if (secondKey) for (const { path } of requests) command[count++] = keys.prefixes[secondKey] + path
   if (usesCounter) command[count++] = keys.counter.value
+  if (checksPromotion) command[count++] = keys.promotion
   if (usesRecord) command[count++] = keys.incarnation
   for (const request of requests) command[count++] = encodeOwner(ownerOf(request))
   command[count++] = encodeFences(operation, requests)
   command[count++] = encodeParameters(operation, requests)
   command[count++] = channel
   command[count++] = operation.script === 'acquire' ? String(Math.ceil(sentAt * 1000 + connection.clockOffsetUs)) : '-'
-  command[count] = connection.marker
+  command[count++] = connection.marker
+  if (checksPromotion) {
+    command[count++] = connection.promotion.skipUntil(sentAt, connection.clockOffsetUs)
+    command[count] = connection.promotion.endedId
+  }
   return command
 }
 

@@ -23,6 +23,7 @@ import type {
   Watch,
   WriteRecordOutcome,
 } from '../../../store.js'
+import { BoundedMap } from '../../../util/bounded-map.js'
 import { cancellationOf, NEVER_CANCELLED, unlessAborted } from '../../../util/cancellation.js'
 import { finishWithin, resultWithin } from '../../../util/within.js'
 import { MAX_TTL_ADVICE } from '../../shared/options.js'
@@ -95,11 +96,18 @@ export class ClusterStore implements Store {
       nextTouchAt = now + settings.maxTtlMs
       for (const bucket of this.#buckets) bucket.touch()
     }
-    for (const bucket of this.#buckets)
+    const promotions = new BoundedMap<string, true>(TAGS.length)
+    for (const bucket of this.#buckets) {
       bucket.onGracePeriod = (isRecorded) => {
         this.#touchChanged()
         if (isRecorded) touchAll()
       }
+      bucket.onPromotion = (id) => {
+        if (promotions.get(id)) return
+        promotions.set(id, true)
+        for (const each of this.#buckets) each.touch()
+      }
+    }
   }
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {

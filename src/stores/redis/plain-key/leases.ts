@@ -11,6 +11,7 @@ import { isPermanent } from '../../../util/permanent-error.js'
 import { ABSENT } from '../../shared/outcomes.js'
 import { BACKGROUND_CALL } from '../connection.js'
 import type { Settings } from '../options.js'
+import { type ShortenedClaim, waitOf } from '../promotion.js'
 import type { PlainKeyReply } from '../protocol.js'
 import { digest, type PlainKey } from './key.js'
 
@@ -28,6 +29,13 @@ const isForeign = (reply: PlainKeyReply): reply is Found & { fence: null } =>
   reply.kind === 'found' && reply.fence === null
 
 const foreignLabel = ({ name }: PlainKey): string => `another client (plain key ${name})`
+
+const shorten = (claim: Claim): ShortenedClaim => ({
+  ...claim,
+  lockDelayMs: 0,
+  minHoldMs: 0,
+  promotionWaitMs: waitOf(claim),
+})
 
 const partlyDone = (cause: unknown): StoreError => new StoreError(errorMessage(cause), 'unknown', { cause })
 
@@ -53,7 +61,7 @@ export function withPlainKeys(
     const expiryMs = Math.max(ttlMs + lockDelayMs, minHoldMs)
     // A waiter that dies must not leave a long lease behind, so it gets the full term only with the plain key.
     const startsShort = claim.queue && expiryMs > 2 * ttlMs
-    const outcome = await leases.acquire(startsShort ? { ...claim, lockDelayMs: 0, minHoldMs: 0 } : claim, call)
+    const outcome = await leases.acquire(startsShort ? shorten(claim) : claim, call)
     if (outcome.kind === 'not-ready') return outcome
     if (outcome.kind === 'held') {
       // A queued waiter could miss its notification meanwhile.
