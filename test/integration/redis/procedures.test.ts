@@ -33,16 +33,14 @@ const numberedSteps = (text: string): string[] => text.match(/^\d\. .*(?:\n+ {3}
 const codeSpans = (text: string): string[] => [...text.matchAll(/`([^`\n]+)`/g)].map(([, code = '']) => code)
 const run = (server: Target, command: string) => server.send(...command.trim().split(' '))
 
-/** Waits until the reply to an INFO command has each of these lines. */
+/** Whether the reply to an INFO command has each of these lines. */
+async function shows(server: Target, command: string, ...lines: string[]): Promise<boolean> {
+  const shown = `${await run(server, command)}`.split('\r\n')
+  return lines.every((line) => shown.includes(line))
+}
+
 const untilShown = (server: Target, command: string, ...lines: string[]) =>
-  until(
-    `${command} shows ${lines}`,
-    async () => {
-      const shown = `${await run(server, command)}`.split('\r\n')
-      return lines.every((line) => shown.includes(line))
-    },
-    PATIENCE_MS,
-  )
+  until(`${command} shows ${lines}`, () => shows(server, command, ...lines), PATIENCE_MS)
 
 /** A server that is started from a configuration file, and takes Redis's default snapshots. */
 class ConfiguredServer extends Server {
@@ -110,15 +108,21 @@ async function failOver(master: ConfiguredServer, replica: ConfiguredServer): Pr
   replica.configure('replicaof no one')
 }
 
-async function makeDurable(server: ConfiguredServer, gapMs: number): Promise<void> {
+/** `event` happens once, before the operator looks at INFO. */
+async function makeDurable(server: ConfiguredServer, gapMs: number, event?: () => Promise<unknown>): Promise<void> {
   const settings = example('stores/redis', 'Restart grace period', 'text').trim().split('\n')
   const steps = numberedSteps(section('stores/redis', 'Restart grace period'))
   // A reader who is given settings without steps puts them in the file.
-  for (const [first = '', ...rest] of steps.length > 0 ? steps.map(codeSpans) : [['redis.conf']]) {
+  for (const step of steps.length > 0 ? steps : ['`redis.conf`']) {
+    const [first = '', ...rest] = codeSpans(step)
     if (first === 'CONFIG SET')
       for (const setting of settings) await sleep(gapMs).then(() => run(server, `${first} ${setting}`))
-    else if (first.startsWith('INFO')) await sleep(gapMs).then(() => untilShown(server, first, ...rest))
-    else if (first === 'redis.conf') await sleep(gapMs).then(() => server.configure(...settings))
+    else if (first.startsWith('INFO')) {
+      await sleep(gapMs).then(event)
+      const [, alarm] = /If it\s+shows\s+`(.*?)`[^.]*\.?[^.]*start\s+over/i.exec(step) ?? []
+      if (alarm && (await shows(server, first, alarm))) return makeDurable(server, gapMs)
+      await untilShown(server, first, ...rest.filter((line) => line !== alarm))
+    } else if (first === 'redis.conf') await sleep(gapMs).then(() => server.configure(...settings))
     else assert.fail(`a step that this test cannot follow: ${first}`)
   }
 }
@@ -150,6 +154,17 @@ describe('making a server durable', { concurrency: true }, () => {
       await replica.restart('kill')
       assert.equal(await countKeys(replica), 3_000)
     })
+
+  test('keeps the data if the server crashes while it writes its first file', async (t) => {
+    const { master, replica } = await serversWithData(t)
+    await master.send('SAVE')
+    await run(master, 'CONFIG SET rdb-key-save-delay 60000')
+    await makeDurable(master, 0, () => master.restart('kill'))
+    await master.restart('stop')
+    assert.equal(await countKeys(master), 1_000)
+    await addKeys(master, 'order-after-restart')
+    await untilReplicated(replica, 2_000)
+  })
 
   test('keeps the newer data after a start without the settings, and ends the grace periods', async (t) => {
     const { master, replica } = await serversWithData(t)
@@ -212,7 +227,16 @@ async function plannedFailover(set: SentinelSet, gapMs: number): Promise<void> {
     const [command = '', ...lines] = codeSpans(step)
     if (step.includes('```sh')) await startFailover(set, old.port)
     else if (command.startsWith('INFO')) await untilShown(old, command, ...lines)
-    else
+    else if (command.startsWith('SENTINEL')) {
+      const address = async () => (await run(set.sentinels[0], edited(command, /mymaster/, MASTER))) as string[]
+      await until(
+        'the sentinel names the new master',
+        async () => Number((await address())[1]) !== old.port,
+        PATIENCE_MS,
+      )
+      await sleep(gapMs)
+      await run(old, edited(lines[0] ?? '', /NEW_HOST NEW_PORT/, (await address()).join(' ')))
+    } else
       await run(old, command).catch((error) => {
         // The sentinels' commands that have waited for the end of the pause close all connections.
         if (command !== 'CLIENT UNPAUSE' || !/Connection is closed|ECONNRESET/.test(error.message)) throw error
@@ -256,13 +280,14 @@ describe('a planned Sentinel failover', () => {
     assert.equal(await write(1_000), 'waits')
   })
 
-  for (const [title, gapMs, downAfterMs] of [
-    ['a quick operator', 0, 30_000],
-    ['a slow operator', SLOW_MS, 30_000],
-    ['sentinels that take the paused master for failed', SLOW_MS, 5_000],
+  for (const [title, gapMs, downAfterMs, replicas] of [
+    ['a quick operator', 0, 30_000, 2],
+    ['a quick operator and one replica', 0, 30_000, 1],
+    ['a slow operator', SLOW_MS, 30_000, 2],
+    ['sentinels that take the paused master for failed', SLOW_MS, 5_000, 2],
   ] as const)
     test(`loses no write and repeats no slot, with ${title}`, async (t) => {
-      const set = await sentinelSet({ downAfterMs })
+      const set = await sentinelSet({ downAfterMs, replicas })
       t.after(() => set.end())
       // Redis's defaults leave the old master in its role for longer than the helper's settings do.
       for (const sentinel of set.sentinels) {
@@ -286,7 +311,7 @@ describe('a planned Sentinel failover', () => {
       const runs: string[] = []
       const hosts = set.addresses.map(({ host, port }) => `${host}:${port}`)
       for (let n = 0; n < 4; n++) {
-        const url = `redis+sentinel://${hosts}/${MASTER}?wait-replicas=1&trust-restart=yes`
+        const url = `redis+sentinel://${hosts}/${MASTER}?wait-replicas=${replicas - 1}&trust-restart=yes`
         const leases = await connect(url, { onWarning() {} })
         t.after(() => leases.close().catch(() => {}))
         stops.push(

@@ -1,4 +1,4 @@
-/** Starts a local master, two replicas and three sentinels, configured for fast failover. */
+/** Starts a local master, its replicas and three sentinels, configured for fast failover. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { until } from '../time.js'
@@ -14,6 +14,8 @@ export interface SentinelSetOptions extends Pick<RedisServerOptions, 'args' | 'c
   /** The password of the Redis servers. */
   readonly password?: string
   readonly sentinelPassword?: string
+  /** Default 2. */
+  readonly replicas?: number
   /** Default: short enough for a quick failover. Raise it if a stalled master must not be replaced. */
   readonly downAfterMs?: number
 }
@@ -155,15 +157,16 @@ export class SentinelSet {
       const master = await this.master()
       await server.start({ args: [...this.masterArgs, '--replicaof', '127.0.0.1', `${master.announcedPort}`] })
     }
-    await until('there is one master with two online replicas', async () => {
+    const count = this.servers.length - 1
+    await until('there is one master whose replicas are online', async () => {
       const names = await Promise.all(this.sentinels.map((each) => each.master().catch(() => null)))
       const ports = new Set(names.map((each) => each?.get('port')))
       if (ports.size !== 1 || ports.has(undefined)) return false
-      if (!names.every((each) => each?.get('flags') === 'master' && each.get('num-slaves') === '2')) return false
+      if (!names.every((each) => each?.get('flags') === 'master' && each.get('num-slaves') === `${count}`)) return false
       if (!names.every((each) => each?.get('num-other-sentinels') === '2')) return false
       const master = await this.master()
       const info = `${await master.send('INFO', 'replication').catch(() => '')}`
-      if (!/role:master/.test(info) || info.match(/state=online/g)?.length !== 2) return false
+      if (!/role:master/.test(info) || info.match(/state=online/g)?.length !== count) return false
       const replicas = (await this.sentinels[0]?.send('SENTINEL', 'REPLICAS', MASTER)) as Reply[]
       return replicas.every((each) => fieldsOf(each).get('flags') === 'slave')
     })
@@ -180,6 +183,7 @@ export class SentinelSet {
 export async function sentinelSet({
   password,
   sentinelPassword,
+  replicas: count = 2,
   downAfterMs = DOWN_AFTER_MS,
   args = [],
   clock,
@@ -194,10 +198,7 @@ export async function sentinelSet({
   ]
   const master = await redisServer({ ...common, args: commonArgs })
   const follow = [...commonArgs, '--replicaof', '127.0.0.1', `${master.announcedPort}`]
-  const replicas = await Promise.all([
-    redisServer({ ...common, args: follow }),
-    redisServer({ ...common, args: follow }),
-  ])
+  const replicas = await Promise.all(Array.from({ length: count }, () => redisServer({ ...common, args: follow })))
   const servers = [master, ...replicas]
   const sentinels: Sentinel[] = []
   const set = new SentinelSet(servers, sentinels, directory, commonArgs)
