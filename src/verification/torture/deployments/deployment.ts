@@ -1,4 +1,5 @@
 import type { Key } from '../../../store.js'
+import { promotionWaitMs } from '../../../stores/shared/promotion-wait.js'
 import type { Destination } from '../../faults/tcp-link.js'
 import type { SeededRandom } from '../../simulation/random.js'
 import type { CheckName } from '../history.js'
@@ -61,6 +62,9 @@ export const maxTtl = (ttlMs: number): string => `max-ttl=${Math.max(ttlMs, 1_00
 
 /** The longest restart grace period that a store with `maxTtl(ttlMs)` observes. */
 export const gracePeriodMs = (ttlMs: number): number => Math.max(ttlMs, 1_000) + 2_000
+
+/** The wait after a promotion, and the time that a client needs to notice one. */
+export const promotionGraceMs = (ttlMs: number): number => promotionWaitMs({ ttlMs, lockDelayMs: 0 }) + 1_000
 
 export const hostList = (servers: readonly { port: number }[]): string =>
   servers.map(({ port }) => `127.0.0.1:${port}`).join(',')

@@ -20,6 +20,7 @@ import {
   NO_FAKETIME,
   NO_TABLE,
   ONE_SERVER,
+  promotionGraceMs,
   readOnlyPeriod,
   type ServerFault,
 } from './deployment.js'
@@ -41,7 +42,7 @@ const settingsFor = (relayed: Relayed | undefined) =>
 
 function promisesOf({ network, isSynchronous }: Relayed, ttlMs: number, trustMs: number) {
   const limits = isSynchronous ? { waives: [] } : { waives: FAILOVER_WAIVES, overlapMs: trustMs + ttlMs }
-  return { ...limits, network, acknowledgements: isSynchronous ? 1 : 0, graceMs: gracePeriodMs(ttlMs) }
+  return { ...limits, network, acknowledgements: isSynchronous ? 1 : 0, graceMs: promotionGraceMs(ttlMs) }
 }
 
 interface Topology {
@@ -182,7 +183,7 @@ export async function launchSentinel(ttlMs: number, clockFor = faketimeClock, re
       ...commonFaults(ttlMs, { servers, choose, start: { args: group.masterArgs }, settle }),
       failover: {
         waives: FAILOVER_WAIVES,
-        graceMs: gracePeriodMs(ttlMs),
+        graceMs: promotionGraceMs(ttlMs),
         prepare: settle,
         async inject() {
           await group.replaced(await group.killMaster())
@@ -218,7 +219,7 @@ export async function launchCluster(ttlMs: number, clockFor = faketimeClock, rel
   const settle = () => cluster.waitUntilSettled()
   const failover: ServerFault = {
     waives: FAILOVER_WAIVES,
-    graceMs: gracePeriodMs(ttlMs),
+    graceMs: promotionGraceMs(ttlMs),
     prepare: settle,
     async inject(key) {
       const { old } = await cluster.failover(slotOf(key))

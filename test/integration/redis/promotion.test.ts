@@ -1,0 +1,176 @@
+/** The wait after a promotion. `grant-routes.test.ts` checks it on every route to a grant. */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { connect } from '../../../src/connect/index.js'
+import { quorumStore } from '../../../src/stores/quorum.js'
+import { BUCKET_SLOTS, bucketOf, TAGS } from '../../../src/stores/redis/cluster/slots.js'
+import { redisStore } from '../../../src/stores/redis.js'
+import { tcpProxy } from '../../../src/verification/faults/index.js'
+import { DURABLE_ARGS } from '../../../src/verification/torture/servers/redis.js'
+import { redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
+import { MASTER, sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
+import { newKey } from '../../support/checks/grant-routes.js'
+import { RedisContext } from '../../support/redis/context.js'
+import { now } from '../../support/redis/fixture.js'
+import {
+  ask,
+  assertWaits,
+  backdate,
+  CHECKED,
+  call,
+  pair,
+  promotionTests,
+  RECORD,
+  untilRecheck,
+  untilSynced,
+} from '../../support/redis/promotion.js'
+import { establishedRedis } from '../../support/servers/redis.js'
+import { MINIMUM_ACL } from '../../support/servers/redis-acl.js'
+import { CLUSTER_CLIENTS } from '../../support/servers/redis-cluster-clients.js'
+import { until } from '../../support/waiting/until.js'
+
+describe('a promotion', { concurrency: 4 }, () => {
+  test('Sentinel: a call that does not wait for held keys outlasts a lost lease, and then runs', async (t) => {
+    const set = await sentinelSet({ args: DURABLE_ARGS, downAfterMs: 30_000 })
+    t.after(() => set.end())
+    const old = await set.master()
+    await old.send('MSET', 'holdfast:fence', 1, 'holdfast:born', '0'.repeat(40))
+    for (const server of set.servers) if (server !== old) await untilSynced(server, old)
+    const url = `redis+sentinel://${set.addresses.map(({ host, port }) => `${host}:${port}`)}/${MASTER}`
+    const [holder, nightly] = [await connect(url, { onWarning() {} }), await connect(url, { onWarning() {} })]
+    t.after(() => Promise.allSettled([holder.close(), nightly.close()]))
+    await set.stallReplication()
+    const lost = await holder.acquire('k')
+    await set.sentinels[0]?.send('SENTINEL', 'FAILOVER', MASTER)
+    await set.replaced(old)
+    await old.kill()
+    const from = now()
+    const next = await nightly.tryAcquire('k')
+    assert.ok(next && now() - from > 10_000, 'the key was granted early, or not at all')
+    assert.equal(lost.held, false)
+  })
+
+  test("Cluster: all of the promoted master's buckets wait together, and no others do", async (t) => {
+    const cluster = await redisCluster({ nodeTimeoutMs: 30_000 })
+    t.after(() => cluster.end())
+    const library = CLUSTER_CLIENTS[1]
+    const client = library.open({ ports: cluster.servers.map(({ port }) => port) })
+    const store = redisStore(client, { maxTtlMs: 1_000, connectTimeoutMs: 10_000 })
+    t.after(() => store.close().then(() => library.close(client)))
+    const keyIn = (bucket: number) => {
+      for (let key = newKey(); ; key = newKey()) if (bucketOf(key) === bucket) return key
+    }
+    const askIn = (bucket: number) => ask(store, { key: keyIn(bucket), ttlMs: 1_000 })
+    const untilGranted = (bucket: number) => until('it grants', async () => (await askIn(bucket)).kind === 'granted')
+    const recordOf = (bucket: number) => `holdfast:{${TAGS[bucket]}}:promotion`
+    for (const bucket of [0, 63]) await untilGranted(bucket)
+
+    // The second promotion is that of a server to which the store is already connected.
+    for (let round = 0; round < 2; round++) {
+      const { next } = await cluster.manualFailover(BUCKET_SLOTS[0] as number)
+      await cluster.waitUntilSettled()
+      await until('the restart grace period is over', async () => {
+        const outcome = await askIn(0)
+        assert.notEqual(outcome.kind, 'granted')
+        return outcome.kind === 'not-ready' && /promoted/.test(outcome.why)
+      })
+      const [, id] = /master_replid:(\w+)/.exec(`${await next.send('INFO')}`) ?? []
+      await until('an idle bucket has begun its wait', async () =>
+        `${await next.send('GET', recordOf(1))}`.endsWith(`${id}`),
+      )
+      assert.equal((await askIn(63)).kind, 'granted')
+      await backdate(next, 31_000, recordOf(0))
+      assert.equal((await askIn(0)).kind, 'granted')
+      // A bucket that moves to this master later has no record of the promotion.
+      await next.send('DEL', recordOf(2))
+      await untilRecheck()
+      assert.equal((await askIn(2)).kind, 'granted')
+    }
+  })
+
+  promotionTests('a plain replica')
+
+  test("the wait follows the caller's TTL and lock delay, also with a plain key and the minimum ACL", async (t) => {
+    const { next, promote } = await pair(t)
+    await next.server.send('ACL', 'SETUSER', 'app', 'on', '>secret', '~k', '+config|get', ...MINIMUM_ACL)
+    await promote()
+    const client = { username: 'app', password: 'secret' }
+    const store = await next.store({ client, store: { trustRestart: false, plainKey: () => 'k' } })
+    assertWaits(await ask(store, { ttlMs: 1_000 }), 11_000)
+    assertWaits(await ask(store, { ttlMs: 15_000, lockDelayMs: 1_000 }), 17_000)
+    assert.equal(await next.server.send('EXISTS', 'k'), 0)
+    await backdate(next.server, 11_000)
+    assertWaits(await ask(store, { ttlMs: 30_000 }), 20_000)
+    assertWaits(await ask(store, { ttlMs: 1_000, lockDelayMs: 29_000, queue: true }), 20_000)
+    assert.equal((await ask(store, { ttlMs: 10_000, minHoldMs: 30_000 })).kind, 'granted')
+    // That grant does not end the wait of other callers.
+    assertWaits(await ask(store, { ttlMs: 30_000 }))
+  })
+
+  test('a client that knew the server as a replica waits, also at a 60 ms round trip', async (t) => {
+    const { next, promote } = await pair(t)
+    const proxy = await tcpProxy({ port: next.server.port, latencyMs: 60 })
+    t.after(() => proxy.close())
+    const store = await next.store({ ...CHECKED, client: { port: proxy.port } })
+    await assert.rejects(ask(store), /is a replica/)
+    await promote()
+    await store.probe(call)
+    assertWaits(await ask(store))
+  })
+
+  test('a restart does not end the wait, and trustRestart and the trial of check() skip it', async (t) => {
+    const { next, promote } = await pair(t)
+    await until('the replica has its data on disk', async () =>
+      /aof_rewrite_in_progress:0\s+aof_rewrite_scheduled:0/.test(`${await next.server.send('INFO')}`),
+    )
+    await promote()
+    assert.equal((await ask(await next.store())).kind, 'granted')
+    assertWaits(await ask(await next.store(CHECKED)))
+    await next.server.kill()
+    await next.server.start()
+    const store = await next.store(CHECKED)
+    assertWaits(await ask(store))
+    assert.equal((await ask(store, { owner: 'trial.1' })).kind, 'granted')
+  })
+
+  test('foreign data in the record is named and left unchanged', async (t) => {
+    const { old, next, promote } = await pair(t)
+    await promote()
+    for (const { server } of [old, next]) await server.send('LPUSH', RECORD, 'theirs')
+    assert.equal((await ask(await old.store(CHECKED))).kind, 'granted')
+    await assert.rejects(
+      ask(await next.store(CHECKED)),
+      /"holdfast:promotion" does not contain a valid promotion record/,
+    )
+    assert.deepEqual(await next.server.send('LRANGE', RECORD, 0, -1), ['theirs'])
+  })
+
+  test('a quorum waits only if it needs the promoted member', async (t) => {
+    const { old, next, promote } = await pair(t)
+    const third = new RedisContext(await establishedRedis())
+    t.after(() => third.end())
+    await promote()
+    const members = await Promise.all([old, next, third].map((each) => each.store(CHECKED)))
+    const store = quorumStore(members, { memberTimeoutMs: 5_000 })
+    t.after(() => store.close())
+    assert.equal((await ask(store)).kind, 'granted')
+    await third.server.kill()
+    assertWaits(await ask(store))
+  })
+
+  test('a server that was never promoted gets no record, and is rarely asked about its role', async (t) => {
+    const redis = new RedisContext(await establishedRedis())
+    t.after(() => redis.end())
+    await redis.server.send('REPLICAOF', 'NO', 'ONE')
+    const store = await redis.store(CHECKED)
+    await ask(store)
+    await redis.server.send('CONFIG', 'RESETSTAT')
+    const from = now()
+    for (let i = 0; i < 100; i++) assert.equal((await ask(store)).kind, 'granted')
+    const stats = `${await redis.server.send('INFO', 'commandstats')}`
+    const count = (name: string) => Number(new RegExp(`cmdstat_${name}:calls=(\\d+)`).exec(stats)?.[1] ?? 0)
+    assert.equal(count('evalsha'), 100)
+    assert.ok(count('info') <= (now() - from) / 50 + 2, `${count('info')} calls of INFO`)
+    assert.equal(await redis.server.send('EXISTS', RECORD), 0)
+  })
+})
