@@ -27,7 +27,8 @@ if now - ARGV[n + 6] > 0 then
     local record, now_ms = call('GET', promotion_key), math.floor(now / 1000)
     local since, recorded = string.match(type(record) == 'string' and record or '', '^hf1 (%d+) (%x+)$')
     if id and record and not since then
-      return record.err and not string.find(record.err, 'WRONGTYPE', 1, true) and 'e GET ' .. record.err or status .. 'j'
+      local is_foreign = not record.err or string.find(record.err, 'WRONGTYPE', 1, true)
+      return is_foreign and status .. 'j' or 'e GET ' .. record.err
     end
     since = tonumber(since or 0)
     if id and (id ~= recorded or since > now_ms) then
