@@ -5,6 +5,7 @@ import { join } from 'node:path'
 export const TOOLCHAINS = {
   node22: { program: 'node', packages: ['nodejs=22'] },
   node24: { program: 'node', packages: ['nodejs=24'] },
+  redis72: { program: 'redis-server', packages: ['redis-server=7.2.4'] },
   redis8: { program: 'redis-server', packages: ['redis-server=8'] },
   valkey9: { program: 'valkey-server', packages: ['valkey-server=9'] },
   postgres18: { program: 'postgres', packages: ['postgresql=18'] },

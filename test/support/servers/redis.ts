@@ -18,7 +18,7 @@ export interface RedisServerOptions extends Pick<LaunchOptions, 'args' | 'passwo
   /** Enables `stepClock`. Default `false`. */
   readonly clock?: boolean
   /** Runs this version instead of the `redis-server` on the PATH. */
-  readonly toolchain?: 'redis8' | 'valkey9'
+  readonly toolchain?: 'redis72' | 'redis8' | 'valkey9'
 }
 
 /** Resolves when the server responds. The caller must call `end()`. */
