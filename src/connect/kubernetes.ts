@@ -1,10 +1,10 @@
-import { readFileSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { executable, notInExecutable } from '../runtime/executable.js'
 import { loadOptionalModule } from '../runtime/optional-module.js'
 import { type KubeConfigLike, NAMESPACE_NAME } from '../stores/kubernetes/cluster.js'
 import { missingDriverError } from '../stores/shared/missing-driver.js'
 import { errorMessage } from '../util/error-message.js'
+import { MAX_SECRET_FILE_BYTES } from '../util/read-file.js'
 import { quoteInput } from '../util/redact.js'
 import type { StoreAdapter } from './adapter.js'
 import { orRegister } from './drivers.js'
@@ -75,7 +75,7 @@ interface Client {
 
 /** The client ignores a user's `tokenFile`. Other credentials, which it does apply, take precedence. */
 function tokenFileOf(config: KubeConfig, path: string): string | undefined {
-  const { users } = loadClient().loadYaml(readFileSync(path, 'utf8'))
+  const { users } = loadClient().loadYaml(readParameterFile('kubeconfig', path).toString())
   const user = (Array.isArray(users) && users.find((each) => each?.name === config.getCurrentUser()?.name)?.user) || {}
   const hasOther = Object.keys(user).some(
     (name) => /^(?:token$|token-|client-|exec|auth-|username)/.test(name) && user[name],
@@ -133,7 +133,7 @@ export const kubernetesAdapter: StoreAdapter<KubernetesDescription> = {
   describe,
   async open({ namespace, parameters: { kubeconfig, context, server, ...options } }) {
     if (options.caFile) readParameterFile('ca', options.caFile)
-    if (options.tokenFile) readParameterFile('token-file', options.tokenFile)
+    if (options.tokenFile) readParameterFile('token-file', options.tokenFile, MAX_SECRET_FILE_BYTES)
     const { kubernetesStore } = await import('../stores/kubernetes.js')
     const kubeConfig = kubeconfig === undefined ? undefined : loadKubeConfig(kubeconfig, context)
     return kubernetesStore({

@@ -19,6 +19,7 @@ import { InputError } from './input-error.js'
 import { keepOneConnection } from './mongodb-idle.js'
 import { describe, formatMongodbUrl, type MongodbDescription, secretsOf } from './mongodb-url.js'
 import { renewableTls } from './renewable-tls.js'
+import { readParameterFile } from './tls-files.js'
 
 interface TopologyDescription {
   readonly type: string
@@ -87,7 +88,9 @@ function createClient(description: MongodbDescription, location: string, tls?: o
     return new Client(url, { ...Object.fromEntries(defaults), ...tls })
   } catch (error) {
     // The driver's error may quote a value, so it is not kept as the cause.
-    const reason = secretsOf(description).reduce((text, secret) => text.replaceAll(secret, '***'), errorMessage(error))
+    // Secrets are found only in the whole message.
+    const { message } = error as Error
+    const reason = secretsOf(description).reduce((text, secret) => text.replaceAll(secret, '***'), message)
     const names = [...new URLSearchParams(url.slice(url.indexOf('?'))).keys()]
     const named = reason.replace(/,? at positions?:? (\d+(?:, \d+)*)/, (_, positions: string) => {
       return `: ${positions.replace(/\d+/g, (position) => quoteInput(names[Number(position) - 1] ?? position))}`
@@ -104,9 +107,13 @@ function createRenewingClient(description: MongodbDescription, location: string,
   const file = (name: TlsFile) => [name, options[name]] as const
   const cert = file('tlsCertificateKeyFile')
   const files = { ca: file('tlsCAFile'), crl: file('tlsCRLFile'), cert, key: cert }
-  // The driver reports a missing file when it connects, and the file may have appeared by then.
-  if (!options.tls || Object.values(files).some(([, path]) => path && !existsSync(path))) return client
-  return createClient(description, location, renewableTls(files, warn, options.passphrase))
+  if (!options.tls) return client
+  if (Object.values(files).every(([, path]) => !path || existsSync(path)))
+    return createClient(description, location, renewableTls(files, warn, options.passphrase))
+  // The driver reports a missing file when it connects, and the file may have appeared by then. It would read the
+  // others without a limit.
+  for (const [name, path] of Object.values(files)) if (path && existsSync(path)) readParameterFile(name, path)
+  return client
 }
 
 /** The driver ignores a server of another replica set, and then waits for one that it will never find. */

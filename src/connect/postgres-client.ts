@@ -42,18 +42,17 @@ function clientConfig(description: PostgresDescription, warn: Warn): () => objec
   const { url } = description
   const { Client } = loadPg(description)
   const query = driverParameters(description)
+  const file = (name: string) => [name, query.getAll(name).at(-1)] as const
+  // pg reads these files without a limit, and its error for a directory lacks the path.
+  for (const [name, path] of TLS_FILES.map(file)) if (path) readParameterFile(name, path)
   let ssl: Client['ssl']
   try {
     ssl = new Client({ connectionString: url }).ssl
   } catch (error) {
-    // The error for a directory lacks its path.
-    if ((error as NodeJS.ErrnoException).code === 'EISDIR')
-      for (const name of TLS_FILES) for (const path of query.getAll(name).filter(Boolean)) readParameterFile(name, path)
     // The cause is omitted, because it can contain the URL.
     throw invalidUrl(url, errorMessage(error))
   }
   if (typeof ssl !== 'object' || !TLS_FILES.some((name) => query.get(name))) return () => ({ connectionString: url })
-  const file = (name: string) => [name, query.getAll(name).at(-1)] as const
   const files = renewableTls({ ca: file('sslrootcert'), cert: file('sslcert'), key: file('sslkey') }, warn)
   // Any TLS parameter in the URL would override the `ssl` option.
   const isOther = (pair: string) => !TLS_PARAMETERS.some((name) => new URLSearchParams(pair).has(name))

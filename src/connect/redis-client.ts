@@ -1,6 +1,7 @@
 /** Creates the client for `redisStore`. This client never connects: the store duplicates it. */
 
 import { type RedisClientLike, redisSentinel } from '../stores/redis.js'
+import { MAX_SECRET_FILE_BYTES } from '../util/read-file.js'
 import type { Warn } from '../util/warnings.js'
 import { bundledDriver, installedDriver } from './drivers.js'
 import type { AnyRedis, ClusterDescription, RedisDescription, SentinelDescription } from './redis-url.js'
@@ -140,7 +141,7 @@ function authOptions({ credentials }: Pick<RedisDescription, 'credentials'>): { 
 function readSentinelAuth({ parameters }: SentinelDescription): { username?: string; password?: string } {
   const { sentinelUser, sentinelPasswordFile: path } = parameters
   if (path === undefined) return {}
-  const password = decodePassword(path, readParameterFile('sentinel-password-file', path)).trim()
+  const password = decodePassword(path, readParameterFile('sentinel-password-file', path, MAX_SECRET_FILE_BYTES)).trim()
   return { ...(sentinelUser !== undefined && { username: sentinelUser }), password }
 }
 

@@ -1,5 +1,6 @@
 /** TLS and password files that a store URL refers to by path, so that the URL's parameters contain no secrets. */
-import { readFileSync } from 'node:fs'
+
+import { fileProblem, MAX_TLS_FILE_BYTES, readFileUpTo } from '../util/read-file.js'
 import { InputError } from './input-error.js'
 import { file, flag, namesOf, type ParameterTable, type Query } from './parameters.js'
 import { invalidUrl } from './url-parts.js'
@@ -44,14 +45,14 @@ export function validateTls(url: string, { ca, cert, key, verify }: TlsParameter
 
 /**
  * Reads the file given by the URL parameter `name`.
- * @throws InputError if it cannot be read.
+ * @throws InputError if it cannot be read, or is too large.
  */
-export function readParameterFile(name: string, path: string): Buffer {
+export function readParameterFile(name: string, path: string, maxBytes = MAX_TLS_FILE_BYTES): Buffer {
   try {
-    return readFileSync(path)
+    return readFileUpTo(path, maxBytes)
   } catch (cause) {
-    const code = (cause as NodeJS.ErrnoException).code ?? String(cause)
-    throw new InputError(`cannot read ${path} (${code}); check the ${name} parameter of the store URL`, { cause })
+    const why = fileProblem(cause)
+    throw new InputError(`cannot read ${path} (${why}); check the ${name} parameter of the store URL`, { cause })
   }
 }
 

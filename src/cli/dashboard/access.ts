@@ -1,10 +1,13 @@
 /** Decides who may read the pages of `holdfast dashboard`. */
 import { createHash, timingSafeEqual } from 'node:crypto'
-import { readFileSync } from 'node:fs'
 import type { IncomingHttpHeaders } from 'node:http'
 import { decodePassword } from '../../connect/tls-files.js'
 import { type Reply, textReply } from '../../dashboard/http.js'
+import { fileProblem, readFileUpTo } from '../../util/read-file.js'
 import { usageError } from '../exit.js'
+
+/** A login must fit in the 16 KiB that Node.js allows for the headers of a request. */
+const MAX_PASSWORD_FILE_BYTES = 8_192
 
 const isLoopback = (host: string): boolean => /^(?:localhost|127(?:\.\d{1,3}){3}|::1|\[::1\])$/i.test(host)
 const digest = (text: string): Buffer => createHash('sha256').update(text).digest()
@@ -12,10 +15,10 @@ const digest = (text: string): Buffer => createHash('sha256').update(text).diges
 function readPassword(path: string): string {
   let bytes: Buffer
   try {
-    bytes = readFileSync(path)
+    bytes = readFileUpTo(path, MAX_PASSWORD_FILE_BYTES)
   } catch (cause) {
-    const { code } = cause as NodeJS.ErrnoException
-    throw usageError(`cannot read ${path} (${code}); --password-file must name a file with the password`, { cause })
+    const why = fileProblem(cause)
+    throw usageError(`cannot read ${path} (${why}); --password-file must name a file with the password`, { cause })
   }
   const password = decodePassword(path, bytes).replace(/(?<![\r\n])[\r\n]+$/, '')
   if (password.trim() === '' || /[\r\n]/.test(password))

@@ -1,8 +1,9 @@
-import { closeSync, openSync, readFileSync, renameSync, statSync, unlinkSync, writeFileSync } from 'node:fs'
+import { closeSync, openSync, renameSync, statSync, unlinkSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { JOBS } from '../../jobs/shared.js'
 import type { Leases } from '../../leases.js'
 import { systemEnvironment } from '../../runtime/environment.js'
+import { FileTooLargeError, fileProblem, readFileUpTo } from '../../util/read-file.js'
 import { CliError, EXIT, usageError } from '../exit.js'
 import { say } from '../output/output.js'
 import type { Outcome } from '../run/report.js'
@@ -10,6 +11,8 @@ import { isOwnLine, RunMetrics } from './run-metrics.js'
 import { formatTextfile, parseTextfile, type Values } from './textfile.js'
 
 const SUFFIX = '.prom'
+/** holdfast writes a few kilobytes, so a larger file is somebody else's. */
+const MAX_METRICS_FILE_BYTES = 1_048_576
 /** Errors that indicate a wrong path. Others, such as a full disk, must not prevent the job from running. */
 const PATH_ERRORS = ['ENOENT', 'ENOTDIR', 'EACCES', 'EPERM', 'EROFS', 'ELOOP', 'ENAMETOOLONG']
 
@@ -42,7 +45,7 @@ export function openMetricsFile(given: string, key: string): MetricsFile {
       try {
         replace(path, formatTextfile(metrics.families(runOutcome, exitCode, readPrevious(path))))
       } catch (error) {
-        say(`could not write metrics to ${quote(given)} (${errorCode(error)}); this run is not counted`)
+        say(`could not write metrics to ${quote(given)} (${fileProblem(error)}); this run is not counted`)
       }
     },
   }
@@ -58,10 +61,14 @@ function validatePath(given: string): string {
   try {
     const stats = statSync(path, { throwIfNoEntry: false })
     if (stats && !stats.isFile()) throw usageError(`--metrics-file must be a regular file, but got ${quote(given)}`)
+    if (stats && stats.size > MAX_METRICS_FILE_BYTES) {
+      const { message } = new FileTooLargeError(MAX_METRICS_FILE_BYTES)
+      throw usageError(`--metrics-file ${quote(given)} would be overwritten, but ${message}; name a file of its own`)
+    }
     unlinkSync(writeTemporaryFile(dirname(path), ''))
   } catch (error) {
     if (error instanceof CliError) throw error
-    const code = errorCode(error)
+    const code = fileProblem(error)
     if (!PATH_ERRORS.includes(code)) return path
     throw usageError(
       `--metrics-file ${quote(given)} cannot be written: its directory must exist and be writable (${code})`,
@@ -79,14 +86,15 @@ function readPrevious(path: string): Values {
     return new Map()
   }
   try {
-    const text = readFileSync(path, 'utf8')
+    const text = readFileUpTo(path, MAX_METRICS_FILE_BYTES).toString()
     const values = parseTextfile(text)
     if (!values) return reset('the file is corrupt or was not written by holdfast')
     if (!text.trimEnd().split('\n').every(isOwnLine))
       say(`dropping the lines of ${quote(path)} that holdfast run did not write; give --metrics-file a file of its own`)
     return values
   } catch (error) {
-    return errorCode(error) === 'ENOENT' ? new Map() : reset(errorCode(error))
+    if (error instanceof FileTooLargeError) throw error
+    return fileProblem(error) === 'ENOENT' ? new Map() : reset(fileProblem(error))
   }
 }
 
@@ -116,5 +124,4 @@ function writeTemporaryFile(directory: string, text: string): string {
   return path
 }
 
-const errorCode = (error: unknown): string => (error as NodeJS.ErrnoException).code ?? String(error)
 const quote = (text: string): string => JSON.stringify(text)

@@ -1,9 +1,9 @@
 /** Finds the API server, the namespace and the credentials. */
-import { readFileSync } from 'node:fs'
 import { StoreError } from '../../errors.js'
 import type { Clock } from '../../runtime/environment.js'
 import { formatAddress } from '../../util/address.js'
 import { forAudience } from '../../util/message-style.js'
+import { fileProblem, MAX_SECRET_FILE_BYTES, MAX_TLS_FILE_BYTES, readFileUpTo } from '../../util/read-file.js'
 import * as check from '../../util/validate.js'
 
 /** The part of `KubeConfig` from `@kubernetes/client-node` that the store uses. */
@@ -128,7 +128,7 @@ function fromFiles({ kubernetesNamespace, server, ...files }: ClusterOptions): F
     tokenFile,
     // The kubelet replaces these files. Reading them costs far less than the request, so they are not cached.
     authorize(options) {
-      if (caFile) options.ca = read(caFile)
+      if (caFile) options.ca = read(caFile, MAX_TLS_FILE_BYTES)
       if (tokenFile) setToken(options.headers, tokenFile)
     },
   }
@@ -149,11 +149,11 @@ function serverOfPod(): string {
   throw new StoreError(`not in a Kubernetes pod (KUBERNETES_SERVICE_HOST is not set); ${remedy}`, 'none')
 }
 
-function read(path: string): string {
+function read(path: string, maxBytes = MAX_SECRET_FILE_BYTES): string {
   try {
-    return readFileSync(path, 'utf8').trim()
+    return readFileUpTo(path, maxBytes).toString().trim()
   } catch (cause) {
     const advice = path.startsWith(SERVICE_ACCOUNT) ? '; the pod needs automountServiceAccountToken: true' : ''
-    throw new StoreError(`cannot read ${path} (${(cause as NodeJS.ErrnoException).code})${advice}`, 'none', { cause })
+    throw new StoreError(`cannot read ${path} (${fileProblem(cause)})${advice}`, 'none', { cause })
   }
 }
