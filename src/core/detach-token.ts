@@ -4,6 +4,9 @@ import type { Adoption } from '../store.js'
 
 export type DetachedLease = Pick<Adoption, 'key' | 'owner' | 'fence' | 'ttlMs' | 'lockDelayMs' | 'state'>
 
+/** The longest key and namespace, written entirely as escapes, take about 10,000 characters. */
+const MAX_TOKEN_LENGTH = 65_536
+
 /** Detects accidental damage. It is the owner token inside that proves ownership. */
 const checksumOf = (payload: string): string => createHash('sha256').update(payload).digest('base64url').slice(0, 8)
 
@@ -17,7 +20,7 @@ export function encodeToken({ key, owner, fence, ttlMs, lockDelayMs, state }: De
 export function decodeToken(token: unknown): DetachedLease {
   // A token that was read from a file or a pipe usually ends with a newline.
   const text = typeof token === 'string' ? token.trim() : ''
-  const lease = parse(text)
+  const lease = text.length <= MAX_TOKEN_LENGTH && parse(text)
   if (lease && encodeToken(lease) === text) return lease
   throw new TypeError('invalid lease token: it must be the complete, unchanged string that detach() returned')
 }

@@ -4,7 +4,7 @@ import { LeaseError } from '../errors.js'
 import type { KeyRecord } from '../store.js'
 import { NAMES_INFIX } from '../util/reserved-names.js'
 import type { Jobs } from './jobs.js'
-import { hasLaterVersion, isInteger, isText, listOf, objectOf, optional, tupleOf } from './shapes.js'
+import { hasLaterVersion, isInteger, isText, listOf, objectOf, optional, parseRecord, tupleOf } from './shapes.js'
 import { type SideRecord, sideRecord } from './side-record.js'
 import { digest, MAX_RETAIN_MS, type SlotRecord, type UsedName } from './slot-record.js'
 
@@ -57,7 +57,9 @@ export async function makeRoomForName(jobs: Jobs, key: string, slots: SlotRecord
   for (const { id, order, hasFailed } of names) {
     const until = Math.ceil(slots.keepsUntil(order) / MINUTE_MS)
     const entry: Entry = hasFailed ? [shortId(id), until, 1] : [shortId(id), until]
-    buckets.set(bucketOf(id), [...(buckets.get(bucketOf(id)) ?? []), entry])
+    const entries = buckets.get(bucketOf(id)) ?? []
+    entries.push(entry)
+    buckets.set(bucketOf(id), entries)
   }
   await Promise.all([...buckets].map(([bucket, entries]) => append(jobs, key, bucket, entries)))
   slots.noteCopied(names)
@@ -93,7 +95,7 @@ const isPage = objectOf({
 function parse({ name, title }: SideRecord, values: readonly string[]): Page {
   const pages = values.map((value): Page => {
     try {
-      const page = JSON.parse(value)
+      const page = parseRecord(value)
       if (isPage(page)) return page
     } catch {
       // The value is not JSON.

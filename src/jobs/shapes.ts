@@ -46,6 +46,18 @@ export function objectOf(required: Record<string, Check>, others: Record<string,
   }
 }
 
+/** Four times what a store has to accept. No release has written a longer value. */
+const MAX_RECORD_LENGTH = 32_768
+
+/**
+ * Parses the value of a side record. Readers compare its entries with each other, so their number needs a limit.
+ * @throws if the value is not JSON or is too long. Either way, it is damaged.
+ */
+export function parseRecord(value: string): ReturnType<typeof JSON.parse> {
+  if (value.length > MAX_RECORD_LENGTH) throw new RangeError('the record is too long')
+  return JSON.parse(value)
+}
+
 /** Returns whether a value is whole, and has a version above 1 in its field `kind`. */
 export function hasLaterVersion(value: string, kind: string): boolean {
   try {

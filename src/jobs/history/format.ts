@@ -16,6 +16,7 @@ import {
   listOf,
   nullable,
   objectOf,
+  parseRecord,
   tupleOf,
 } from '../shapes.js'
 import { type SideRecord, sideRecord } from '../side-record.js'
@@ -189,7 +190,7 @@ export const isFromNewerVersion = (value: string): boolean => hasLaterVersion(va
 /** Returns `null` if the value is damaged or has another version. */
 export function tryParse(value: string): StoredHistory | null {
   try {
-    const stored = JSON.parse(value) as StoredHistory
+    const stored = parseRecord(value) as StoredHistory
     return isValid(stored) ? stored : null
   } catch {
     return null
