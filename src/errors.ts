@@ -18,7 +18,12 @@ function brand(errorClass: { readonly prototype: Error }, name: string): void {
   Object.defineProperty(errorClass, Symbol.hasInstance, {
     value(this: unknown, value: unknown): boolean {
       if (this !== errorClass) return ordinaryHasInstance.call(this, value)
-      return typeof value === 'object' && value !== null && symbol in value && !Object.hasOwn(value, symbol)
+      try {
+        return typeof value === 'object' && value !== null && symbol in value && !Object.hasOwn(value, symbol)
+      } catch {
+        // Work can throw a proxy that refuses every question.
+        return false
+      }
     },
   })
 }

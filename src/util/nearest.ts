@@ -2,6 +2,7 @@
 export function nearest(word: string, candidates: readonly string[]): string | null {
   const allowed = Math.max(1, Math.floor(word.length / 3))
   const ranked = candidates
+    .filter((candidate) => word.length - candidate.length <= allowed)
     .map((candidate) => ({ candidate, distance: candidate.startsWith(word) ? 1 : distance(word, candidate) }))
     .filter((each) => each.distance <= allowed)
     .sort((a, b) => a.distance - b.distance)

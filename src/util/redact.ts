@@ -38,7 +38,7 @@ const CREDENTIALS = new RegExp(
   'i',
 )
 /** `encodeURIComponent()` leaves an apostrophe as it is, so one within a word does not end the password. */
-const PASSWORD_PARAMETER = /([?&;,\s](?:[a-z]{0,32}password|pwd|authMechanismProperties)=)(?:[^\s&'"\\]|'(?=[\w%]))+/gi
+const PASSWORD_PARAMETER = /([?&;,\s](?:[a-z]{0,32}password|pwd|authMechanismProperties)=)(?:[^\s&'"\\]+|'(?=[\w%]))+/gi
 /** Messages use these to show the syntax. */
 const PLACEHOLDERS = ['://user:password@', '://:password@']
 

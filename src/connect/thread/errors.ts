@@ -1,12 +1,12 @@
 /** Sends errors between threads. Structured cloning alone loses their classes and properties. */
 import { LeaseError, StoreError, StoreUnsafeError } from '../../errors.js'
+import { errorMessage } from '../../util/error-message.js'
 import { isPermanent, markPermanent } from '../../util/permanent-error.js'
 import { type ShortForm, shortFormOf, withShortForm } from '../../util/short-form.js'
 import { hadStaleConnection, markStaleConnection } from '../../util/stale-connection.js'
 
 /** Subclasses come first. An error of any other class arrives as its nearest base class. */
 const CLASSES = [StoreError, StoreUnsafeError, LeaseError, AggregateError, TypeError, RangeError, Error]
-/** Causes can form a cycle. */
 const MAX_DEPTH = 6
 
 export interface EncodedError {
@@ -23,12 +23,15 @@ export interface EncodedError {
   readonly errors: readonly EncodedError[] | undefined
 }
 
-export function encodeError(thrown: unknown, depth = MAX_DEPTH): EncodedError {
-  const error: Error & { errors?: unknown } = thrown instanceof Error ? thrown : new Error(String(thrown))
+export function encodeError(thrown: unknown, depth = MAX_DEPTH, parents: readonly unknown[] = []): EncodedError {
+  const error: Error & { errors?: unknown } = thrown instanceof Error ? thrown : new Error(errorMessage(thrown))
   const { name, message, stack, cause, errors } = error
   const fields = Object.entries({ ...error, name }).filter(([, value]) =>
     ['string', 'number', 'bigint', 'boolean'].includes(typeof value),
   )
+  const path = [...parents, thrown]
+  const encode = (inner: unknown) =>
+    depth > 0 && !path.includes(inner) ? encodeError(inner, depth - 1, path) : undefined
   return {
     kind: CLASSES.findIndex((each) => error instanceof each),
     message,
@@ -37,10 +40,8 @@ export function encodeError(thrown: unknown, depth = MAX_DEPTH): EncodedError {
     isPermanent: isPermanent(error),
     hadStaleConnection: hadStaleConnection(error),
     shortForm: shortFormOf(error),
-    cause: depth > 0 && cause !== undefined ? encodeError(cause, depth - 1) : undefined,
-    errors: Array.isArray(errors)
-      ? errors.flatMap((each) => (depth > 0 ? encodeError(each, depth - 1) : []))
-      : undefined,
+    cause: cause === undefined ? undefined : encode(cause),
+    errors: Array.isArray(errors) ? errors.flatMap((each) => encode(each) ?? []) : undefined,
   }
 }
 

@@ -1,5 +1,6 @@
 /** The record that keeps what leaves a job's history. See `docs/internals/formats.md`. */
 
+import { cutText } from '../../util/cut-text.js'
 import { redactText } from '../../util/redact.js'
 import { ARCHIVE_SUFFIX } from '../../util/reserved-names.js'
 import { isRun, MAX_VALUE_LENGTH, OUTCOMES, type StoredRun } from '../history/format.js'
@@ -55,12 +56,18 @@ export function encodeArchive(archive: Archive): string {
 /** An error's message says the most at its start, and a command's output at its end. */
 export function shortenMessage(message: string, keep: 'start' | 'end', maxLength = MAX_MESSAGE_LENGTH): string {
   // After the cut, a display could no longer recognise a password.
-  const text = redactText(keep === 'start' ? message.slice(0, MAX_READ_LENGTH) : message.slice(-MAX_READ_LENGTH))
+  const text = keep === 'start' ? redactText(cutText(message, MAX_READ_LENGTH)) : redactEnd(message)
   for (let length = maxLength; ; length = Math.floor(length * 0.95)) {
     const cut = keep === 'start' ? `${text.slice(0, length)}…` : `…${text.slice(-length)}`
     const kept = (text.length <= length ? text : cut).toWellFormed()
     if (stringify([kept]).length <= maxLength) return kept
   }
+}
+
+/** Long output has been cut already, at a whole character, so its first word may be the rest of a password. */
+function redactEnd(output: string): string {
+  const text = redactText(output.slice(-MAX_READ_LENGTH))
+  return Buffer.byteLength(output) < MAX_READ_LENGTH - 3 ? text : text.replace(/^\S{0,8192}(?:\S*@)?/, '…')
 }
 
 export const shortenStack = (stack: string): string => shortenMessage(stack, 'start', MAX_STACK_LENGTH)

@@ -1,9 +1,13 @@
 /** Describes a thrown value for `recordErrors`. Nothing here throws, whatever the value's getters do. */
 import { inspect } from 'node:util'
+import { cutText } from '../../util/cut-text.js'
+import { errorMessage, MAX_QUOTED_LENGTH } from '../../util/error-message.js'
 
 const MAX_FRAMES = 5
 const MAX_FIELDS = 20
 const SEARCHED_LENGTH = 200
+/** Less than `inspect` keeps, whose own cut could split a password. */
+const MAX_FIELD_LENGTH = 4_096
 const SECRET_NAME = /pass|pwd|secret|token|key|auth|cookie|credential|session|signature|header/i
 
 /** Includes the causes, because a message such as `fetch failed` says little. */
@@ -11,7 +15,7 @@ export function messageOf(error: unknown, causes = 3): string {
   try {
     const { message, cause, errors } = Object(error) as Partial<AggregateError>
     const inner: unknown = cause ?? errors?.[0]
-    const own = textOf(message || error)
+    const own = cutText(textOf(message || error), MAX_QUOTED_LENGTH)
     return inner === undefined || causes === 0 ? own : `${own}\ncaused by: ${messageOf(inner, causes - 1)}`
   } catch {
     return ''
@@ -20,6 +24,7 @@ export function messageOf(error: unknown, causes = 3): string {
 
 function textOf(value: unknown): string {
   if (typeof value !== 'object' || value === null) return String(value) || inspect(value)
+  if (value instanceof Uint8Array) return errorMessage(value)
   const text = Array.isArray(value) || !value.toString ? '[object ' : String(value)
   if (!text.startsWith('[object ')) return text
   return inspect(fieldsOf(value, 2), { breakLength: Number.POSITIVE_INFINITY, compact: true })
@@ -27,8 +32,9 @@ function textOf(value: unknown): string {
 
 /** A thrown response or request has credentials in its fields, so the copy is shallow and masks those by name. */
 function fieldsOf(value: unknown, depth: number): unknown {
+  if (typeof value === 'string') return cutText(value, MAX_FIELD_LENGTH)
   if (typeof value !== 'object' || value === null) return value
-  if (value instanceof Error || value instanceof Date) return String(value)
+  if (value instanceof Error || value instanceof Date) return cutText(String(value), MAX_FIELD_LENGTH)
   if (depth === 0 || ArrayBuffer.isView(value)) return '…'
   if (Array.isArray(value)) return value.slice(0, MAX_FIELDS).map((each) => fieldsOf(each, depth - 1))
   // The status of a `Response` is a getter of its class.
@@ -55,7 +61,9 @@ export function framesOf(error: unknown): string | undefined {
     // A message can quote the frames of another error.
     const text = String(message || '')
     const start = findMessage(stack, text)
-    const frames = stack.slice(start < 0 ? 0 : start + text.length).match(/^ +at .+/gm)
+    const rest = stack.slice(start < 0 ? 0 : start + text.length)
+    const first = rest.search(/^ +at ./m)
+    const frames = first < 0 ? null : cutText(rest.slice(first), MAX_QUOTED_LENGTH).match(/^ +at .+/gm)
     return frames
       ?.slice(0, MAX_FRAMES)
       .map((frame) => frame.trimStart())

@@ -44,7 +44,6 @@ export function serverErrorCode(error: unknown): string | null {
 }
 
 export function redactedMessage(error: unknown): string {
-  if (error instanceof AggregateError && error.message === '') return error.errors.map(redactedMessage).join('; ')
   const message = errorMessage(error)
   // Replace parser errors, which misleadingly suggest reporting a driver bug.
   if (/^(?:Unknown RESP type|Protocol error)/.test(message))

@@ -3,6 +3,7 @@ import { setMaxListeners } from 'node:events'
 import { StoreError } from '../../errors.js'
 import { type Environment, systemEnvironment } from '../../runtime/environment.js'
 import type { AcquireOutcome, CallOptions, Claim, HeldRef, Key, Store, StoreTraits } from '../../store.js'
+import { errorMessage } from '../../util/error-message.js'
 import type { Harness } from './harness.js'
 
 const MIN_LONG_TTL_MS = 15_000
@@ -246,7 +247,10 @@ export async function expectStoreError(call: Promise<unknown> | undefined, what:
   )
   assert.ok('reason' in result, `${what} must reject, but got ${formatValue(result)}`)
   const { reason } = result
-  assert.ok(reason instanceof StoreError, `${what} must reject with a StoreError, but it is ${String(reason)}`)
+  assert.ok(
+    reason instanceof StoreError,
+    `${what} must reject with a StoreError, but it is ${reason instanceof Error ? reason : errorMessage(reason)}`,
+  )
   return reason
 }
 

@@ -1,4 +1,6 @@
 /** The safety and liveness properties that every schedule must satisfy. */
+
+import { errorMessage } from '../../util/error-message.js'
 import type { History, Hold } from './history.js'
 import type { Race } from './races.js'
 import { PERMITS } from './workloads.js'
@@ -103,7 +105,7 @@ const checks: Record<CheckName, (outcome: Outcome) => string | null> = {
   errors: (outcome) => {
     const { crash } = outcome
     if (crash === null) return findRace(outcome, hidesOutage)
-    return `${crash instanceof Error ? crash.stack : String(crash)}`
+    return `${crash instanceof Error ? crash.stack : errorMessage(crash)}`
   },
 }
 
