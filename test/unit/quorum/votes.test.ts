@@ -274,6 +274,14 @@ describe('the outcome of a defeat', () => {
     assert.ok(why.endsWith(`a and b and c: not ready: restarted. ${graceAdvice(undefined, "each member's URL")}`), why)
   })
 
+  test('a call waits out a precaution only if a majority is ready afterwards', () => {
+    const promoted = notReady(5, { waitOut: true })
+    assert.equal(defeat([promoted, 'granted', 'failed']).waitOut, true)
+    assert.equal(defeat([promoted, promoted, 'not-ready']).waitOut, true)
+    assert.equal(defeat([promoted, 'not-ready', 'not-ready']).waitOut, undefined)
+    assert.equal(defeat(['not-ready', 'granted', 'pending']).waitOut, undefined)
+  })
+
   test('any other defeat is an error that says what each member did', () => {
     const first = defeat(['granted', { ...held, holder: 'rival' }, 'failed', 'pending', 'silent'])
     assert.equal(
