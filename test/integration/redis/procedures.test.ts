@@ -99,6 +99,8 @@ async function serversWithData(t: TestContext, { hasAclFile = false } = {}) {
   await addKeys(master, 'order')
   const replica = await start(`replicaof 127.0.0.1 ${master.port}`)
   await untilReplicated(replica, 1_000)
+  // SAVE fails until the master has noticed the end of the replica's snapshot.
+  await untilShown(master, 'INFO persistence', 'rdb_bgsave_in_progress:0')
   return { master, replica }
 }
 
@@ -158,7 +160,7 @@ describe('making a server durable', { concurrency: true }, () => {
   test('keeps the data if the server crashes while it writes its first file', async (t) => {
     const { master, replica } = await serversWithData(t)
     await master.send('SAVE')
-    await run(master, 'CONFIG SET rdb-key-save-delay 60000')
+    await run(master, 'CONFIG SET rdb-key-save-delay 6000')
     await makeDurable(master, 0, () => master.restart('kill'))
     await master.restart('stop')
     assert.equal(await countKeys(master), 1_000)
