@@ -76,14 +76,14 @@ export async function buildLibrary(root: string, internals: ReadonlySet<string>)
   /** The output has the same depth as `dist/src/runtime`, so that relative paths work in both. */
   async function merge(
     name: string,
-    privateEntry: { in: string; out: string },
+    privateEntries: readonly { in: string; out: string }[],
     convert: (code: string) => string | Promise<string>,
   ): Promise<void> {
     const outdir = join(root, 'dist/bundle', name)
     mkdirSync(outdir, { recursive: true })
     const { outputFiles, metafile } = await build({
       ...options,
-      entryPoints: [...entries, privateEntry],
+      entryPoints: [...entries, ...privateEntries],
       outdir,
       splitting: true,
       metafile: true,
@@ -102,9 +102,13 @@ export async function buildLibrary(root: string, internals: ReadonlySet<string>)
   const internal = join(compiled, 'internal.js')
   const reexports = [...internals].toSorted().map((file) => `export * as '${file}' from './${file}'\n`)
   writeFileSync(internal, reexports.join(''))
+  const threads = [
+    { in: join(compiled, 'connect/thread/worker/main.js'), out: 'heartbeat-thread' },
+    { in: join(compiled, 'connect/standby-thread/worker/main.js'), out: 'standby-thread' },
+  ]
   await Promise.all([
-    merge('lib', { in: join(compiled, 'connect/thread/worker/main.js'), out: 'heartbeat-thread' }, requireBuiltins),
-    merge('cjs', { in: internal, out: 'internal' }, toCommonJs),
+    merge('lib', threads, requireBuiltins),
+    merge('cjs', [{ in: internal, out: 'internal' }], toCommonJs),
   ])
   rmSync(internal)
   // Overrides the package's `"type": "module"`.

@@ -52,6 +52,7 @@ export const isSampled = matcher([
   /^system\/metrics\/incidents\./,
   /^integration\/all-stores\/(?:check-others|silent-failover|table-long-outage)\./,
   /^integration\/all-stores\/(?:distant-patterns|docs|heartbeat-thread|jobs|listing|read-write|uptime)\./,
+  /^integration\/all-stores\/standby-thread\./,
   /^integration\/(?:dynamodb|etcd|postgres|redis)\/conformance\./,
   /^integration\/(?:all-stores\/cas-|etcd\/|redis\/|zookeeper\/)every-step\./,
   /^integration\/(?:mysql|postgres)\/every-step\./,
@@ -75,6 +76,7 @@ export const isLong = matcher([
 /** These require a steady load to be served, or a process to be ended, by a deadline. They run last, one per core. */
 export const hasDeadlines = matcher([
   /^integration\/.*(?:torture-service|heartbeat-thread|distant-patterns|blocked-calls|hundreds-of-commands)\./,
+  /^integration\/all-stores\/standby-thread\./,
   /^integration\/(?:etcd\/half-working|postgres\/pipeline|redis\/stopping-work|all-stores\/silent-failover)\./,
   /^integration\/(?:etcd\/stalled-leader|zookeeper\/partitioned-leader)\./,
   /^integration\/torture\/(?:partitions|swarm|swarm-control)\./,

@@ -4,6 +4,8 @@ import type { Parameter } from './parameters.js'
 
 export interface OpenOptions {
   readonly trustRestart: boolean
+  /** Set on the standby thread, which only renews the leases that another connection of this process has acquired. */
+  readonly onlyRenews?: boolean
 }
 
 export interface QuorumMember {

@@ -33,6 +33,8 @@ export async function openMembers(
   const stores = await Promise.all(members.map((member) => adapterFor(member).open(member, options)))
   const [only] = stores
   if (only && stores.length === 1) return only
+  // A quorum's renewal acquires the votes that it lacks, and the holder would not know that it must release those.
+  if (options.onlyRenews) for (const store of stores) store.acquire = async () => ({ kind: 'held', queued: false })
   const { quorumStore } = await import('../stores/quorum.js')
   return quorumStore(stores, quorum)
 }

@@ -224,7 +224,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     const { dispatcher, remoteHeartbeat } = this.registry
     const owner = this.#usableOwner()
     const claim = this.#claimFor(owner)
-    remoteHeartbeat?.expectGrant(claim, this.options)
+    remoteHeartbeat?.expectGrant?.(claim, this.options)
     this.attempts++
     this.attemptedAt = now
     const attempt = new Attempt(dispatcher, claim, owner, this)

@@ -49,7 +49,7 @@ export async function adopt(
     // Any of the requests may have been the one that set the TTL.
     if (attempts++ === 0) sentAt = clock.now()
     const adoption = { ...detached, ...durations, newOwner: owner.owner, label, life, fenceFloor }
-    registry.remoteHeartbeat?.expectGrant(adoption, options)
+    registry.remoteHeartbeat?.expectGrant?.(adoption, options)
     return store.adopt(adoption, call)
   }
   let cancellation: { readonly reason: unknown } | undefined

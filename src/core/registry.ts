@@ -14,14 +14,15 @@ import type { Renewer, RenewerArguments } from './renewer.js'
 import type { LeaseTracer } from './tracing.js'
 import { type LeaseMonitor, TtlMonitor } from './ttl-monitor.js'
 
-/** Renews leases somewhere other than on this event loop. */
+/** Renews leases somewhere other than on this event loop, always or while it is blocked. */
 export interface RemoteHeartbeat {
   readonly monitor: LeaseMonitor
-  createRenewer(...args: RenewerArguments): Renewer
+  /** Without a result, the lease is renewed only on the event loop. */
+  createRenewer?(...args: RenewerArguments): Renewer | undefined
   /** Precedes a request. If the event loop is blocked when the grant arrives, the grant is renewed until it is read. */
-  expectGrant(request: Claim | Adoption, options: ResolvedAcquireOptions): void
+  expectGrant?(request: Claim | Adoption, options: ResolvedAcquireOptions): void
   /** Returns the deadline of the grant after those renewals. It is in the past if they found the lease lost. */
-  deadlineOf(owner: string, granted: number): number
+  deadlineOf?(owner: string, granted: number): number
 }
 
 /** The stores whose leases have a remote heartbeat. */
@@ -85,7 +86,7 @@ export class Registry<L> {
   /** Returns the deadline of a grant that has just been read. */
   deadlineOf({ owner }: Owner, sentAt: number, ttlMs: number, validity: Validity): number {
     const deadline = deadlineOf(sentAt, ttlMs, validity)
-    return this.remoteHeartbeat?.deadlineOf(owner, deadline) ?? deadline
+    return this.remoteHeartbeat?.deadlineOf?.(owner, deadline) ?? deadline
   }
 
   /** Marks the owner token as retired and releases it in the background. */

@@ -21,8 +21,15 @@ const MIN_INCIDENTS = 3
 
 const MIN_NETWORK_TTL_MS = 1_000
 
-const UNBLOCK_ADVICE =
-  "Move CPU-bound work to a worker thread, or renew from one with connect(url, { heartbeat: 'thread' }). "
+/** Says why a store has no standby thread, if `connect()` has given no other reason. */
+function unblockAdvice({ name, traits }: Store): string {
+  if (traits.scope === 'process') return 'Move CPU-bound work to a worker thread. '
+  return traits.detachable
+    ? 'No standby thread renews its leases, because only connect(url) can open a second connection. ' +
+        'Use that instead of createLeases(), or move CPU-bound work to a worker thread. '
+    : `No standby thread renews its leases, because on ${name} they belong to one session. ` +
+        "Use connect(url, { heartbeat: 'thread' }), or move CPU-bound work to a worker thread. "
+}
 
 export type MonitoredOptions = Pick<
   ResolvedAcquireOptions,
@@ -48,14 +55,14 @@ interface SlowRenewal {
 export class TtlMonitor implements LeaseMonitor {
   readonly pauseBeforeExpiry = longPauseSince
   readonly #store: Store
-  readonly #pauseAdvice: string
+  readonly #pauseAdvice: () => string
   #windowEndsAt = 0
   #renewals = 0
   #slow: SlowRenewal[] = []
   #incidents = 0
   #lastSlowAt = Number.NEGATIVE_INFINITY
 
-  constructor(store: Store, pauseAdvice = UNBLOCK_ADVICE) {
+  constructor(store: Store, pauseAdvice = () => unblockAdvice(store)) {
     this.#pauseAdvice = pauseAdvice
     this.#store = store
   }
@@ -75,7 +82,7 @@ export class TtlMonitor implements LeaseMonitor {
       'HOLDFAST_LONG_PAUSE',
       `This process was blocked or paused for about ${formatMs(pauseMs)}, and a lease with a TTL of ` +
         `${formatMs(ttlMs)} can be lost in a pause of ${formatMs(slack)}. ` +
-        forAudience({ library: this.#pauseAdvice, cli: '' }) +
+        forAudience({ library: this.#pauseAdvice(), cli: '' }) +
         `If such pauses are expected, ${this.#advise({ p99Ms: 0, pauseMs }, options)}`,
     )
   }

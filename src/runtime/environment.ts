@@ -69,11 +69,6 @@ export function nextRealLoopIteration(): Promise<void> {
   return new Promise((resolve) => realSetImmediate(resolve))
 }
 
-/** Blocks this thread until another one changes the cell and notifies it. */
-export function blockWhileEqual(cells: Int32Array, index: number, value: number): void {
-  while (Atomics.load(cells, index) === value) Atomics.wait(cells, index, value)
-}
-
 const systemRandom: Random = {
   next: () => randomBytes(4).readUInt32LE() / 2 ** 32,
   id: () => randomText(20),

@@ -50,7 +50,8 @@ import * as ioredis from 'ioredis'
 registerDrivers({ ioredis })
 
 async function main([url, key, heartbeat]) {
-  const thread = heartbeat === 'thread' && { heartbeat, workerFile: import.meta.url }
+  const workerFile = import.meta.url
+  const thread = { thread: { heartbeat, workerFile }, 'standby-thread': { workerFile } }[heartbeat]
   const timing = { ttlMs: ${TTL_MS}, renewEveryMs: 500, callTimeoutMs: 3000 }
   const leases = await connect(url, { ...thread, ...timing, waitForStore: true })
   const lease = await leases.acquire(key)
@@ -66,17 +67,22 @@ describe('a Redis lease and an event loop that is blocked for more than its TTL'
   for (const [format, heartbeat, survives] of [
     ['mjs', 'thread', true],
     ['cjs', 'thread', true],
-    ['cjs', 'event-loop', false],
+    ['mjs', 'standby-thread', true],
+    ['cjs', 'standby-thread', true],
+    ['cjs', 'no-worker-file', false],
   ] as const) {
     test(`${format}, ${heartbeat}: the lease ${survives ? 'survives' : 'is lost (control)'}`, async () => {
       const key = `${format}-${heartbeat}`
-      const app = at.spawn(process.execPath, [await files[format], url, key, heartbeat])
+      const app = at.spawn(process.execPath, [await files[format], url, key, heartbeat], {
+        env: { HOLDFAST_TTL_WARNINGS: '1' },
+      })
       await app.waitForOutput(/blocking/)
       await delay(1.5 * TTL_MS)
       assert.equal((await rival.tryAcquire(key)) === null, survives)
       writeFileSync(join(at.directory, key), '')
       const { code, stdout, stderr } = await app.ended
       assert.deepEqual([code, stdout], [0, `blocking\nheld ${survives}\n`], stderr)
+      if (!survives) assert.match(stderr, /No standby thread .* lacks the file that it runs; pass as workerFile/)
     })
   }
 })
@@ -91,7 +97,7 @@ describe('mistakes', () => {
   test('a workerFile that is relative, missing or unused', async () => {
     for (const file of ['worker.js', '', 1, null]) await assert.rejects(open(file), /must be an absolute path/)
     await assert.rejects(open(new URL(`file://${at.directory}/none.js`)), /none\.js" does not exist/)
-    await assert.rejects(connect(url, { workerFile: import.meta.url }), /requires heartbeat: 'thread'/)
+    await assert.rejects(connect(url, { heartbeat: 'event-loop', workerFile: import.meta.url }), /has no effect/)
     assert.equal(serveHeartbeatThread(), false)
   })
 

@@ -61,8 +61,8 @@ const LIMITS: Record<Recommendation['limitedBy'], string> = {
   default: 'The default TTL is enough. For a shorter one, pass --failover.',
   latency: 'The heartbeat latency is the limit. If possible, the TTL allows it to double.',
   pause:
-    "The longest pause is the limit. If it is a blocked event loop, connect(url, { heartbeat: 'thread' }) or " +
-    'moving the work to a worker thread would allow a shorter TTL.',
+    'The longest pause is the limit. If it is a blocked event loop, a shorter TTL is enough for a program that ' +
+    "uses connect(url), with heartbeat: 'thread' on session locks and ZooKeeper.",
   failover: 'The TTL was shortened for --failover.',
   store: "The store's max-ttl is the limit.",
   rounding: 'TTLs are rounded up to whole seconds, so tune recommends none below 1s.',

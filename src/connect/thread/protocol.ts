@@ -3,16 +3,8 @@
 import type { MessagePort } from 'node:worker_threads'
 import type { RenewalPolicy, RenewerArguments } from '../../core/renewer.js'
 import type { HeldRef, LeaseWarning, Life, LossReason, Store } from '../../store.js'
-import type { QuorumOptions } from '../../stores/quorum.js'
-import type { AllowUndefined } from '../../util/allow-undefined.js'
-import type { StoreDescription } from '../store-url.js'
+import type { ThreadConfig } from '../thread-common/config.js'
 import type { EncodedError } from './errors.js'
-
-export interface ThreadConfig {
-  readonly members: readonly StoreDescription[]
-  readonly quorum: AllowUndefined<QuorumOptions>
-  readonly maxBlockedMs: number
-}
 
 export interface WorkerData extends ThreadConfig {
   readonly role: string

@@ -3,10 +3,11 @@ import { StoreError } from '../../errors.js'
 import type { Environment, Timer } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
 import { LinkedList } from '../../util/linked-list.js'
-import { HEARTBEAT_ROLE } from '../heartbeat-role.js'
+import type { ThreadConfig } from '../thread-common/config.js'
+import { roleData } from '../thread-common/role.js'
+import { pulseIntervalMs, SharedState } from '../thread-common/shared-state.js'
 import { decodeError } from './errors.js'
-import type { KeptLease, LeaseReport, Notice, Question, Report, Request, ThreadConfig, WorkerData } from './protocol.js'
-import { pulseIntervalMs, SharedState } from './shared-state.js'
+import type { KeptLease, LeaseReport, Notice, Question, Report, Request, WorkerData } from './protocol.js'
 import { UnreadGrants } from './unread-grants.js'
 
 /** The application's side of a lease that the thread renews. */
@@ -57,7 +58,12 @@ export class Thread {
     this.#shared.publishClock(environment)
     // Unlike the worker's own port, a separate one can be read synchronously.
     const { port1, port2 } = new MessageChannel()
-    const workerData: WorkerData = { ...config, role: HEARTBEAT_ROLE, port: port2, memory: this.#shared.memory }
+    const workerData: WorkerData = {
+      ...config,
+      ...roleData('heartbeat-thread'),
+      port: port2,
+      memory: this.#shared.memory,
+    }
     // The application's flags, such as --input-type or a loader, may not work in this worker.
     this.#worker = new Worker(file, { workerData, transferList: [port2], execArgv: [], env: SHARE_ENV })
     let failure: unknown

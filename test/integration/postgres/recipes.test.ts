@@ -116,6 +116,8 @@ describe('a holder that is paused until its lease expires', () => {
   test("past its transaction's timeout finds the loss in its signal, and writes nothing", async () => {
     await reset()
     const short = edited(edited(addOne, /'10s'/, "'4s'"), /waitMs/, 'ttlMs: 5_000, waitMs')
+    // The block stands for a pause of the whole process, in which no thread renews the lease.
+    await using leases = await connect(url, { heartbeat: 'event-loop' })
     const code = edited(short, /(?=await trx.*update)/, 'pause(lease);')
     let signal: AbortSignal
     function pause(lease) {

@@ -124,6 +124,22 @@ describe('library', { concurrency: 3 }, () => {
         assert.equal(output, 'true null\n')
     })
 
+    isolatedTest(`${runtime.name}: the standby thread renews through a blocked loop, and lets it exit`, async (cli) => {
+      const source = `${CONNECT}
+        const leases = await open({ ttlMs: 6_000 })
+        await leases.run('k', async (lease) => {
+          Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10_000)
+          lease.assertHeld()
+          const other = await open()
+          console.log(lease.remainingMs <= 6_000, await other.tryAcquire('k'))
+          await other.close()
+        })
+        await leases.close()`
+      const start = (url: string) => outputOf(project.program(cli, runtime, source, storeEnv(url, 'standby')))
+      for (const output of await Promise.all([STORES.Redis, 'sqlite:leases.db'].map(start)))
+        assert.equal(output, 'true null\n')
+    })
+
     isolatedTest(`${runtime.name}: reentrant calls, and a leader that waits for its own resignation`, async (cli) => {
       const source = `${CONNECT}
         const leases = await open({ reentrant: true })

@@ -96,6 +96,7 @@ const TIME_FILES = [
   'src/runtime/system-clock.ts',
   'src/runtime/time-source.ts',
   'src/runtime/host-clock.ts',
+  'src/runtime/bare-thread.ts',
   'src/runtime/random-bytes.ts',
   'src/runtime/pause-sampler.ts',
 ]

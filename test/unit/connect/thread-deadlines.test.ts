@@ -1,9 +1,9 @@
 /** Deadlines that cross between the application and its heartbeat thread, while either is late or silent. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SharedState } from '../../../src/connect/thread/shared-state.js'
 import { StandInRenewer } from '../../../src/connect/thread/stand-in.js'
 import { FollowerClock } from '../../../src/connect/thread/worker/follower-clock.js'
+import { SharedState } from '../../../src/connect/thread-common/shared-state.js'
 import { Registry, remoteHeartbeats } from '../../../src/core/registry.js'
 import { SeededRandom } from '../../../src/verification/simulation/random.js'
 import { plainClaim } from '../../support/core/claims.js'

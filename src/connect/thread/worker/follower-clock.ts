@@ -1,21 +1,15 @@
 import type { Clock, Environment, Timer, TimerOptions } from '../../../runtime/environment.js'
-import type { SharedState } from '../shared-state.js'
+import type { SharedState } from '../../thread-common/shared-state.js'
 
 /** The application's clock as the worker sees it. It is never ahead, so the deadlines that it yields err early. */
 export class FollowerClock implements Clock {
+  readonly now: () => number
   readonly #own: Environment
-  readonly #shared: SharedState
-  #offsetMs = Number.NEGATIVE_INFINITY
   #pausesFrom = Number.NEGATIVE_INFINITY
 
   constructor(own: Environment, shared: SharedState) {
     this.#own = own
-    this.#shared = shared
-  }
-
-  now(): number {
-    this.#offsetMs = Math.max(this.#offsetMs, this.#shared.clockOffsetMs(this.#own.host))
-    return this.#own.host.now() + this.#offsetMs
+    this.now = shared.followClock(own.host)
   }
 
   wall(): number {

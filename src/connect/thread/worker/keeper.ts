@@ -55,7 +55,7 @@ export class Keeper {
     this.#report = report
     this.#registry = new Registry(store, environment.clock)
     // A pause of this thread is not caused by the application's work.
-    this.#monitor = new TtlMonitor(store, '')
+    this.#monitor = new TtlMonitor(store, () => '')
     this.#warnings.subscribe((warning) => report({ type: 'warning', warning }))
   }
 

@@ -3,13 +3,15 @@ import { PAUSE_RESOLUTION_MS } from '../../runtime/pause-log.js'
 import { formatMs } from '../../util/message-style.js'
 
 /**
- * Compares blocks of the application's event loop with `maxBlockedMs`. The worker has a `TtlMonitor` of its own, for
- * latency and for pauses of the whole process.
+ * Compares blocks of the application's event loop with `maxBlockedMs`. Latency and pauses of the whole process are left
+ * to a `TtlMonitor`.
  */
 export class BlockMonitor implements LeaseMonitor {
   readonly #maxBlockedMs: number
+  readonly #thread: string
 
-  constructor(maxBlockedMs: number) {
+  constructor(maxBlockedMs: number, thread: 'heartbeat thread' | 'standby thread') {
+    this.#thread = thread
     this.#maxBlockedMs = maxBlockedMs
   }
 
@@ -20,7 +22,7 @@ export class BlockMonitor implements LeaseMonitor {
     if (blockedMs - PAUSE_RESOLUTION_MS <= this.#maxBlockedMs / 2 || !options.heartbeat || isDisabled()) return
     options.warn(
       'HOLDFAST_LONG_PAUSE',
-      `The event loop has been blocked or paused for about ${formatMs(blockedMs)}, and the heartbeat thread stops ` +
+      `The event loop has been blocked or paused for about ${formatMs(blockedMs)}, and the ${this.#thread} stops ` +
         `renewing leases after ${formatMs(this.#maxBlockedMs)}. If such blocks are expected, increase maxBlockedMs.`,
       'maxBlockedMs',
     )

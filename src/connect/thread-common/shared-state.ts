@@ -1,5 +1,6 @@
-/** The memory that the application shares with its heartbeat thread. Both can use it while the other is blocked. */
-import { blockWhileEqual, type Environment, type HostClock } from '../../runtime/environment.js'
+/** The memory that the application shares with a thread of holdfast. Each can use it while the other is blocked. */
+import { blockWhileEqual } from '../../runtime/bare-thread.js'
+import type { Environment, HostClock } from '../../runtime/environment.js'
 
 const [PULSES, BATCHES, DEAD] = [0, 1, 2]
 const CELLS = 3
@@ -42,7 +43,21 @@ export class SharedState {
   clockOffsetMs(host: HostClock): number {
     const offset = Atomics.load(this.#times, OFFSET)
     if (offset !== UNKNOWN && !host.isPrivate) return Number(offset) / 1_000
-    return Number(Atomics.load(this.#times, READING)) / 1_000 - host.now()
+    return this.publishedAt - host.now()
+  }
+
+  /** The application's clock when it was last published. */
+  get publishedAt(): number {
+    return Number(Atomics.load(this.#times, READING)) / 1_000
+  }
+
+  /** Returns the application's clock as the worker sees it. It is never ahead, so its deadlines err early. */
+  followClock(host: HostClock): () => number {
+    let offsetMs = Number.NEGATIVE_INFINITY
+    return () => {
+      offsetMs = Math.max(offsetMs, this.clockOffsetMs(host))
+      return host.now() + offsetMs
+    }
   }
 
   /** Shows that the application's event loop is running. */

@@ -1,0 +1,80 @@
+import type { Call } from '../../core/dispatcher.js'
+import { LeaseRenewer, type RenewerArguments } from '../../core/renewer.js'
+import type { Clock } from '../../runtime/environment.js'
+import type { RenewOutcome } from '../../store.js'
+import { type Slot, textOf } from './slots.js'
+import type { Confirmable, StandbyThread } from './thread.js'
+
+export type LeaseKeeper = Pick<StandbyThread, 'slots' | 'leases' | 'poll'>
+
+/** Renews a lease on the event loop as usual, and also accepts the renewals that the standby thread has made. */
+export class BackedRenewer extends LeaseRenewer implements Confirmable {
+  readonly store: number
+  readonly #thread: LeaseKeeper
+  readonly #clock: Clock
+  readonly #owner: string
+  /** Unset once no confirmation may move the deadline. */
+  #slot: Slot | undefined
+
+  constructor(thread: LeaseKeeper, store: number, args: RenewerArguments) {
+    super(...args)
+    const [registry, held, policy, grant] = args
+    this.store = store
+    this.#thread = thread
+    this.#clock = registry.dispatcher.clock
+    this.#owner = held.owner
+    const text = textOf(held)
+    this.#slot = thread.slots.take(text)
+    this.#slot.fill(store, held, text, policy, Math.min(grant.ttlMs, held.ttlMs), this.deadline)
+    thread.leases[this.#slot.index] = this
+  }
+
+  confirm(owner: string, deadline: number): void {
+    if (owner !== this.#owner) return
+    this.deadline = Math.max(this.deadline, deadline)
+    this.#publishDeadline()
+  }
+
+  remainingMs(): number {
+    this.#thread.poll()
+    const remainingMs = this.deadline - this.#clock.now()
+    if (remainingMs > 0) return remainingMs
+    this.#withdraw()
+    return 0
+  }
+
+  setMaxHold(until = Number.POSITIVE_INFINITY): void {
+    if (this.#slot) this.#slot.maxHoldUntil = until
+  }
+
+  override checkExpiry(now: number): void {
+    this.#thread.poll()
+    super.checkExpiry(now)
+  }
+
+  override onTimer(): void {
+    this.#thread.poll()
+    super.onTimer()
+  }
+
+  override onResponse(outcome: RenewOutcome, call: Call): void {
+    super.onResponse(outcome, call)
+    this.#publishDeadline()
+  }
+
+  override stop(): void {
+    this.#withdraw()
+    super.stop()
+  }
+
+  #publishDeadline(): void {
+    if (this.#slot) this.#slot.deadline = this.deadline
+  }
+
+  #withdraw(): void {
+    if (!this.#slot) return
+    this.#thread.leases[this.#slot.index] = undefined
+    this.#thread.slots.giveBack(this.#slot)
+    this.#slot = undefined
+  }
+}

@@ -1,0 +1,34 @@
+/** The entry point of the standby thread. It loads the core and a store only when a blocked application needs them. */
+import { receiveMessageOnPort, workerData } from 'node:worker_threads'
+import { bareHostClock, callAfter } from '../../../runtime/bare-thread.js'
+import { SharedState } from '../../thread-common/shared-state.js'
+import { type Notice, Presence, type Report, type StandbyData } from '../protocol.js'
+import { Watcher } from './watcher.js'
+
+const data = workerData as StandbyData
+const state = new SharedState(data.state)
+const presence = new Presence(data.presence)
+const now = state.followClock(bareHostClock())
+
+function report(each: Report): void {
+  data.port.postMessage(each)
+  state.countBatch()
+}
+
+const watcher = new Watcher({
+  report,
+  open: async (config) => (await import('./connection.js')).openConnection(config, now),
+})
+
+function tick(): void {
+  for (let next = receiveMessageOnPort(data.port); next; next = receiveMessageOnPort(data.port))
+    watcher.onNotice(next.message as Notice)
+  const at = now()
+  const { waitMs, isIdle } = watcher.tick(at, state.publishedAt, presence.takeUse())
+  // This ends only the thread, including whatever a `workerFile` has left running.
+  if (isIdle && presence.tryToEnd()) process.exit()
+  presence.recordTick(at, at + waitMs)
+  callAfter(waitMs, tick)
+}
+
+tick()

@@ -1,0 +1,126 @@
+/** Decides which leases the standby thread renews. The waiting thread loads this file, so it imports no core. */
+import type { ThreadConfig } from '../../thread-common/config.js'
+import { type Notice, PULSE_MS, type Report } from '../protocol.js'
+import { type PublishedLease, type Slot, slotsOf } from '../slots.js'
+import type { Connection, Renewal } from './connection.js'
+
+/** An application whose timers run makes its own retries, so an outage of the store opens no connection here. */
+const SILENCE_MS = 2 * PULSE_MS
+const TICK_MS = 50
+/** How long the thread outlasts the last lease. */
+const IDLE_MS = 30_000
+/** The same once every store is closed. It is not 0, because some programs connect for each request. */
+const CLOSED_IDLE_MS = 2_000
+
+export interface WatcherHost {
+  report(report: Report): void
+  open(config: ThreadConfig): Promise<Connection>
+}
+
+/** A lease that this thread renews. It stays after a loss, so that the lease is not taken over again. */
+interface Takeover {
+  readonly version: number
+  readonly store: number
+  /** The latest deadline that the application can have learned from this thread, or had before. */
+  deadline: number
+  renewal?: Renewal
+}
+
+export class Watcher {
+  readonly #host: WatcherHost
+  readonly #slots: Slot[] = []
+  readonly #configs = new Map<number, ThreadConfig>()
+  readonly #connections = new Map<number, Promise<Connection>>()
+  readonly #takeovers = new Map<Slot, Takeover>()
+  #closing = 0
+  #previousPulseAt = Number.NaN
+  #usedAt = Number.NaN
+
+  constructor(host: WatcherHost) {
+    this.#host = host
+  }
+
+  onNotice(notice: Notice): void {
+    if (notice.type === 'page') this.#slots.push(...slotsOf(notice.page, this.#slots.length))
+    else if (notice.type === 'opened') this.#configs.set(notice.store, notice.config)
+    else this.#configs.delete(notice.store)
+  }
+
+  /** Returns the time until the next tick, and whether the thread may end instead. */
+  tick(now: number, pulseAt: number, wasUsed: boolean): { waitMs: number; isIdle: boolean } {
+    const silentMs = now - pulseAt
+    for (const [slot, takeover] of this.#takeovers) {
+      const isRenewedByApplication = slot.deadline > takeover.deadline
+      const isWanted = slot.version === takeover.version && this.#mayRenew(slot, takeover.store, now, silentMs)
+      if (isWanted && !isRenewedByApplication) continue
+      takeover.renewal?.dispose()
+      this.#takeovers.delete(slot)
+    }
+    // After a pause of the whole process, the application gets one tick to show that it runs.
+    if (silentMs >= SILENCE_MS && pulseAt === this.#previousPulseAt) this.#takeOverEndangered(now, silentMs)
+    this.#previousPulseAt = pulseAt
+    this.#closeUnused()
+    const isRenewing = this.#connections.size > 0
+    const isNeeded = wasUsed || isRenewing || this.#closing > 0 || this.#slots.some((slot) => isHeld(slot, now))
+    if (isNeeded || Number.isNaN(this.#usedAt)) this.#usedAt = now
+    return {
+      waitMs: isRenewing ? TICK_MS : Math.max(SILENCE_MS - silentMs, TICK_MS),
+      isIdle: now - this.#usedAt >= (this.#configs.size > 0 ? IDLE_MS : CLOSED_IDLE_MS),
+    }
+  }
+
+  #mayRenew(slot: Slot, store: number, now: number, silentMs: number): boolean {
+    const config = this.#configs.get(store)
+    // A block can begin up to one interval after a pulse.
+    return config !== undefined && silentMs <= config.maxBlockedMs + PULSE_MS && now < slot.maxHoldUntil
+  }
+
+  #takeOverEndangered(now: number, silentMs: number): void {
+    for (const slot of this.#slots) {
+      const { version, deadline } = slot
+      const isEndangered = isHeld(slot, now) && deadline - now < slot.grantedTtlMs / 2
+      const lease = isEndangered && !this.#takeovers.has(slot) && version % 2 !== 0 && slot.read(version)
+      if (lease && this.#mayRenew(slot, lease.store, now, silentMs))
+        void this.#takeOver(slot, lease, { version, store: lease.store, deadline })
+    }
+  }
+
+  async #takeOver(slot: Slot, lease: PublishedLease, takeover: Takeover): Promise<void> {
+    const { store } = lease
+    this.#takeovers.set(slot, takeover)
+    // `#connect` reports the failure.
+    const connection = await this.#connect(store).catch(() => undefined)
+    if (!connection || this.#takeovers.get(slot) !== takeover) return
+    takeover.renewal = connection.renew(lease, takeover.deadline, {
+      isWanted: () => slot.version === takeover.version,
+      onRenewed: (deadline) => {
+        takeover.deadline = Math.max(takeover.deadline, deadline)
+        this.#host.report({ type: 'renewed', slot: slot.index, owner: lease.held.owner, deadline })
+      },
+      onError: (message) => this.#host.report({ type: 'failed', store, message }),
+    })
+  }
+
+  #connect(store: number): Promise<Connection> {
+    let connection = this.#connections.get(store)
+    if (connection) return connection
+    connection = this.#host.open(this.#configs.get(store) as ThreadConfig)
+    connection.catch((error) => this.#host.report({ type: 'failed', store, message: String(error?.message ?? error) }))
+    this.#connections.set(store, connection)
+    return connection
+  }
+
+  #closeUnused(): void {
+    if (this.#connections.size === 0) return
+    const used = new Set(Array.from(this.#takeovers.values(), ({ store }) => store))
+    for (const [store, connection] of this.#connections) {
+      if (used.has(store)) continue
+      this.#connections.delete(store)
+      this.#closing++
+      const onClosed = () => void this.#closing--
+      connection.then((each) => each.close()).then(onClosed, onClosed)
+    }
+  }
+}
+
+const isHeld = (slot: Slot, now: number): boolean => slot.version % 2 !== 0 && now < slot.deadline
