@@ -4,12 +4,14 @@ import { redisServer } from '../test/support/servers/redis.js'
 import { medianOf } from './support/median.js'
 import { formatNumber, table } from './support/table.js'
 
-export const summary = "memory and time per lease with heartbeat: 'thread', on Redis: [ROUNDS, 5]"
+export const summary =
+  'memory and time per lease with the standby thread and the heartbeat thread, on Redis: [ROUNDS, 5]'
 
-const MODES = ['event-loop', 'thread'] as const
+const MODES = ['event-loop', 'standby-thread', 'thread'] as const
 const GOAL = { addedMb: 20, addedMs: 1 }
 const IN_A_ROW = 1_000
 const CALLERS = 64
+const CROWD = 256
 const HELD = 10_000
 
 const ROWS = {
@@ -17,6 +19,7 @@ const ROWS = {
   idleMb: 'Resident memory after that, MB',
   runMs: 'One run() at a time, median ms',
   perSecond: `run() per second, ${CALLERS} callers`,
+  cpuUs: `CPU time per run(), ${CROWD} callers, µs`,
   heldKb: `Resident memory per lease with ${HELD} held, kB`,
 }
 
@@ -28,7 +31,7 @@ export async function measure(url: string, heartbeat: (typeof MODES)[number]): P
     return performance.now() - from
   }
   const megabytes = () => process.memoryUsage.rss() / 1e6
-  const opening = connect(url, { heartbeat, ttlMs: 30_000 })
+  const opening = connect(url, { heartbeat: heartbeat === 'standby-thread' ? undefined : heartbeat, ttlMs: 30_000 })
   const connectMs = await time(async () => (await opening).run('first', () => {}))
   await using leases = await opening
   const idleMb = megabytes()
@@ -40,10 +43,16 @@ export async function measure(url: string, heartbeat: (typeof MODES)[number]): P
   while (times.length < IN_A_ROW) times.push(await time(() => cycle('alone', 1)))
   const runMs = medianOf(times).median
   const busyMs = await time(() => Promise.all(Array.from({ length: CALLERS }, (_, n) => cycle(`caller ${n}`, 200))))
+  const crowd = () => Promise.all(Array.from({ length: CROWD }, (_, n) => cycle(`caller ${n}`, 200)))
+  await crowd()
+  const cpuBefore = process.cpuUsage()
+  await crowd()
+  const { user, system } = process.cpuUsage(cpuBefore)
+  const cpuUs = (user + system) / (CROWD * 200)
   const beforeMb = megabytes()
   await using _group = await leases.acquireAll(Array.from({ length: HELD }, (_, n) => `held ${n}`))
   const heldKb = ((megabytes() - beforeMb) * 1_000) / HELD
-  return { connectMs, idleMb, runMs, perSecond: (CALLERS * 200 * 1_000) / busyMs, heldKb }
+  return { connectMs, idleMb, runMs, perSecond: (CALLERS * 200 * 1_000) / busyMs, cpuUs, heldKb }
 }
 
 export async function run([rounds = '5']: readonly string[]): Promise<void> {
@@ -65,9 +74,9 @@ export async function run([rounds = '5']: readonly string[]): Promise<void> {
   const medians = (name: string) => samples.map((all) => medianOf(all.map((each) => each[name] ?? Number.NaN)).median)
   const rows = Object.entries(ROWS).map(([name, title]) => [title, ...medians(name).map(formatNumber)])
   console.log(table(['', ...MODES], rows))
-  const [addedMb = 0, addedMs = 0] = ['idleMb', 'runMs'].map(medians).map(([plain = 0, thread = 0]) => thread - plain)
+  const [addedMb = 0, addedMs = 0] = ['idleMb', 'runMs'].map(medians).map(([plain = 0, , thread = 0]) => thread - plain)
   const isMet = addedMb <= GOAL.addedMb && addedMs <= GOAL.addedMs
-  console.log(`\ngoal: the thread adds at most ${GOAL.addedMb} MB, and ${GOAL.addedMs} ms per lease`)
+  console.log(`\ngoal: the heartbeat thread adds at most ${GOAL.addedMb} MB, and ${GOAL.addedMs} ms per lease`)
   console.log(`it adds ${formatNumber(addedMb)} MB and ${formatNumber(addedMs)} ms; goal met: ${isMet ? 'yes' : 'no'}`)
   if (!isMet) process.exitCode = 1
 }

@@ -23,7 +23,7 @@ export interface Turn {
 const { library, urls, key, callers, holdMs, hasThread }: TurnsConfig = JSON.parse(process.argv[2] as string)
 process.on('disconnect', () => process.exit())
 const { connect }: typeof import('../../src/connect/index.js') = await import(library)
-const heartbeat = hasThread ? 'thread' : 'event-loop'
+const heartbeat = hasThread ? 'thread' : undefined
 const leases = await connect(urls.length > 1 ? urls : (urls[0] as string), { heartbeat, onWarning() {} })
 await leases.run(`${key}-${process.pid}`, () => {})
 process.send?.('ready')

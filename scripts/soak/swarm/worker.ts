@@ -30,7 +30,9 @@ async function open(config: WorkerConfig): Promise<LockClient> {
   process.on('warning', onWarning)
   const options = { ...optionsOf(plan), namespace, label, onWarning }
   const application = plan.poolSize ? await openApplication(urls[0] as string, plan, load) : undefined
-  const thread = maxBlockedMs && { heartbeat: 'thread', maxBlockedMs }
+  // Without `maxBlockedMs`, that fault expects the holder to lose its lease, which the standby thread would prevent.
+  const onEventLoop = round.fault === 'block-holder' && { heartbeat: 'event-loop' }
+  const thread = maxBlockedMs ? { heartbeat: 'thread', maxBlockedMs } : onEventLoop
   const leases: Leases = application
     ? createLeases(application.store, options)
     : await connect(urls, { ...options, ...thread, quorum: plan.quorum })

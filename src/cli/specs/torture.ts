@@ -85,7 +85,7 @@ export const TORTURE_FLAGS = {
     value: 'WHERE',
     choice: HEARTBEATS,
     parse: oneOf(HEARTBEATS),
-    help: 'where workers renew their leases: event-loop (default) or thread',
+    help: 'where workers renew: event-loop (default), standby-thread or thread',
   },
   latency: {
     name: 'latency',

@@ -119,6 +119,7 @@ function repeatCommand(options: Options, cycles: number): string {
     ...(workloads ? ['--workloads', workloads.join()] : []),
     ...(isService ? ['--workload', 'service'] : []),
     ...(hasThread ? ['--heartbeat', 'thread'] : []),
+    ...(options.hasStandbyThread ? ['--heartbeat', 'standby-thread'] : []),
     ...(latencies ? ['--latency', latencies.map(formatExactDuration).join()] : []),
   ])
 }

@@ -59,6 +59,7 @@ export function parseOptions(parsed: Parsed) {
     faults,
     isService,
     hasThread: flags.heartbeat === 'thread',
+    hasStandbyThread: flags.heartbeat === 'standby-thread',
     workloads: isService ? undefined : named?.filter((name) => name !== 'service'),
     label: flags.label ?? null,
     report: flags.report,

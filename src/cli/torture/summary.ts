@@ -87,7 +87,7 @@ function featureNotes({ partitions, replication, schedule, readWrite, thread }: 
         `${readWrite.overlapping} of them beside another. ` +
         `Among continuous readers, a writer waited for at most ${formatDuration(readWrite.longestWriterWaitMs)}.`,
     thread &&
-      `Heartbeat thread: ${plural(thread.kept, 'blocked holder')} kept the lease, and ${thread.lost} lost it; ` +
+      `Renewal on a thread: ${plural(thread.kept, 'blocked holder')} kept the lease, and ${thread.lost} lost it; ` +
         `maxBlockedMs was ${formatDuration(thread.maxBlockedMs)}.`,
   ].filter((note) => note !== undefined)
 }

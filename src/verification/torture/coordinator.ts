@@ -26,6 +26,8 @@ export interface CoordinatorOptions {
   readonly isService?: boolean
   /** Makes the workers use the heartbeat thread. */
   readonly hasThread?: boolean
+  /** Makes them use the standby thread instead. */
+  readonly hasStandbyThread?: boolean
   readonly signal?: AbortSignal
   /** Records the run for export. */
   readonly operations?: Operations | undefined
@@ -73,12 +75,13 @@ export class Coordinator {
 
   constructor(options: CoordinatorOptions) {
     this.#options = options
-    if (options.hasThread) this.history.maxBlockedMs = maxBlockedMsFor(options.deployment.ttlMs)
+    if (options.hasThread || options.hasStandbyThread)
+      this.history.maxBlockedMs = maxBlockedMsFor(options.deployment.ttlMs)
   }
 
   /** Starts a worker, or replaces a dead one. */
   async startWorker(index: number): Promise<void> {
-    const { deployment, worker, latencyMs, isService, operations } = this.#options
+    const { deployment, worker, latencyMs, isService, operations, hasStandbyThread } = this.#options
     const { ttlMs } = deployment
     const [jobPeriodMs, maxBlockedMs] = [this.history.job?.periodMs, this.history.maxBlockedMs ?? undefined]
     await this.workers[index]?.proxy.close()
@@ -93,6 +96,7 @@ export class Coordinator {
         isService,
         jobPeriodMs,
         maxBlockedMs,
+        hasStandbyThread,
         reportsOutcomes: operations !== undefined,
         namespace: this.namespace,
         label: workerName(index),

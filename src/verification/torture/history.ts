@@ -197,7 +197,7 @@ export class History {
   job: JobRecord | null = null
   /** Set by the read-write workload: how long each writer waited that arrived among continuous readers. */
   writerWaitsMs: number[] | null = null
-  /** Set if the workers use the heartbeat thread. */
+  /** Set if the workers use the heartbeat thread or the standby thread. */
   maxBlockedMs: number | null = null
   /** Failovers that no fault requested, for example because the machine was overloaded. */
   unplannedFailovers = 0

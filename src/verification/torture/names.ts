@@ -46,7 +46,7 @@ export const REPLICATION_FAULTS = ['isolate-primary', 'lagging-replica', 'stalle
 export const ALL_FAULTS = [...FAULTS, ...LASTING_FAULTS, ...REPLICATION_FAULTS, 'reshard'] as const
 export const REPLICATION_MODES = ['async', 'sync'] as const
 export const WORKLOAD_CHOICES = [...ALL_WORKLOADS, 'service'] as const
-export const HEARTBEATS = ['event-loop', 'thread'] as const
+export const HEARTBEATS = ['event-loop', 'standby-thread', 'thread'] as const
 
 export type Kind = (typeof KINDS)[number]
 export type LaunchKind = (typeof LAUNCH_KINDS)[number]

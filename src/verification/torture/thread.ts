@@ -1,4 +1,4 @@
-/** Checks what becomes of a blocked holder's lease when the workers use the heartbeat thread. */
+/** Checks what becomes of a blocked holder's lease when the workers use the heartbeat thread or standby thread. */
 import { formatDuration } from '../../util/format-duration.js'
 import { type Anomaly, type Cycle, type History, hitHolder, nextGrant, workerName } from './history.js'
 

@@ -1,5 +1,6 @@
 /** The workloads, written against holdfast's public API. Each uses its own name as the key. */
 import { openMembers } from '../../../connect/open.js'
+import { addStandbyThread } from '../../../connect/standby-thread/index.js'
 import { parseStoreUrl } from '../../../connect/store-url.js'
 import { threadStore } from '../../../connect/thread/connect.js'
 import { LeaseError } from '../../../errors.js'
@@ -45,14 +46,19 @@ const ATTEMPTS: Record<Exclude<Workload, 'schedule'>, Attempt> = {
   'read-write': (leases, section, signal, side) => leases.readWrite('read-write')[side].run({ signal }, section),
 }
 
-type StoreConfig = Pick<WorkerConfig, 'urls' | 'ttlMs' | 'isService' | 'maxBlockedMs'>
+type StoreConfig = Pick<WorkerConfig, 'urls' | 'ttlMs' | 'isService' | 'maxBlockedMs' | 'hasStandbyThread'>
 
-export function openWorkerStore({ urls, ttlMs, isService, maxBlockedMs }: StoreConfig): Promise<Store> {
+export async function openWorkerStore(config: StoreConfig): Promise<Store> {
+  const { urls, ttlMs, isService, maxBlockedMs, hasStandbyThread } = config
   const members = urls.map(parseStoreUrl).filter((member) => member.kind !== 'refuse')
   const timeout = isService ? {} : { memberTimeoutMs: Math.floor(ttlMs / 5) }
   const quorum = { allowFewer: true, ...timeout }
-  if (maxBlockedMs) return threadStore({ members, quorum, maxBlockedMs })
-  return openMembers(members, { trustRestart: false }, quorum)
+  if (maxBlockedMs && !hasStandbyThread) return threadStore({ members, quorum, maxBlockedMs })
+  const store = await openMembers(members, { trustRestart: false }, quorum)
+  if (!maxBlockedMs) return store
+  if (!store.traits.detachable) throw new Error(`${store.name} can have no standby thread; use --heartbeat thread`)
+  addStandbyThread(store, { members, quorum, maxBlockedMs })
+  return store
 }
 
 export function holdfastClient(store: Store, config: WorkerConfig): LockClient {

@@ -16,8 +16,9 @@ export interface WorkerConfig {
   readonly isService?: boolean | undefined
   /** The time between the planned times of the schedule workload. It divides a minute. */
   readonly jobPeriodMs?: number | undefined
-  /** Selects the heartbeat thread. */
+  /** Selects the heartbeat thread or, with `hasStandbyThread`, the standby thread. */
   readonly maxBlockedMs?: number | undefined
+  readonly hasStandbyThread?: boolean | undefined
   /** Makes the worker also report each failed renewal, and the outcome of each release. */
   readonly reportsOutcomes?: boolean | undefined
 }

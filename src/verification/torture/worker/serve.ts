@@ -36,7 +36,7 @@ export function serveWorker(open: (config: WorkerConfig) => Promise<LockClient>)
     if (instruction.type !== 'start') return (await worker)?.handle(instruction)
     const { config, proxyPort } = instruction
     redirectSockets(proxyPort)
-    if (config.maxBlockedMs) redirectThreads(proxyPort)
+    redirectThreads(proxyPort)
     worker = open(config).then((client) => new Worker(client, config.isService ? SERVICE_REST_MS : REST_MS))
   })
 }
