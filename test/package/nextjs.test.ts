@@ -65,12 +65,22 @@ const SLOW_ROUTE = `
     return new Response(await leases.run('request', () => 'served'))
   }`
 
+const BLOCKING_ROUTE = `
+  import { execSync } from 'node:child_process'
+  import { getLeases } from '../../lib/leases.js'
+  export async function POST() {
+    const leases = await getLeases()
+    const work = () => void execSync('sleep 8')
+    return new Response(await leases.run('blocking', { ttlMs: 6000 }, work).then(() => 'kept', (error) => error.reason))
+  }`
+
 before(async () => {
   cpSync(join(ROOT, 'examples/nextjs'), source, { recursive: true })
   // Next.js could ask the npm registry for advisories.
   edit('next.config.mjs', '{', '{ experimental: { agentUpgrade: false },')
   edit('lib/jobs.js', 'setTimeout(1_000', 'setTimeout(Number(process.env.JOB_MS ?? 1_000)')
   writeFiles(join(source, 'app/slow'), { 'route.js': SLOW_ROUTE })
+  writeFiles(join(source, 'app/blocking'), { 'route.js': BLOCKING_ROUTE })
   for (const name of ['next', 'react', 'react-dom']) copyPackage(join(consumerTool(name), '..'), name)
   copyPackage(join(ROOT, 'node_modules'), 'ioredis')
   await unpack((await pack(cli.directory)).tarball, source)
@@ -90,6 +100,17 @@ async function checkReplicas(): Promise<void> {
 }
 
 test('two standalone replicas run each planned time once, and finish a job at shutdown', checkReplicas)
+
+async function checkBlocking(outcome = 'kept'): Promise<string> {
+  const server = await serve({ HOLDFAST_TTL_WARNINGS: '1' })
+  assert.equal(await (await server.post('/blocking')).text(), outcome)
+  server.process.kill('SIGTERM')
+  return (await server.ended).stderr
+}
+
+test('a route that blocks the event loop for longer than the TTL keeps its lease', async () => {
+  await checkBlocking()
+})
 
 test('a request in flight at shutdown, and its after() callback, still get leases', async () => {
   const server = await serve()
@@ -151,6 +172,19 @@ test('in development, edits add no instance and no schedule', async () => {
 test('the example also works with webpack', async () => {
   await build('--webpack')
   await checkReplicas()
+  await checkBlocking()
+})
+
+test("without the example's settings it still works, and a block's warning says what to set", async () => {
+  writeFiles(source, {
+    'next.config.mjs': "export default { experimental: { agentUpgrade: false }, output: 'standalone' }",
+  })
+  await build()
+  await checkReplicas()
+  assert.match(
+    await checkBlocking('expired'),
+    /No standby thread .*serverExternalPackages: .*outputFileTracingIncludes/,
+  )
 })
 
 test('if a traced build lacks the driver or the heartbeat thread, the advice works', async () => {
