@@ -187,7 +187,7 @@ const CASES = {
   },
   async 'a history with too many runs'() {
     await inflate(/history$/, ({ runs: [run] }) => ({
-      runs: many((index) => ({ ...run, slot: run.slot - index, order: run.order - index }), 20_000),
+      runs: many((index) => ({ ...run, slot: index, order: run.order - index }), 20_000),
     }))
     await assert.rejects(history(), BAD_RECORD)
     await during(leases.clearHistory('job'))
