@@ -1,4 +1,4 @@
-/** The first call after a reboot finds a lease whose age it cannot prove. A reboot is a new identity of the host's clock. */
+/** The first call after a reboot cannot prove the age of a lease. Here, a reboot gives the clock a new identity. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createLeases } from '../../../src/index.js'
