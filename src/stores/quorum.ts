@@ -1,12 +1,14 @@
 import { systemEnvironment } from '../runtime/environment.js'
-import type { CallOptions, Store } from '../store.js'
+import type { AcquireOutcome, CallOptions, Claim, Store } from '../store.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import { cancellationOf, cancelledError } from '../util/cancellation.js'
+import { countOpen } from '../util/open-layouts.js'
 import { explainTimeout } from '../util/timeout-error.js'
 import type { MemberCall } from '../util/trial.js'
 import { rejectUrl } from '../util/wrong-argument.js'
 import { QuorumAcquire } from './quorum/acquire.js'
 import { inspect, list, probe, revoke, revokeGrant } from './quorum/admin.js'
+import { Admission } from './quorum/admission.js'
 import { adopt, detach } from './quorum/adoption.js'
 import { QuorumContext } from './quorum/context.js'
 import { Members } from './quorum/members.js'
@@ -89,6 +91,9 @@ export function quorumStore(members: readonly Store[], options: AllowUndefined<Q
   const traits = combineTraits(members, isFenced)
   const context = new QuorumContext(new Members(members, environment), environment, isFenced, memberTimeoutMs)
   const name = `quorum(${members.map((member) => member.name).join(',')})`
+  const admission = new Admission(context)
+  // A quorum of one has the layout of a single server.
+  const uncount = countOpen('member', members.length > 1 ? admission.redisMembers : 0)
   let isClosed = false
   let longestTtlMs = 0
 
@@ -106,6 +111,11 @@ export function quorumStore(members: readonly Store[], options: AllowUndefined<Q
     const probing = context.members.ensureProbed(context.timeoutMs(ttlMs), now, ttlMs !== undefined)
     return probing ? probing.then(() => run(call, operation, ttlMs)) : operation(now)
   }
+  const acquire = (claim: Claim, call: CallOptions): Promise<AcquireOutcome> => {
+    const attempt = (now: number) => new QuorumAcquire(context, claim, call, now).run()
+    if (admission.admits(claim)) return run(call, attempt, claim.ttlMs)
+    return run(call, async () => (await admission.check(claim)) ?? run(call, attempt, claim.ttlMs), claim.ttlMs)
+  }
   const memberFor = ({ memberIndex }: MemberCall) => (memberIndex === undefined ? undefined : members[memberIndex])
   // The member may be a quorum itself.
   const unrouted = (call: CallOptions): MemberCall => ({ ...call, memberIndex: undefined })
@@ -120,9 +130,7 @@ export function quorumStore(members: readonly Store[], options: AllowUndefined<Q
     traits,
     tuning: combineTuning(members),
     ttlAdvice: combineTtlAdvice(members),
-    acquire: (claim, call) =>
-      memberFor(call)?.acquire(claim, unrouted(call)) ??
-      run(call, (now) => new QuorumAcquire(context, claim, call, now).run(), claim.ttlMs),
+    acquire: (claim, call) => memberFor(call)?.acquire(claim, unrouted(call)) ?? acquire(claim, call),
     renew: (held, call) =>
       memberFor(call)?.renew(held, unrouted(call)) ?? run(call, () => renew(context, held, call), held.ttlMs),
     release: (ref, call) =>
@@ -141,7 +149,7 @@ export function quorumStore(members: readonly Store[], options: AllowUndefined<Q
       isClosed = true
       // Finish pending releases first, or their grants would block other callers until they expire.
       await context.background.drain(environment.clock, Math.min(context.timeoutMs(), longestTtlMs || Infinity))
-      await Promise.all(members.map((member) => member.close()))
+      await Promise.all(members.map((member) => member.close())).finally(uncount)
     },
   }
   const allSupport = (method: keyof Store) => members.every((member) => member[method] !== undefined)

@@ -1,5 +1,6 @@
 import type { Store } from '../store.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
+import { countOpen } from '../util/open-layouts.js'
 import { keyPrefixOf } from '../util/redis-key-prefix.js'
 import { rejectUrl } from '../util/wrong-argument.js'
 import { ClusterStore } from './redis/cluster/store.js'
@@ -59,12 +60,15 @@ export { type RedisSentinelOptions, redisSentinel } from './redis/sentinel/drive
 export function redisStore(client: RedisClientLike, options: AllowUndefined<RedisOptions> = {}): Store {
   rejectUrl('redisStore', client)
   const settings = { ...validateOptions(options), ignoredKeyPrefix: options.prefix ? '' : keyPrefixOf(client) }
-  if (!settings.plainKey) return createStore(client, settings)
-  const store = createStore(client, {
-    ...settings,
-    plainKey: withKeyPrefixWarning(settings.plainKey, client, settings),
-  })
-  store.plainKeyOf = (key) => plainKeyName(settings, key)
+  const plainKey = settings.plainKey && withKeyPrefixWarning(settings.plainKey, client, settings)
+  const store = createStore(client, { ...settings, plainKey })
+  if (plainKey) store.plainKeyOf = (key) => plainKeyName(settings, key)
+  const uncount = countOpen(settings.hashTag ? 'tagged' : 'untagged')
+  const close = store.close.bind(store)
+  store.close = () => {
+    uncount()
+    return close()
+  }
   return store
 }
 

@@ -5,6 +5,8 @@
 import type { CallOptions, Claim, Finding, Probe } from '../store.js'
 
 export interface TrialClaim extends Claim {
+  /** The key is new and random, and no work runs under it. */
+  readonly isTrial?: boolean
   /**
    * Asks for a grant during a restart grace period, which would otherwise hide a missing privilege. That is safe only
    * because the key is new and random: nobody can have held it before the restart, and no work runs under it.
@@ -18,6 +20,8 @@ export interface TrialClaim extends Claim {
  * every request, including those that a quorum adds.
  */
 export const GRACE_TRIAL_OWNER = 'trial.'
+
+export const isTrial = (claim: Partial<TrialClaim>): boolean => claim.isTrial === true
 
 export const skipsGrace = (claim: Partial<TrialClaim>): boolean => claim.skipsGrace === true
 

@@ -10,6 +10,8 @@ export interface WorkerData extends ThreadConfig {
   readonly role: string
   readonly port: MessagePort
   readonly memory: SharedArrayBuffer
+  /** See `layoutCounters()`. */
+  readonly layouts: Int32Array
 }
 
 export interface KeptLease {

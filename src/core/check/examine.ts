@@ -90,7 +90,14 @@ async function tryLease(
 ): Promise<NotReady | undefined> {
   const { store, environment, terms, leaseCallTimeoutMs } = examination
   const owner = newOwner(environment, skipsGrace)
-  const claim: TrialClaim = { ...terms, owner, minHoldMs: 0, queue: false, ...(skipsGrace && { skipsGrace }) }
+  const claim: TrialClaim = {
+    ...terms,
+    owner,
+    minHoldMs: 0,
+    queue: false,
+    isTrial: true,
+    ...(skipsGrace && { skipsGrace }),
+  }
   const { key, ttlMs, lockDelayMs, fenceFloor } = claim
   let extendedAt = environment.clock.now()
   const mayHaveExpired = () => environment.clock.now() - extendedAt >= ttlMs

@@ -27,6 +27,16 @@ export function evictionObstacle(info: Info, settings: Settings): string | null 
   )
 }
 
+/** Only `Admission` refuses such a server, because a process that is already running must go on. */
+export function hiddenEvictionObstacle(info: Info, settings: Settings): string | null {
+  const count = Number(info.get('evicted_keys'))
+  if (!settings.serverChecks || settings.allowEviction || info.has('maxmemory_policy') || !(count > 0)) return null
+  return (
+    `hides its eviction policy and has evicted keys (INFO: evicted_keys:${count}), so it may evict leases too. ` +
+    `${REMEDY}. If this server no longer evicts keys, or to accept the risk, set ${allowEvictionName()}`
+  )
+}
+
 function describeEvictions(info: Info): string | null {
   const count = Number(info.get('evicted_keys'))
   if (!(count > 0)) return null
@@ -36,6 +46,7 @@ function describeEvictions(info: Info): string | null {
 
 export function warnAboutEviction(info: Info, location: string, settings: Settings): void {
   if (!monitorsEviction(info, settings) || evictionObstacle(info, settings) !== null) return
+  if (!settings.isAdmitted && hiddenEvictionObstacle(info, settings) !== null) return
   if (!info.has('maxmemory_policy') && !settings.allowEviction) {
     settings.warnings.warn(
       'HOLDFAST_REDIS_EVICTION_UNKNOWN',

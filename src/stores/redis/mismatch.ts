@@ -1,11 +1,21 @@
 /**
  * Detects clients that use the same prefix with other settings. Each client that takes leases leaves its settings in
- * an expiring key. No lease waits for these commands, and their failures are ignored.
+ * an expiring key. Failures of these commands are ignored, and only a lease that `LayoutGate` refuses waits for them.
  */
 import type { Finding, Key } from '../../store.js'
 import { forAudience, optionMs, optionName } from '../../util/message-style.js'
+import { hasSeveralLayouts } from '../../util/open-layouts.js'
+import type { LayoutConflict } from '../shared/layout-gate.js'
 import type { Roster, RosterKeeper, SeenServer } from '../shared/roster.js'
-import { type ClientEntry, decodeEntries, encodeUpdate, isCurrent, lifetimeMs } from './client-record.js'
+import {
+  type ClientEntry,
+  currentNamespaces,
+  decodeEntries,
+  encodeUpdate,
+  isCurrent,
+  lifetimeMs,
+  MAX_NAMESPACES,
+} from './client-record.js'
 import type { Connection } from './connection.js'
 import { replyToText } from './errors.js'
 import { KeySpace, SINGLE_TAG } from './keys.js'
@@ -14,8 +24,6 @@ import type { Settings } from './options.js'
 
 /** A reading is written back only while it is this new. An older one could overwrite another client's entry. */
 const FRESH_MS = 1_000
-/** A client that rarely takes a lease would otherwise update its entry for each one. */
-const MIN_ACQUIRES_PER_UPDATE = 10
 
 /** A Cluster keeps the record in one bucket, whichever node a lease is on. */
 export interface ClusterPlacement {
@@ -36,7 +44,7 @@ export class MismatchCheck implements RosterKeeper {
   rosters: readonly Roster[] = []
   ownRoster: (() => Roster) | undefined
   findings: readonly Finding[] = []
-  /** The namespace of the latest acquire request. Other namespaces may have other plain keys. */
+  /** The namespace of the latest acquire request, or else of the first read. Other namespaces cause no warning. */
   namespace: string | undefined
   #mapped: ClientEntry['mapped']
   readonly #location: string
@@ -46,7 +54,9 @@ export class MismatchCheck implements RosterKeeper {
   readonly #otherCounterKey: string | null
   #reading: Reading | undefined
   #nextUpdateAt = Number.NEGATIVE_INFINITY
-  #acquires = MIN_ACQUIRES_PER_UPDATE
+  #clockOffsetMs = 0
+  /** The namespaces in which this client has asked for leases. */
+  readonly #namespaces = new Set<string>()
 
   constructor(location: string, settings: Settings, cluster?: ClusterPlacement) {
     const { prefix, hashTag } = settings
@@ -78,17 +88,20 @@ export class MismatchCheck implements RosterKeeper {
       this.ownServer = { id: runId, location: this.#location, startedAt: startedAtMs, seenAt: Math.floor(serverTimeMs) }
     const entries = reading.entries?.filter((entry) => isCurrent(entry, now)) ?? []
     this.#reading = reading
+    this.#clockOffsetMs = connection.clockOffsetUs / 1000
     this.rosters = entries.flatMap(({ quorum }) => quorum ?? [])
     const own = this.#ownEntry(now)
+    const ofOtherLayout = entries.filter(({ hashTag }) => hashTag !== own.hashTag)
     const isOtherLayoutUsed =
-      entries.some(({ hashTag }) => hashTag !== own.hashTag) ||
-      isCurrent({ writtenAt: reading.otherCounter / 1000, maxTtlMs: own.maxTtlMs }, now)
+      ofOtherLayout.length > 0
+        ? ofOtherLayout.some((entry) => this.#mayShareNamespace(entry, now))
+        : isCurrent({ writtenAt: reading.otherCounter / 1000, maxTtlMs: own.maxTtlMs }, now)
     // Only the restart grace period depends on the other clients' maximum TTL.
     const otherTtl = entries.find(
       ({ maxTtlMs, hasGracePeriod }) => maxTtlMs !== own.maxTtlMs && (hasGracePeriod || own.hasGracePeriod),
     )
     this.findings = [
-      ...(isOtherLayoutUsed ? [this.#report('hashTag', describeLayouts(own))] : []),
+      ...(isOtherLayoutUsed ? [this.#report('hashTag', describeUse(describeHashTag(own)))] : []),
       ...(otherTtl ? [this.#report('maxTtlMs', describeTtls(own, otherTtl))] : []),
     ]
   }
@@ -102,14 +115,51 @@ export class MismatchCheck implements RosterKeeper {
 
   /** Called for each script that is sent. Keeps this client's entry current while it takes or holds leases. */
   onScript(script: ScriptName, connection: Connection): void {
-    const isDue = script === 'acquire' ? ++this.#acquires >= MIN_ACQUIRES_PER_UPDATE : script === 'renew'
-    if (!isDue) return
+    if (script !== 'acquire' && script !== 'renew' && script !== 'adopt') return
     const now = this.#settings.environment.clock.now()
     if (now < this.#nextUpdateAt) return
     this.#nextUpdateAt = now + lifetimeMs(this.#settings) / 2
-    this.#acquires = 0
-    if (!this.#cluster && this.#reading && now - this.#reading.receivedAt < FRESH_MS) this.#write(connection)
+    if (!this.#cluster && this.#isFresh) this.#write(connection)
     else void this.refresh(connection).then((target) => target && this.#write(target))
+  }
+
+  /** Publishes a new namespace with the next request. */
+  onLease(namespace: string): void {
+    if (this.#cluster || this.#namespaces.has(namespace) || this.#namespaces.size >= MAX_NAMESPACES) return
+    this.#namespaces.add(namespace)
+    this.#nextUpdateAt = Number.NEGATIVE_INFINITY
+  }
+
+  /** Whether the store is neither a Cluster nor a member of a quorum. */
+  get isSingleServer(): boolean {
+    return !this.#cluster && !this.ownRoster
+  }
+
+  get hasOutdatedConflict(): boolean {
+    return !this.#isFresh && this.conflicts().length > 0
+  }
+
+  conflicts(): readonly LayoutConflict[] {
+    const readAt = (this.#reading?.receivedAt ?? 0) + this.#clockOffsetMs
+    const own = this.#ownEntry(readAt)
+    return (this.#reading?.entries ?? []).flatMap((entry) => {
+      const difference = entry.hashTag === own.hashTag ? describeMembership(own, entry) : describeHashTag(own)
+      if (!difference) return []
+      return currentNamespaces(entry, readAt).map(([namespace, writtenAt]) => ({
+        namespace,
+        difference: `on ${this.#location} ${difference}`,
+        endsAt: writtenAt + lifetimeMs(entry) - this.#clockOffsetMs,
+      }))
+    })
+  }
+
+  get #isFresh(): boolean {
+    return this.#reading !== undefined && this.#settings.environment.clock.now() - this.#reading.receivedAt < FRESH_MS
+  }
+
+  #mayShareNamespace(entry: ClientEntry, now: number): boolean {
+    const isOwn = (name: string) => name === this.namespace || this.#namespaces.has(name)
+    return !entry.namespaces || currentNamespaces(entry, now).some(([name]) => isOwn(name))
   }
 
   /** Publishes the first mapped key with the next acquire request. */
@@ -117,7 +167,6 @@ export class MismatchCheck implements RosterKeeper {
     if (this.#mapped) return
     this.#mapped = { namespace, name, plainKey }
     this.#nextUpdateAt = Number.NEGATIVE_INFINITY
-    this.#acquires = MIN_ACQUIRES_PER_UPDATE
   }
 
   #compareMapping({ mapped }: ClientEntry): void {
@@ -142,8 +191,14 @@ export class MismatchCheck implements RosterKeeper {
     const entries = this.#reading?.entries
     if (!entries) return
     const now = this.#serverTime(connection)
-    for (const entry of entries) if (isCurrent(entry, now)) this.#compareMapping(entry)
-    const update = encodeUpdate(this.#ownEntry(now), entries)
+    const own = this.#ownEntry(now)
+    for (const entry of entries.filter((each) => isCurrent(each, now))) {
+      this.#compareMapping(entry)
+      // At its first reading, a store does not know yet whether it is a member of a quorum.
+      const difference = this.#mayShareNamespace(entry, now) && describeMembership(own, entry)
+      if (difference) this.#report('quorum', describeUse(difference))
+    }
+    const update = encodeUpdate(own, entries)
     connection.request(['SET', this.#key, ...update], this.#settings.connectTimeoutMs).catch(() => {})
   }
 
@@ -155,6 +210,8 @@ export class MismatchCheck implements RosterKeeper {
       hashTag: hashTag && !this.#cluster,
       hasGracePeriod: serverChecks && !trustRestart,
       ...(this.ownRoster && { quorum: this.ownRoster() }),
+      ...(this.#namespaces.size > 0 &&
+        !hasSeveralLayouts() && { namespaces: [...this.#namespaces].map((name) => [name, writtenAt] as const) }),
       ...(this.#mapped && { mapped: this.#mapped }),
     }
   }
@@ -170,10 +227,18 @@ export class MismatchCheck implements RosterKeeper {
   }
 }
 
-const describeLayouts = ({ hashTag }: ClientEntry): string =>
-  `another client recently used this prefix ${hashTag ? 'without' : 'with'} ` +
-  `${forAudience({ library: 'hashTag: true', cli: 'hash-tag=yes' })}. ` +
-  'It does not see the leases of this client, so a key can have two holders'
+const describeHashTag = ({ hashTag }: ClientEntry): string =>
+  `${hashTag ? 'without' : 'with'} ${forAudience({ library: 'hashTag: true', cli: 'hash-tag=yes' })}`
+
+/** A quorum of two needs both its members, so it excludes a client of either, as well as a larger quorum's clients. */
+function describeMembership(own: ClientEntry, other: ClientEntry): string | undefined {
+  const [ownSize, otherSize] = [own.quorum?.size ?? 1, other.quorum?.size ?? 1]
+  if (ownSize === 1 && otherSize > 2) return `as a member of a quorum of ${otherSize}`
+  return ownSize > 2 && otherSize === 1 ? 'as a single server, without a quorum' : undefined
+}
+
+const describeUse = (difference: string): string =>
+  `another client recently used this prefix ${difference}. Its leases and those of this client do not exclude each other`
 
 const describeTtls = (own: ClientEntry, other: ClientEntry): string =>
   `another client recently used this prefix with ${optionName('maxTtlMs')} ${optionMs(other.maxTtlMs)} instead of ` +

@@ -23,8 +23,10 @@ import {
 /** Options of `redisStore()`. */
 export interface RedisOptions {
   /**
-   * The prefix of all keys and channels, up to 64 bytes. Stores with different prefixes do not exclude each other. The
-   * client's `keyPrefix` is ignored. Default `'holdfast'`. To change it, follow `docs/stores/changing-stores.md`.
+   * The prefix of all keys and channels, up to 64 bytes. Stores with different prefixes do not exclude each other.
+   * Default `'holdfast'`. To change it, follow `docs/stores/changing-stores.md`.
+   *
+   * The client's `keyPrefix` does not apply. A client that has one needs this option, or a namespace.
    */
   readonly prefix?: string
   /**
@@ -38,7 +40,10 @@ export interface RedisOptions {
    * Default `false`.
    */
   readonly trustRestart?: boolean
-  /** Grants leases even if the server's eviction policy can delete them early. Default `false`. */
+  /**
+   * Grants leases even if the server's eviction policy can delete them early, or if the server hides its policy and has
+   * evicted keys. Default `false`.
+   */
   readonly allowEviction?: boolean
   /**
    * Set to `false` for a server that hides INFO or its `run_id`. Restart and eviction detection are then off, so a key
@@ -62,7 +67,8 @@ export interface RedisOptions {
   readonly waitReplicas?: number
   /**
    * The database that stores the leases, whatever the client has selected. It must be the same in every process, and
-   * 0 on a Cluster. Default: the database that the client was created with; a later `select()` is not followed.
+   * 0 on a Cluster. Default: the database that the client was created with. A client that has called `select()` for
+   * another database needs this option.
    */
   readonly database?: number
   /**
@@ -123,6 +129,8 @@ export interface Settings extends Resolved<RedisOptions, typeof RULES> {
   readonly warnings: StoreWarnings
   /** The client's `keyPrefix`, unless the application has chosen a `prefix`. */
   readonly ignoredKeyPrefix?: string
+  /** Set once the client and the server have passed the checks of `Admission`. A Cluster's buckets share it. */
+  isAdmitted: boolean
   /** Set by a Cluster when a quorum probes it, which the quorum does before it asks for a vote. */
   isClusterInQuorum?: boolean
 }
@@ -132,6 +140,7 @@ export const validateOptions = (options: AllowUndefined<RedisOptions>): Settings
   connectTuning: connectTuning(options.connectTimeoutMs),
   ttlLimits: ttlLimits(options.maxTtlMs),
   warnings: new StoreWarnings(),
+  isAdmitted: false,
 })
 
 function checkPrefix(prefix: unknown): void {

@@ -5,7 +5,7 @@ import { formatMs, optionName } from '../../util/message-style.js'
 import { markStarting } from '../../util/trial.js'
 import { graceFinding } from '../shared/grace-advice.js'
 import { isCrossSlot, redactedMessage, replyToList, replyToText, serverErrorCode } from './errors.js'
-import { evictionFindings, monitorsEviction, warnAboutEviction } from './eviction.js'
+import { evictionFindings, hiddenEvictionObstacle, monitorsEviction, warnAboutEviction } from './eviction.js'
 import type { Counter } from './keys.js'
 import { getFromMaster } from './lua/reads.js'
 import {
@@ -36,6 +36,8 @@ export interface ServerInfo extends GracePeriod {
   /** Whether the server is a replica outside a Cluster. A new connection to its address may reach the master. */
   readonly isReplica: boolean
   readonly monitorsEviction: boolean
+  /** Set if the server has evicted keys under a hidden policy. It continues a sentence about the server. */
+  readonly hiddenEviction: string | null
   /** Set if the server's configuration makes it unsafe to grant leases. */
   readonly unsafeError: StoreUnsafeError | null
   /** Whether leases and the fence counter survive a server crash. */
@@ -83,6 +85,7 @@ export async function inspectServer(
     isClusterNode,
     isReplica: !facts.inCluster && (info.get('role') ?? 'master') !== 'master',
     monitorsEviction: monitorsEviction(info, settings),
+    hiddenEviction: hiddenEvictionObstacle(info, settings),
     unsafeError,
     ...grace,
     durable,

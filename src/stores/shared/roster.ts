@@ -3,6 +3,7 @@
  * only Redis members take part.
  */
 import type { Probe } from '../../store.js'
+import type { LayoutConflict } from './layout-gate.js'
 
 /** A server process that was running from `startedAt` until `seenAt`, in ms on its own clock. */
 export interface SeenServer {
@@ -25,6 +26,10 @@ export interface RosterKeeper {
   readonly rosters: readonly Roster[]
   /** Returns the roster to store. Assigned by the quorum. */
   ownRoster: (() => Roster) | undefined
+  /** Whether `conflicts()` has any, and the server should be asked again before they count. */
+  readonly hasOutdatedConflict: boolean
+  /** Returns the clients with another layout that were active at the latest probe. */
+  conflicts(): readonly LayoutConflict[]
 }
 
 /** Registered, so that the ES module and CommonJS builds agree on it. */

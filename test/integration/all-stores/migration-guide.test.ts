@@ -198,21 +198,20 @@ describe('Redis', { concurrency: true }, () => {
     )
   })
 
-  test('an ignored keyPrefix is reported, unless a prefix or a namespace is set', async () => {
+  test('a keyPrefix is refused, unless a prefix or a namespace is set', async () => {
     const address = { host: '127.0.0.1', port: servers[0].port }
     const prefixed = new Redis({ ...address, lazyConnect: true, keyPrefix: 'prod:' })
-    for (const [client, prefix, namespace, expected] of [
-      [prefixed, undefined, undefined, 1],
-      [createClient({ socket: address, keyPrefix: 'prod:' }), undefined, undefined, 1],
-      [prefixed, 'holdfast', undefined, 0],
-      [prefixed, undefined, 'prod', 0],
-      [redis, undefined, undefined, 0],
+    for (const [client, prefix, namespace, isRefused] of [
+      [redis, undefined, undefined, false],
+      [prefixed, undefined, undefined, true],
+      [createClient({ socket: address, keyPrefix: 'prod:' }), undefined, undefined, true],
+      [prefixed, 'holdfast', undefined, false],
+      [prefixed, undefined, 'prod', false],
     ]) {
-      const codes = []
-      const store = redisStore(client, { trustRestart: true, prefix })
-      await using own = createLeases(store, { namespace, onWarning: ({ code }) => codes.push(code) })
-      for (const key of ['first', 'second']) await own.run(key, () => {})
-      assert.equal(codes.filter((code) => code === 'HOLDFAST_REDIS_KEY_PREFIX').length, expected)
+      await using own = createLeases(redisStore(client, { trustRestart: true, prefix }), { namespace })
+      const message = /keyPrefix "prod:".*prefix: 'holdfast'/
+      for (const call of [() => own.run('k', () => {}), () => own.once('job', { slot: 'a' }, () => {})])
+        await (isRefused ? assert.rejects(call, { code: 'ERR_LEASE_UNSAFE', message }) : call())
     }
   })
 })

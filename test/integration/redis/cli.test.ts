@@ -173,7 +173,10 @@ describe('redis://', () => {
     assert.ok(library)
     const open = async (keyPrefix: string) => {
       const client = await library.open({ port: server.port, password: PASSWORD, also: { keyPrefix } })
-      const leases = createLeases(redisStore(client, { maxTtlMs: MAX_TTL_MS }), { ttlMs: MAX_TTL_MS, label: keyPrefix })
+      const leases = createLeases(redisStore(client, { maxTtlMs: MAX_TTL_MS, prefix: 'holdfast' }), {
+        ttlMs: MAX_TTL_MS,
+        label: keyPrefix,
+      })
       return {
         leases,
         close: async () => {

@@ -172,7 +172,7 @@ async function checkAllOperations(
   { also = {}, view = (c) => c }: Setting,
 ) {
   const client = await library.open({ port: redis.server.port, connect: false, also: { lazyConnect: true, ...also } })
-  const store = redisStore(view(client), { trustRestart: true })
+  const store = redisStore(view(client), { trustRestart: true, prefix: 'holdfast' })
   const [ours, others] = [
     createLeases(store, { ttlMs: 30_000 }),
     createLeases(store, { ttlMs: 30_000, label: 'others' }),

@@ -135,7 +135,8 @@ test('B068: a prefix is text of 1 to 64 bytes without braces', () => {
 for (const library of CLIENTS.filter(({ name }) => name.startsWith('ioredis'))) {
   test(`B068: ${library.name}: applications with different keyPrefix exclude each other`, async (t) => {
     const redis = await redisContext(t)
-    const at = (keyPrefix: string) => redis.leases({ library, client: { also: { keyPrefix } } }, { label: keyPrefix })
+    const at = (keyPrefix: string) =>
+      redis.leases({ library, store: { prefix: 'holdfast' }, client: { also: { keyPrefix } } }, { label: keyPrefix })
     const [one, two] = [await at('one:'), await at('two:')]
     const lease = await one.acquire('k')
     await assert.rejects(two.acquire('k', { waitMs: 0 }), { code: 'ERR_LEASE_HELD', holder: 'one:' })

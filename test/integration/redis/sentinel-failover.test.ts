@@ -27,8 +27,7 @@ describe('Sentinel', { concurrency: 1 }, async () => {
   let nextDriver = 0
   function openContender(options: RedisOptions = {}, more: LeasesOptions = {}) {
     const client = clients.open(nextDriver++ % 2 === 0 ? 'ioredis 6' : 'node-redis 6', { sentinels: set.addresses })
-    // Naming the default prefix turns off the warning about the test clients' `keyPrefix`.
-    const store = redisStore(client, { trustRestart: true, prefix: 'holdfast', ...options })
+    const store = redisStore(client, { trustRestart: true, ...options })
     const events: LeaseEvent[] = []
     const warnings: string[] = []
     const leases = createLeases(store, {

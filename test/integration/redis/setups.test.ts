@@ -74,17 +74,19 @@ async function startProxy(t: TestContext, relay: (client: Socket, upstream: Sock
   return (proxy.address() as AddressInfo).port
 }
 
-const MISMATCH = /^HOLDFAST_REDIS_DATABASE_MISMATCH .*selected database 8, .* in database 0, .*"database" option.*$/
+const SELECTED = { code: 'ERR_LEASE_UNSAFE', message: /selected database 8, .* in database 0, .*pass database: 0 to/ }
 
 describe('databases', () => {
   for (const library of CLIENTS) {
-    test(`${library.name}: select() causes one warning and does not move the leases`, async (t) => {
+    test(`${library.name}: select() is refused before the first lease, and never afterwards`, async (t) => {
       const client = await openClient(t, library)
       const { leases, warnings } = openLeases(t, client)
       await client.select(8)
-      for (const key of ['a', 'b']) await leases.run(key, async () => assert.ok(await isStoredIn(server, 0, key)))
-      await client.ping()
-      assert.match(warnings.join('\n'), MISMATCH)
+      for (const key of ['a', 'b']) await assert.rejects(leases.acquire(key), SELECTED)
+      await client.select(0)
+      await leases.run('a', () => client.select(8))
+      await leases.run('b', async () => assert.ok(await isStoredIn(server, 0, 'b')))
+      assert.deepEqual(warnings, [])
     })
 
     test(`${library.name}: the database option overrides select() and the URL`, async (t) => {
@@ -112,13 +114,18 @@ describe('databases', () => {
     })
   }
 
-  test('node-redis 4 in legacy mode: select() causes a warning', async (t) => {
+  test('node-redis 4 in legacy mode: select() is refused', async (t) => {
     const client = await openClient(t, CLIENTS[2] as ClientLibrary, { also: { legacyMode: true } })
     const { v4 } = client as unknown as { v4: Client }
     await v4.select(8)
-    const { leases, warnings } = openLeases(t, client)
-    await leases.run('k', () => v4.ping())
-    assert.match(warnings.join('\n'), MISMATCH)
+    await assert.rejects(openLeases(t, client).leases.acquire('k'), SELECTED)
+  })
+
+  test('node-redis: leases work while the client is blocked', async (t) => {
+    const client = (await openClient(t, NODE_REDIS)) as Client & { blPop(key: string, s: number): Promise<unknown> }
+    const blocked = client.blPop('list', 0)
+    await openLeases(t, client).leases.run('k', () => server.send('RPUSH', 'list', 'item'))
+    await blocked
   })
 
   test('node-redis: leases work if CLIENT INFO is forbidden', async (t) => {
@@ -136,9 +143,7 @@ describe('databases', () => {
       // With node-redis the store is given options, so there is no client that could select a database.
       if (!library.name.startsWith('ioredis')) return
       await client.select(8)
-      const { leases, warnings } = openLeases(t, client, { prefix: 'holdfast' })
-      await leases.run('k', async () => assert.ok(await isStoredIn(await set.master(), 0, 'k')))
-      assert.match(warnings.join('\n'), MISMATCH)
+      await assert.rejects(openLeases(t, client).leases.acquire('k'), SELECTED)
     })
   }
 
@@ -182,6 +187,45 @@ test('a hidden eviction policy causes one warning, unless allowEviction is set',
   for (const { leases, store } of [plain, allowed]) await leases.run('k', () => store.probe(call()))
   assert.match(plain.warnings.join('\n'), /^HOLDFAST_REDIS_EVICTION_UNKNOWN .*turn-off-eviction.*$/)
   assert.deepEqual(allowed.warnings, [])
+})
+
+test('a keyPrefix is refused on Sentinel and Cluster until prefix is set', async (t) => {
+  const keyPrefix = 'app:'
+  for (const [library, options] of [
+    [SENTINEL_CLIENTS[1], { sentinels: set.addresses, keyPrefix }],
+    [CLUSTER_CLIENTS[1], { ports: cluster.ports, keyPrefix }],
+  ]) {
+    const client = library.open(options)
+    t.after(() => library.close(client))
+    await assert.rejects(openLeases(t, client).leases.acquire('k'), { code: 'ERR_LEASE_UNSAFE', message: /keyPrefix/ })
+    await openLeases(t, client, { prefix: 'holdfast' }).leases.run('prefixed', () => {})
+  }
+})
+
+test('evictions under a hidden policy stop only the acquisitions of a new process', async (t) => {
+  let hasEvicted = false
+  const port = await startProxy(t, (client, upstream) => {
+    client.pipe(upstream).on('data', (data) => {
+      const text = `${data}`.replace('maxmemory_policy', 'x'.repeat(16))
+      client.write(hasEvicted ? text.replace('evicted_keys:0', 'evicted_keys:7') : text)
+    })
+  })
+  const client = await openClient(t, IOREDIS, { port })
+  const running = openLeases(t, client)
+  const token = await (await running.leases.acquire('detached')).detach()
+  hasEvicted = true
+  await running.store.probe(call())
+  await running.leases.run('k', () => {})
+  assert.match(running.warnings.join('\n'), /HOLDFAST_REDIS_EVICTING/)
+
+  const fresh = openLeases(t, client)
+  const message = /hides its eviction policy and has evicted keys \(INFO: evicted_keys:7\).*allowEviction/
+  await assert.rejects(fresh.leases.acquire('k'), { code: 'ERR_LEASE_UNSAFE', message })
+  assert.deepEqual(fresh.warnings, [])
+  const adopted = await fresh.leases.adopt(token)
+  await adopted.renew()
+  assert.equal(await adopted.release(), 'released')
+  await openLeases(t, client, { allowEviction: true }).leases.run('k', () => {})
 })
 
 test('new connections use a rotated password', async (t) => {

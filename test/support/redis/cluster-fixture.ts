@@ -38,8 +38,7 @@ export function clusterFixture(
     ...options
   }: LeasesOptions & { store?: RedisOptions; client?: Partial<ClusterClientOptions> } = {},
 ): ClusterFixture {
-  const given = library.open({ ports, ...client })
-  // Naming the default prefix turns off the warning about the test clients' `keyPrefix`.
+  const given = library.open({ ports, keyPrefix: 'app:', ...client })
   const made = redisStore(given, { trustRestart: true, prefix: 'holdfast', ...store })
   const warnings: string[] = []
   const leases = createLeases(

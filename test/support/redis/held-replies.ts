@@ -48,7 +48,9 @@ export function withHeldReplies({ confirmMaster = undefined, ...options } = {}) 
   }
   const client = { location: 'redis', connect, confirmMaster }
   const connections = new ConnectionManager(client, settings, keys.counter)
-  const mismatch = { onScript() {} }
+  const mismatch = { onScript() {}, onLease() {} }
+  // The first acquisitions then wait for the connection in one batch.
+  settings.isAdmitted = true
   const store = new RedisStore(client, settings, keys, connections, new Subscriber(client, settings), mismatch)
 
   /** Starts a call. Its `result` is `pending`, the kind of its outcome, or the effect of its error. */

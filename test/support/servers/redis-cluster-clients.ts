@@ -10,6 +10,8 @@ export interface ClusterClientOptions {
   readonly ports: readonly number[]
   readonly username?: string
   readonly password?: string
+  /** Only for ioredis. */
+  readonly keyPrefix?: string
   /** Maps announced `host:port` addresses to the addresses to connect to. */
   readonly map?: Readonly<Record<string, Address>>
 }
@@ -23,10 +25,10 @@ export interface ClusterLibrary {
 function ioredis(name: string, module: string): ClusterLibrary {
   return {
     name,
-    open({ ports, username, password, map }) {
+    open({ ports, username, password, keyPrefix, map }) {
       const { Cluster } = require(module)
       const nodes = ports.map((port) => ({ host: '127.0.0.1', port }))
-      const redisOptions = { ...given({ username, password }), keyPrefix: 'app:' }
+      const redisOptions = given({ username, password, keyPrefix })
       const client = new Cluster(nodes, { lazyConnect: true, redisOptions, ...given({ natMap: map }) })
       client.on('error', () => {})
       return client

@@ -12,6 +12,8 @@ export interface SentinelClientOptions {
   readonly master?: string
   readonly username?: string
   readonly password?: string
+  /** Only for ioredis. */
+  readonly keyPrefix?: string
   readonly database?: number
   readonly sentinelPassword?: string
   /** Maps reported addresses to the addresses to connect to. */
@@ -27,9 +29,9 @@ export interface SentinelLibrary {
 function ioredis(name: string, module: string): SentinelLibrary {
   return {
     name,
-    open({ sentinels, master = MASTER, username, password, database, sentinelPassword, map }) {
+    open({ sentinels, master = MASTER, username, password, database, sentinelPassword, keyPrefix, map }) {
       const { Redis } = require(module) as { Redis: new (options: object) => TestClient & NodeJS.EventEmitter }
-      const options = { name: master, sentinels, lazyConnect: true, keyPrefix: 'app:' }
+      const options = { name: master, sentinels, lazyConnect: true, ...given({ keyPrefix }) }
       const client = new Redis({
         ...options,
         ...given({ username, password, db: database, sentinelPassword, natMap: map }),

@@ -8,8 +8,8 @@ import type { Clock } from '../../../runtime/environment.js'
 import type { Finding } from '../../../store.js'
 import type { Address } from '../../../util/address.js'
 
-/** Reports the database that the application's client has selected: at once, later, or never if it is unknown. */
-export type ReadSelectedDatabase = (report: (selected: number) => void, now: number) => void
+/** Resolves with the database that the application's client has selected. It may also fail, or never settle. */
+export type ReadSelectedDatabase = () => Promise<number | undefined>
 
 /** Receives the result of a command. One of the two methods is called, once. */
 export interface ReplyHandler {
