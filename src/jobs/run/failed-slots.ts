@@ -112,7 +112,10 @@ async function checkHeld(
     return { ending: used && describeFailure(record, used, id, plan), open }
   }
   const { ending, open } = await look(reading)
-  if (!ending || (open && isHeldBy(open, await jobs.sideRecords.inspect(key)))) return undefined
+  if (!ending) return undefined
+  const holding = open && (await jobs.sideRecords.inspect(key))
+  // A quorum's estimate can describe the vote of a contender, although the run holds a majority.
+  if (open && holding && (holding.fenceIsEstimate || isHeldBy(open, holding))) return undefined
   // The run may have succeeded since the records were read.
   const again = await look(peekHistory(jobs, key, plan))
   return again.open && again.open.fence !== open?.fence ? undefined : again.ending

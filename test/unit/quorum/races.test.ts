@@ -68,3 +68,39 @@ for (const [seed, size, fault] of [
     assert.equal(await winners(seed, size, fault), 1)
   })
 }
+
+/** Many replicas on a healthy quorum of five. Returns how often the work ran, and rejects if any caller gets an error. */
+async function crowd(environment, replicas, call) {
+  const { clock, random } = environment
+  const { client } = cluster(environment, 5)
+  const distances = random.pick([[2], [60], [1, 2, 30, 60, 100]])
+  const jitter = random.pick([0.1, 0.8])
+  const sharesLabel = random.chance(0.3)
+  const holdMs = random.pick([0, 20, 300, 5_000])
+  const clients = Array.from({ length: replicas }, (_, i) =>
+    client(Array(5).fill(0), { label: sharesLabel ? 's' : `${i}` }),
+  )
+  for (const link of clients.flatMap(({ links }) => links)) {
+    const ms = random.pick(distances) / 2
+    link.weather = { delayMs: [ms * (1 - jitter), ms * (1 + jitter)], loss: 0, duplicates: 0 }
+  }
+  await Promise.all(clients.map(({ leases }, i) => leases.run(`warm ${i}`, () => sleep(clock, 300))))
+  const spreadMs = random.pick([0, 2, 30, 500])
+  let runs = 0
+  const work = () => sleep(clock, holdMs).then(() => runs++)
+  await Promise.all(clients.map(({ leases }) => sleep(clock, random.next() * spreadMs).then(() => call(leases, work))))
+  return runs
+}
+
+for (const [name, call] of Object.entries({
+  'tryRun()': (leases, work) => leases.tryRun('k', work),
+  'once()': (leases, work) => leases.once('k', { slot: 'a' }, work),
+})) {
+  test(`a healthy quorum fails none of many replicas that call ${name}`, async () => {
+    for (let seed = 1; seed <= 1.5 * SEEDS; seed++) {
+      const environment = virtualEnvironment(seed)
+      const runs = await environment.runUntil(crowd(environment, [4, 10, 25][seed % 3], call))
+      assert.ok(name === 'once()' ? runs === 1 : runs > 0, `seed ${seed}: ${runs} runs`)
+    }
+  })
+}
