@@ -31,7 +31,7 @@ const SERVERS = {
     // These are the permissions that earlier releases needed.
     for (const server of servers) await server.send('ACL', 'SETUSER', 'app', 'on', '>secret', ...MINIMUM_ACL)
     const urls = servers.map(({ port }) => `redis://app:secret@127.0.0.1:${port}?${TRUST}`)
-    return { servers, stores: { redis: urls.slice(0, 1), quorum: urls } }
+    return { servers, stores: { redis: urls.slice(0, 1), quorum: urls.map((url) => `${url}&prefix=holdfast:quorum`) } }
   },
   async postgres() {
     const server = await postgresServer()

@@ -14,10 +14,9 @@ const mysqlUrl = (port: number) => `mysql://root@127.0.0.1:${port}/test`
 export const SERVERS = {
   async redis() {
     const servers = await Promise.all([1, 2, 3].map(() => redisServer()))
-    return {
-      servers,
-      stores: { redis: [redisUrl(servers[0].port)], quorum: servers.map(({ port }) => redisUrl(port)) },
-    }
+    // The two stores share a server, on which one layout would wait for the other.
+    const quorum = servers.map(({ port }) => `${redisUrl(port)}&prefix=quorum`)
+    return { servers, stores: { redis: [redisUrl(servers[0].port)], quorum } }
   },
   async postgres() {
     const server = await postgresServer()

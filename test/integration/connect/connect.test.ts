@@ -51,7 +51,7 @@ async function use(url: string | string[]): Promise<void> {
 test('Redis: sockets, Valkey URLs and unverified TLS, with the console left alone', async () => {
   const before = { ...console }
   await use(`unix://:secret@${socket}?db=3&${TRUST}`)
-  await use(`"valkey://:secret@127.0.0.1:${redis.port}?family=4&hash-tag=yes&server-checks=no"\n`)
+  await use(`"valkey://:secret@127.0.0.1:${redis.port}?family=4&prefix=tagged&hash-tag=yes&server-checks=no"\n`)
   const secure = `rediss://:secret@127.0.0.1:${redis.tlsPort}?${TRUST}`
   await assert.rejects(use(secure), /certificate.*tls-verify=no/)
   await use(`${secure}&tls-verify=no`)
