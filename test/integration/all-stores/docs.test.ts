@@ -121,6 +121,7 @@ const SERVERS = [
   ['localhost:6379', await establishedRedis()],
   ['localhost:6380', await establishedRedis()],
   ['localhost:6381', await establishedRedis()],
+  ['localhost:6382', await establishedRedis()],
   ['localhost:5432', postgres],
   ['localhost:2379', await etcdCluster()],
   ['localhost:3306', mariadb],
@@ -128,8 +129,11 @@ const SERVERS = [
   ['localhost:27017', await mongodbServer()],
 ] as const
 after(() => Promise.all(SERVERS.map(([, server]) => server.end())))
+/** A quorum is not ready while the other examples use one of its members as a single server. */
+const withOwnMembers = (text: string): string =>
+  text.replace(/localhost:6379(?=',\s+'redis:\/\/localhost:6380)/g, 'localhost:6382')
 const withTestServers = (text: string): string =>
-  SERVERS.reduce((all, [name, server]) => all.replaceAll(name, `127.0.0.1:${server.port}`), text)
+  SERVERS.reduce((all, [name, server]) => all.replaceAll(name, `127.0.0.1:${server.port}`), withOwnMembers(text))
 const blocks = [...pages].flatMap(([page, text]) => codeBlocks(page, withTestServers(text)))
 
 let directory = ''
