@@ -15,7 +15,7 @@ import { lockOf } from './keys.js'
 import { onPrimary } from './poolers.js'
 import { OWN_LOCKS } from './queries.js'
 import { quoteSchema } from './schema.js'
-import { fromHex, rowId, toColumns, toHex, type Values } from './table/encoding.js'
+import { fromBase64, rowId, toBase64, toColumns, toHex, VALUE_AS_BASE64, type Values } from './table/encoding.js'
 import { DURABLE, fromNow, ID_LIST, NOW, requests, XID } from './table/statements.js'
 import { isTableMissing, RECORD_TABLES, type StatementRunner, Tables } from './table/tables.js'
 
@@ -48,24 +48,24 @@ export class PostgresRecords implements RecordTable {
     const rows = await this.#tables
       .runOrCreate<[position: number, value: string | null]>(
         `select json_build_array(i, (
-          select encode(value, 'hex') from ${this.#name} where id = owned.id and expires_at > ${NOW}
+          select ${VALUE_AS_BASE64} from ${this.#name} where id = owned.id and expires_at > ${NOW}
         ))::text as result from (${filter(requests(...columns))}) owned`,
         toColumns(batch.map((each) => [rowId(each.recordKey ?? each.key), ...valuesOf(each)])),
       )
       // Without a lease table, no lease is held.
       .catch((error: unknown) => (isTableMissing(error) ? [] : Promise.reject(error)))
-    const values = new Map(rows.map(([position, value]) => [position - 1, value === null ? [] : [fromHex(value)]]))
+    const values = new Map(rows.map(([position, value]) => [position - 1, value === null ? [] : [fromBase64(value)]]))
     return batch.map((_, i) => values.get(i) ?? null)
   }
 
   async peek(keys: readonly Key[]): Promise<string[][]> {
     const ids = keys.map(rowId)
     const rows = await this.#tables.read<[id: string, value: string]>(
-      `select json_build_array(encode(id, 'hex'), encode(value, 'hex'))::text as result
+      `select json_build_array(encode(id, 'hex'), ${VALUE_AS_BASE64})::text as result
       from ${this.#name} where id = any(${ID_LIST}) and expires_at > ${NOW}`,
       [ids.join()],
     )
-    const values = new Map(rows.map(([id, value]) => [id, [fromHex(value)]]))
+    const values = new Map(rows.map(([id, value]) => [id, [fromBase64(value)]]))
     return ids.map((id) => values.get(id) ?? [])
   }
 
@@ -78,7 +78,7 @@ export class PostgresRecords implements RecordTable {
     // The last row that is examined is returned even if it does not match, because the next page starts there.
     // The subquery hides the limit from the planner, which would sort the whole table if it believed it to be small.
     const found = await this.#tables.read<[id: string, value: string | null, isLast: boolean]>(
-      `select json_build_array(encode(id, 'hex'), encode(value, 'hex'), n = ${rows})::text as result from (
+      `select json_build_array(encode(id, 'hex'), ${VALUE_AS_BASE64}, n = ${rows})::text as result from (
         select id, case when ${matches} then value end as value, row_number() over (order by id) as n
         from ${this.#name} where id > decode($1::text, 'hex') order by id limit (select ${rows})
       ) examined where value is not null or n = ${rows} order by id limit ${MAX_RECORD_READS}`,
@@ -86,7 +86,7 @@ export class PostgresRecords implements RecordTable {
     )
     const [id = null, , isLast] = found.at(-1) ?? []
     return {
-      values: found.flatMap(([, value]) => (value === null ? [] : [fromHex(value)])),
+      values: found.flatMap(([, value]) => (value === null ? [] : [fromBase64(value)])),
       next: isLast || found.length === MAX_RECORD_READS ? id : null,
     }
   }
@@ -95,11 +95,11 @@ export class PostgresRecords implements RecordTable {
     const { columns, valuesOf, lock, confirm } = this.#ownership
     const rows = await this.#tables.runOrCreate<[id: string, xid: string]>(
       `insert into ${this.#name} (id, value, expires_at)
-      select id, decode(coalesce(value, ''), 'hex'), ${fromNow('ms')}
+      select id, decode(coalesce(value, ''), 'base64'), ${fromNow('ms')}
       from (${lock(requests('value', 'ms', ...columns))}) owned
       on conflict (id) do update set value = excluded.value, expires_at = excluded.expires_at
       returning json_build_array(encode(id, 'hex'), ${XID}, ${DURABLE})::text as result`,
-      toColumns(batch.map((each) => [rowId(each.key), toHex(each.value), each.retainMs, ...valuesOf(each)])),
+      toColumns(batch.map((each) => [rowId(each.key), toBase64(each.value), each.retainMs, ...valuesOf(each)])),
     )
     if (rows[0]) await confirm?.(rows[0][1])
     const written = new Set(rows.map(([id]) => id))

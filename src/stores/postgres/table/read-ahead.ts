@@ -3,7 +3,7 @@ import type { Claim } from '../../../store.js'
 import { type GrantRecords, keysToRead } from '../../shared/read-ahead.js'
 import { MAX_RECORD_BATCH } from '../../shared/record-table.js'
 import { quoteSchema } from '../schema.js'
-import { fromHex, identify, rowId, toColumns, type Values } from './encoding.js'
+import { fromBase64, identify, rowId, toColumns, VALUE_AS_BASE64, type Values } from './encoding.js'
 import { array, NOW } from './statements.js'
 
 export type RecordRow = ['record', claim: number, position: number, value: string | null]
@@ -21,7 +21,7 @@ export function withReads(schema: string, batch: readonly Claim[], text: string,
   const columns = toColumns(reads.flat())
   const records = `${quoteSchema(schema)}.lease_records`
   const read = `select json_build_array('record', claim::int, place::int, (
-      select encode(value, 'hex') from ${records} where id = decode(r.record, 'hex') and expires_at > ${NOW}
+      select ${VALUE_AS_BASE64} from ${records} where id = decode(r.record, 'hex') and expires_at > ${NOW}
     ))::text as result
     from unnest(${columns.map((_, n) => array(values.length + n + 1)).join(', ')}) r(lease, owner, record, claim, place)
     where current_setting('transaction_isolation') = 'read committed'
@@ -32,6 +32,6 @@ export function withReads(schema: string, batch: readonly Claim[], text: string,
 export function recordsOf(rows: readonly RecordRow[], index: number): GrantRecords {
   const records: string[][] = []
   for (const [, claim, position, value] of rows)
-    if (claim === index) records[position] = value === null ? [] : [fromHex(value)]
+    if (claim === index) records[position] = value === null ? [] : [fromBase64(value)]
   return records
 }
