@@ -31,9 +31,12 @@ const NAMES = Object.entries({
 
 /** Returns a client class that notes each statement in `sent`. */
 function noting(sent: string[]) {
+  const prepared = new Map<string, string>()
   return class extends pg.Client {
     override query(...args: unknown[]): never {
-      const text = typeof args[0] === 'string' ? args[0] : (args[0] as pg.QueryConfig).text
+      const message = typeof args[0] === 'string' ? args[0] : (args[0] as pg.QueryConfig).text
+      for (const [, name = '', body = ''] of message.matchAll(/prepare (\w+) as ([^;]*)/g)) prepared.set(name, body)
+      const text = message.replace(/execute (holdfast_\w+)/g, (command, name) => prepared.get(name) ?? command)
       if (!BACKGROUND.test(text)) sent.push(NAMES.find(([, pattern]) => pattern.test(text))?.[0] ?? text)
       return Reflect.apply(super.query, this, args) as never
     }

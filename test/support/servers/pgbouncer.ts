@@ -15,7 +15,7 @@ export interface Pgbouncer {
 /** Starts PgBouncer in front of `server`, with at most `size` server connections. */
 export async function pgbouncer(
   server: PostgresServer,
-  mode: 'session' | 'transaction',
+  mode: 'session' | 'transaction' | 'statement',
   size = 50,
 ): Promise<Pgbouncer> {
   const [directory, port] = [postgresDirectory(), await freePort()]
