@@ -253,6 +253,32 @@ test('a queue of brief leases keeps its place among longer ones', async () => {
   await environment.runUntil(Promise.all(loops))
 })
 
+/** Lets each of several stores hold one key for 10 ms and pause for 10 ms, for eight seconds. */
+async function takeTurns(stores: number, latencyMs: number) {
+  const { environment, clock, sent, server, open } = setUp()
+  Object.assign(server, { canReserve: true, latencyMs })
+  let longestMs = 0
+  const loops = times(stores, open).map(async (leases) => {
+    while (clock.now() < 8_000) {
+      const since = clock.now()
+      await leases.run('k', WAIT, () => sleep(clock, 10))
+      longestMs = Math.max(longestMs, clock.now() - since)
+      await sleep(clock, 10)
+    }
+  })
+  await environment.runUntil(Promise.all(loops), 600_000)
+  return { grants: sent.release, attempts: sent.acquire / sent.release, polls: sent.read / sent.release, longestMs }
+}
+
+for (const latencyMs of [4, 60])
+  test(`at ${latencyMs} ms, 30 stores take turns without trying a key that is reserved for another`, async () => {
+    const [few, many] = [await takeTurns(3, latencyMs), await takeTurns(30, latencyMs)]
+    const figures = JSON.stringify({ few, many })
+    assert.ok(many.attempts < 10 && many.polls < 40, figures)
+    assert.ok(many.grants > 0.8 * few.grants, figures)
+    assert.ok(many.longestMs < (2.5 * 30 * 8_000) / many.grants, figures)
+  })
+
 test('a streak ends with a pause even if each handover takes two writes', async () => {
   for (const latencyMs of [2, 8, 11]) {
     const { environment, clock, server, open } = setUp()
