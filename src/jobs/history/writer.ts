@@ -1,6 +1,6 @@
 import type { ResolvedAcquireOptions } from '../../core/options.js'
 import type { Timer } from '../../runtime/environment.js'
-import type { LockedRecord, SideRecords } from '../side-records.js'
+import type { LockedRecord, LockOptions, SideRecords } from '../side-records.js'
 import { historyRecord } from './format.js'
 import { HistoryRecord } from './record.js'
 
@@ -10,7 +10,7 @@ const LINGER_MS = 2_000
 /** Modifies a history. It is called again if the write has to be repeated, and its effect may then already be there. */
 export type Change = (record: HistoryRecord) => void
 
-export interface WriterOptions {
+export interface WriterOptions extends Pick<LockOptions, 'isObsolete'> {
   /** Stored values for which this returns false are discarded. */
   readonly accepts?: (value: string) => boolean
   /** Set if the job is known to have no `skipWhileRunning`. */
@@ -31,6 +31,7 @@ export class HistoryWriter {
   readonly #options: ResolvedAcquireOptions
   readonly #accepts: (value: string) => boolean
   readonly #neverSkips: boolean
+  readonly #lock: LockOptions
   #changes: Change[] = []
   #open: OpenRecord | undefined
   #opening: Promise<OpenRecord> | undefined
@@ -48,6 +49,7 @@ export class HistoryWriter {
     this.#options = options
     this.#accepts = more.accepts ?? (() => true)
     this.#neverSkips = more.neverSkips ?? false
+    this.#lock = { isObsolete: more.isObsolete }
   }
 
   /** Starts to take the lease and read the record, for a change that will follow. That change reports a failure. */
@@ -105,7 +107,7 @@ export class HistoryWriter {
   async #openRecord(): Promise<OpenRecord> {
     if (this.#open) return this.#open
     const open: OpenRecord = {
-      locked: await this.#sideRecords.acquire(historyRecord(this.#key), this.#options),
+      locked: await this.#sideRecords.acquire(historyRecord(this.#key), this.#options, this.#lock),
       values: [],
     }
     this.#open = open

@@ -156,7 +156,7 @@ async function checkSideLeasesAreHidden(holder, other): Promise<void> {
   const { options } = host.options.resolve('try')
   // The store may know a label only for the whole session.
   await holder.run('visible', { waitMs: WAIT_MS }, async () => {
-    const held = await Promise.all(records.map((record) => sideRecords.acquire(record, options, true)))
+    const held = await Promise.all(records.map((record) => sideRecords.acquire(record, options, { heartbeat: true })))
     for (const leases of [holder, other]) {
       const keys = []
       for await (const { key } of leases.list()) if (key !== 'job') keys.push(key)
