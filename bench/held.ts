@@ -13,7 +13,8 @@ import { formatNumber, table } from './support/table.js'
 import { Worker } from './support/workers.js'
 
 export const summary =
-  'leases that are held for 100 ms and 1 s, on Redis and PostgreSQL: [--quick] [--rounds N] [--only redis,postgres]'
+  'leases that are held for 100 ms and 1 s, on Redis and PostgreSQL: ' +
+  '[--quick] [--rounds N] [--only redis,postgres] [--against CHECKOUT]'
 
 const TTL_MS = 10_000
 /** A busy key is wanted by several processes, because holdfast queues the callers of one process in memory. */
@@ -38,6 +39,7 @@ interface Part {
   readonly name: string
   readonly peers: readonly AnyId[]
   readonly ours: AnyId
+  readonly against?: string
   readonly scenarios: readonly Scenario[]
   start(): Promise<Server>
 }
@@ -100,6 +102,7 @@ export async function run(args: readonly string[]): Promise<void> {
     options: {
       quick: { type: 'boolean', default: false },
       rounds: { type: 'string' },
+      against: { type: 'string' },
       only: { type: 'string', default: names.join(',') },
     },
   })
@@ -111,7 +114,14 @@ export async function run(args: readonly string[]): Promise<void> {
     throw new Error(`--only must name some of ${names.join(', ')}, but got ${JSON.stringify(name)}`)
   })
   console.log('Compare figures only within one run. CPU time and bytes are for one lease.')
-  for (const part of parts) await measure(part, rounds, values.quick ? 0.1 : 1)
+  const { against } = values
+  if (against && values.only !== 'postgres') throw new Error('--against needs --only postgres')
+  for (const part of parts)
+    await measure(
+      against ? { ...part, peers: ['postgres-connect-other'], against } : part,
+      rounds,
+      values.quick ? 0.1 : 1,
+    )
   console.log(`\nLoad average at the end: ${loadavg()[0]?.toFixed(1)}`)
 }
 
@@ -129,7 +139,7 @@ async function measure(part: Part, rounds: number, scale: number): Promise<void>
       sites.set(id, { server, workers })
       // One at a time, because concurrent CREATE TABLE IF NOT EXISTS statements can fail.
       while (workers.length < PROCESSES) {
-        const worker = new Worker(id, { ports: [server.port], ttlMs: TTL_MS })
+        const worker = new Worker(id, { ports: [server.port], ttlMs: TTL_MS, against: part.against })
         workers.push(worker)
         await worker.run('occupy', { callers: 1, holdMs: 0, ms: 0 })
       }

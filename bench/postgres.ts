@@ -2,13 +2,20 @@ import { parseArgs } from 'node:util'
 import { type PostgresServer, postgresServer } from '../test/support/servers/postgres.js'
 import { allowBothKinds } from '../test/support/sql-session/both-kinds.js'
 import { ALL_CONTESTANTS } from './contestants/index.js'
-import { type Compared, handoff, uncontended, withWorker } from './support/databases.js'
+import {
+  type Compared,
+  type DatabasePort,
+  handoff,
+  ratioHeading,
+  uncontended,
+  withWorker,
+} from './support/databases.js'
 import { inRounds, middle, nameOf, ratioToBaseline } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
 
 export const summary =
   'PostgreSQL leases compared with plain advisory locks and a lock table: ' +
-  '[--quick] [--rounds N] [--only uncontended,handoff,contention]'
+  '[--quick] [--rounds N] [--only uncontended,handoff,contention] [--against CHECKOUT]'
 
 const RAW = 'postgres-raw'
 const OURS = 'postgres-holdfast'
@@ -23,6 +30,7 @@ export async function run(args: readonly string[]): Promise<void> {
     options: {
       quick: { type: 'boolean', default: false },
       rounds: { type: 'string' },
+      against: { type: 'string' },
       only: { type: 'string', default: PARTS.join(',') },
     },
   })
@@ -35,17 +43,21 @@ export async function run(args: readonly string[]): Promise<void> {
     throw new Error(`--only must name some of ${PARTS.join(', ')}, but got ${JSON.stringify(wrong)}`)
   const ms = values.quick ? 250 : 1_000
   const server = await postgresServer()
+  const site = { port: server.port, against: values.against }
+  const compared: Compared = values.against ? ['postgres-table-other', TABLE] : COMPARED
+  const contenders: Compared = values.against ? compared : [...compared, NAIVE]
   try {
     await allowBothKinds(server)
     console.log('Compare figures only within one run.\n')
-    for (const id of [...COMPARED, NAIVE] as const) console.log(`- ${nameOf(id)}: ${ALL_CONTESTANTS[id].note}`)
+    for (const id of contenders) console.log(`- ${nameOf(id)}: ${ALL_CONTESTANTS[id].note}`)
     if (parts.includes('uncontended'))
-      for (const inFlight of [1, 16, 256]) await uncontended(server, COMPARED, inFlight, rounds, ms)
+      for (const inFlight of [1, 16, 256]) await uncontended(site, compared, inFlight, rounds, ms)
     if (parts.includes('handoff'))
-      for (const waiters of values.quick ? [8] : [8, 64]) await handoff(server, COMPARED, waiters, rounds, 2 * ms)
+      for (const waiters of values.quick ? [8] : [8, 64]) await handoff(site, compared, waiters, rounds, 2 * ms)
     if (parts.includes('contention'))
       for (const keys of [1, 1_000])
-        for (const clients of values.quick ? [8] : [1, 8, 32, 64]) await contention(server, clients, keys, rounds, ms)
+        for (const clients of values.quick ? [8] : [1, 8, 32, 64])
+          await contention(server, site, contenders, clients, keys, rounds, ms)
   } finally {
     await server.end()
   }
@@ -53,15 +65,17 @@ export async function run(args: readonly string[]): Promise<void> {
 
 async function contention(
   server: PostgresServer,
+  site: DatabasePort,
+  compared: Compared,
   clients: number,
   keys: number,
   rounds: number,
   ms: number,
 ): Promise<void> {
   const what = `${clients} client${clients === 1 ? '' : 's'}, ${keys} key${keys === 1 ? '' : 's'}, immediate release`
-  const results = await inRounds(rounds, [...COMPARED, NAIVE], what, async (id) => {
+  const results = await inRounds(rounds, compared, what, async (id) => {
     const before = await transactions(server)
-    const [warm, storm] = await withWorker(server, id, async (worker) => [
+    const [warm, storm] = await withWorker(site, id, async (worker) => [
       await worker.run('storm', { clients, keys, ms: ms / 2 }),
       await worker.run('storm', { clients, keys, ms }),
     ])
@@ -71,7 +85,7 @@ async function contention(
   const rows = [...results].map(([id, all]) => [
     nameOf(id),
     formatNumber(middle(all, (each) => each.perSecond)),
-    ratioToBaseline(results, id, (each) => each.perSecond, RAW),
+    ratioToBaseline(results, id, (each) => each.perSecond, compared[0]),
     ...[
       middle(all, (each) => each.p50Ms),
       middle(all, (each) => each.p99Ms),
@@ -81,7 +95,18 @@ async function contention(
   ])
   console.log(`\nContention: ${what}\n`)
   console.log(
-    table(['', 'acquisitions/s', '× raw', 'wait p50 ms', 'wait p99 ms', 'longest ms', 'statements/acquisition'], rows),
+    table(
+      [
+        '',
+        'acquisitions/s',
+        ratioHeading(compared),
+        'wait p50 ms',
+        'wait p99 ms',
+        'longest ms',
+        'statements/acquisition',
+      ],
+      rows,
+    ),
   )
 }
 

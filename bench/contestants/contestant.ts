@@ -24,6 +24,8 @@ export interface Setup {
   /** Whether each port is a seed node of a separate Cluster. Only holdfast supports this. */
   readonly isClusterQuorum?: boolean
   readonly ttlMs: number
+  /** A built checkout of another version, for the contestants whose IDs end with `-other`. */
+  readonly against?: string | undefined
 }
 
 export interface Entry {

@@ -1,6 +1,8 @@
 /** Lock implementations for PostgreSQL. */
 import { randomUUID } from 'node:crypto'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { pathToFileURL } from 'node:url'
 import pg from 'pg'
 import { connect } from '../../src/connect/index.js'
 import { createLeases } from '../../src/index.js'
@@ -74,15 +76,22 @@ const leases = async (setup: Setup): Promise<Contestant> => {
   return { acquire, hold: acquire }
 }
 
-const tableLeases = async (setup: Setup): Promise<Contestant> => {
-  const store = postgresTableStore(new pg.Pool({ ...configOf(setup), max: POOL }))
-  const manager = createLeases(store, { ttlMs: setup.ttlMs })
+const THIS_VERSION = { connect, createLeases, postgresTableStore }
+
+async function otherVersion({ against = '' }: Setup): Promise<typeof THIS_VERSION> {
+  const load = (file: string) => import(pathToFileURL(join(against, 'dist/src', file)).href)
+  return Object.assign({}, ...(await Promise.all(['index.js', 'connect/index.js', 'stores/postgres.js'].map(load))))
+}
+
+const tableLeases = async (setup: Setup, library = THIS_VERSION): Promise<Contestant> => {
+  const store = library.postgresTableStore(new pg.Pool({ ...configOf(setup), max: POOL }))
+  const manager = library.createLeases(store, { ttlMs: setup.ttlMs })
   const acquire = (key: string) => manager.acquire(key)
   return { acquire, hold: acquire }
 }
 
-const connectedTable = async ({ ports: [port], ttlMs }: Setup): Promise<Contestant> =>
-  contestantFor(await connect(`postgres://postgres@127.0.0.1:${port}/postgres?locks=table`, { ttlMs }))
+const connectedTable = async ({ ports: [port], ttlMs }: Setup, library = THIS_VERSION): Promise<Contestant> =>
+  contestantFor(await library.connect(`postgres://postgres@127.0.0.1:${port}/postgres?locks=table`, { ttlMs }))
 
 export const POSTGRES = {
   'postgres-raw': entry(
@@ -104,6 +113,14 @@ export const POSTGRES = {
     'holdfast locks=table',
     'Opened with connect(), as in the README. Default settings: fencing token, renewal and deadline.',
     connectedTable,
+  ),
+  'postgres-table-other': entry('other table', 'The version that --against names, on a pool.', async (setup) =>
+    tableLeases(setup, await otherVersion(setup)),
+  ),
+  'postgres-connect-other': entry(
+    'other locks=table',
+    'The version that --against names, with connect().',
+    async (setup) => connectedTable(setup, await otherVersion(setup)),
   ),
   'postgres-naive': entry(
     'naive table',

@@ -8,19 +8,22 @@ import { Worker } from './workers.js'
 
 const TTL_MS = 10_000
 
-interface DatabasePort {
+export interface DatabasePort {
   readonly port: number
+  readonly against?: string | undefined
 }
 /** The first contestant is the baseline for ratios. */
 export type Compared = readonly [raw: AnyId, ...others: AnyId[]]
 
+export const ratioHeading = ([baseline]: Compared): string => (baseline.endsWith('-other') ? '× other' : '× raw')
+
 /** Runs `work` with a temporary worker, so that its idle pool does not use up the next contestant's connections. */
 export async function withWorker<T>(
-  { port }: DatabasePort,
+  { port, against }: DatabasePort,
   id: AnyId,
   work: (worker: Worker) => Promise<T>,
 ): Promise<T> {
-  const worker = new Worker(id, { ports: [port], ttlMs: TTL_MS })
+  const worker = new Worker(id, { ports: [port], ttlMs: TTL_MS, against })
   try {
     return await work(worker)
   } finally {
@@ -48,7 +51,7 @@ export async function uncontended(
     ),
   ])
   console.log(`\nA${what.slice(1)}\n`)
-  console.log(table(['', 'leases/s', '× raw', 'p50 ms', 'p99 ms', 'client CPU µs/lease'], rows))
+  console.log(table(['', 'leases/s', ratioHeading(compared), 'p50 ms', 'p99 ms', 'client CPU µs/lease'], rows))
 }
 
 export async function handoff(
