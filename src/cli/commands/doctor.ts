@@ -9,6 +9,7 @@ import { systemEnvironment } from '../../runtime/environment.js'
 import type { Finding, Probe, Store, StoreTraits } from '../../store.js'
 import { NEVER_CANCELLED } from '../../util/cancellation.js'
 import { formatDuration } from '../../util/format-duration.js'
+import type { GraceFinding } from '../../util/trial.js'
 import { EXIT } from '../exit.js'
 import { describeGuarantees, describeLockKind } from '../output/guarantees.js'
 import { print, printable } from '../output/output.js'
@@ -63,6 +64,9 @@ function examine(target: Target): Promise<Omit<Report, 'target'>> {
     if (!('findings' in trial))
       return { probe, trial, findings: [...findings, { level: trial.kind, message: trial.error.message }] }
     const all = { findings: [...(await findingsWithMembers(examination, probe)), ...trial.findings] }
+    // Only a request for a lease reveals some waits, such as the one after a promotion.
+    if (trial.kind === 'not-ready' && trial.graceWarning && !findings.some((each: GraceFinding) => each.restartGrace))
+      all.findings.push({ level: 'warning', message: trial.graceWarning })
     return { probe, trial: unsafeFindings(all).length > 0 ? { kind: 'unsafe' } : trial, ...all }
   })
 }

@@ -36,8 +36,8 @@ export interface RedisOptions {
    */
   readonly maxTtlMs?: number
   /**
-   * Skips the restart grace period. If a restart loses a lease, the key can then have two holders.
-   * Default `false`.
+   * Skips the restart grace period, and the wait after a promotion. If a restart or a failover loses a lease, the key
+   * can then have two holders. Default `false`.
    */
   readonly trustRestart?: boolean
   /**

@@ -3,8 +3,8 @@ import type { Claim } from '../../store.js'
 import { promotionWaitMs } from '../shared/promotion-wait.js'
 
 /**
- * A connection outlives changes of its server's role, so one check is not enough, and a check in every script would slow
- * a busy server. Within this time, a master cannot be replaced and then be promoted again.
+ * A connection outlives changes of its server's role, so one check is not enough, and a check in every script would
+ * slow a busy server. Within this time, a master cannot be replaced and then be promoted again.
  */
 const RECHECK_MS = 100
 

@@ -10,6 +10,7 @@ import { DURABLE_ARGS } from '../../../src/verification/torture/servers/redis.js
 import { redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
 import { MASTER, sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
 import { newKey } from '../../support/checks/grant-routes.js'
+import { cliFixture } from '../../support/cli/fixture.js'
 import { RedisContext } from '../../support/redis/context.js'
 import { now } from '../../support/redis/fixture.js'
 import {
@@ -28,6 +29,8 @@ import { establishedRedis } from '../../support/servers/redis.js'
 import { MINIMUM_ACL } from '../../support/servers/redis-acl.js'
 import { CLUSTER_CLIENTS } from '../../support/servers/redis-cluster-clients.js'
 import { until } from '../../support/waiting/until.js'
+
+const cli = cliFixture()
 
 describe('a promotion', { concurrency: 4 }, () => {
   test('Sentinel: a call that does not wait for held keys outlasts a lost lease, and then runs', async (t) => {
@@ -131,6 +134,14 @@ describe('a promotion', { concurrency: 4 }, () => {
     const store = await next.store(CHECKED)
     assertWaits(await ask(store))
     assert.equal((await ask(store, { owner: 'trial.1' })).kind, 'granted')
+  })
+
+  test('doctor names the promotion as the reason for the wait', async (t) => {
+    const { next, promote } = await pair(t)
+    await promote()
+    const { code, stdout } = await cli.run(['doctor'], { env: { HOLDFAST_STORE: next.server.url() } })
+    assert.equal(code, 0)
+    assert.match(stdout, /not ready until.*warning: [^\n]*was promoted/s)
   })
 
   test('foreign data in the record is named and left unchanged', async (t) => {

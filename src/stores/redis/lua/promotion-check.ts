@@ -8,8 +8,8 @@ import { PROMOTION_WAIT } from '../../shared/promotion-wait.js'
  * A master that restarts from a snapshot also has a `master_replid2`, but its statistics show that it has never been a
  * replica. A record is obeyed whatever ID it names, so that a restart does not end a wait.
  *
- * The last two arguments are the server time in µs until which the check may be skipped, and an ID whose wait the client
- * knows to be over. After a check, the status line is `ok <marker> <ID, or -> <1 if no caller has to wait, or 0>`.
+ * The last two arguments are the server time in µs until which the check may be skipped, and an ID whose wait is
+ * known to be over. After a check, the status line is `ok <marker> <ID, or -> <1 if no caller has to wait, or 0>`.
  * Replies, for every request: `j` the key contains foreign data.
  *
  * Inputs: the last of `KEYS`, `ARGV`, `marker`, `status`, `now` (the server's time in µs), and `call`, which runs a
