@@ -108,4 +108,5 @@ const describeKeyPrefix = (keyPrefix: string): string =>
 const describeSelect = (selected: number, database: number): string =>
   `the client has selected database ${selected}, but leases are stored in database ${database}, which the client was ` +
   'created with, and leases in different databases do not exclude each other. To keep the current keys, pass ' +
-  `database: ${database} to redisStore in every process. To change to ${selected}, follow docs/stores/changing-stores.md`
+  `database: ${database} to redisStore in every process. To change to ${selected}, follow ` +
+  'docs/stores/changing-stores.md'

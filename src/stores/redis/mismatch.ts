@@ -238,7 +238,8 @@ function describeMembership(own: ClientEntry, other: ClientEntry): string | unde
 }
 
 const describeUse = (difference: string): string =>
-  `another client recently used this prefix ${difference}. Its leases and those of this client do not exclude each other`
+  `another client recently used this prefix ${difference}. ` +
+  'Its leases and those of this client do not exclude each other'
 
 const describeTtls = (own: ClientEntry, other: ClientEntry): string =>
   `another client recently used this prefix with ${optionName('maxTtlMs')} ${optionMs(other.maxTtlMs)} instead of ` +

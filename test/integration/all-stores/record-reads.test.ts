@@ -175,6 +175,8 @@ describe('a reader lists, peeks at and inspects many keys in a few round trips',
     await servers[0].send('SET', `${prefix}text${FILTER.nameIncludes}`, 'foreign')
     await servers[0].send('HSET', `${prefix}hash${FILTER.nameIncludes}`, 'foreign', 1)
     await t.test('single', (each) => check(each, readers.slice(0, 1), writers.slice(0, 1)))
+    // The quorum would otherwise wait until the single server's client no longer counts as active.
+    await servers[0].send('DEL', 'holdfast:clients')
     await t.test('quorum', (each) => check(each, readers, writers))
     const reader = await open(t, readers.slice(0, 1))
     for (const name of ['text', 'hash'])

@@ -61,7 +61,7 @@ describe('layouts', { concurrency: 2 }, () => {
     ['single', 'hash-tag', 'without hashTag'],
     ['hash-tag', 'single', 'with hashTag'],
   ] as const) {
-    test(`${from} to ${to}: a new process is not ready, and leaves no entry, until the old ones are gone`, async (t) => {
+    test(`${from} to ${to}: a new process is not ready, and leaves no entry, beside the old ones`, async (t) => {
       const { layouts, start, record, recorded, age } = site(t)
       const [old, next, restarted] = [from, to, from].map((name) => start([layouts[name]]))
       assert.equal(await old.take('k'), 'ok')

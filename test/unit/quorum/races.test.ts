@@ -69,7 +69,7 @@ for (const [seed, size, fault] of [
   })
 }
 
-/** Many replicas on a healthy quorum of five. Returns how often the work ran, and rejects if any caller gets an error. */
+/** Many replicas on a healthy quorum of five. Returns how often the work ran, and rejects if a caller fails. */
 async function crowd(environment, replicas, call) {
   const { clock, random } = environment
   const { client } = cluster(environment, 5)
