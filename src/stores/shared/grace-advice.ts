@@ -25,5 +25,5 @@ export function graceRefusal({ why, cause }: Pick<NotReady, 'why' | 'cause'>, le
 
 export function graceFinding(location: string, leftMs: number, why: string): GraceFinding {
   const message = `${location}: not ready for another ${formatMs(Math.ceil(leftMs))}: ${why}`
-  return { level: 'warning', message, restartGrace: true }
+  return { level: 'warning', message, restartGrace: true, isIncident: true }
 }

@@ -32,7 +32,9 @@ import {
   NEVER_CANCELLED,
   unlessAborted,
 } from '../../util/cancellation.js'
+import type { GraceFinding } from '../../util/trial.js'
 import { StoreWarnings } from '../../util/warnings.js'
+import { graceFinding } from '../shared/grace-advice.js'
 import { MAX_TTL_ADVICE } from '../shared/options.js'
 import { OtherClients } from '../shared/other-clients.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
@@ -317,8 +319,13 @@ export class SessionStore implements Store {
   }
 
   async #describe(session: Session, call: ProbeOptions): Promise<Probe> {
-    const { id, incarnation, version, isDurable, warnings = [] } = session.server
-    const findings = [...session.server.findings, ...(await this.#others.findings(call))]
+    const { id, incarnation, version, isDurable, readyAt, why, warnings = [] } = session.server
+    // The findings date from when the session connected, and a grace period has gone on since.
+    const leftMs = readyAt - this.#clock.now()
+    const current = session.server.findings.flatMap((each: GraceFinding) =>
+      !each.restartGrace ? each : leftMs > 0 ? graceFinding(session.location, leftMs, why) : [],
+    )
+    const findings = [...current, ...(await this.#others.findings(call))]
     if (!call.brief && !session.server.refusal)
       findings.push(
         ...((await this.#backend.checkFailover?.(session)) ?? []),
