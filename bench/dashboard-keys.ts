@@ -36,7 +36,7 @@ async function fill(port: number, keys: number): Promise<void> {
 }
 
 async function refresh(leases: Leases) {
-  const handler = fetchDashboard(leases, { refreshMs: 600_000 })
+  const handler = fetchDashboard(leases, { canRead: 'checked-by-server', refreshMs: 600_000 })
   const delays = monitorEventLoopDelay()
   const [startedAt, cpuBefore] = [performance.now(), process.cpuUsage()]
   let page = ''

@@ -32,7 +32,7 @@ async function fill(port: number, jobs: number, runs: number): Promise<void> {
 }
 
 async function view(leases: Leases, viewers: number, jobs: number) {
-  const handler = fetchDashboard(leases, { refreshMs: 600_000 })
+  const handler = fetchDashboard(leases, { canRead: 'checked-by-server', refreshMs: 600_000 })
   const get = async (query = '') => (await handler(new Request(`http://localhost/${query}`))).text()
   const isComplete = async () => (await get()).includes(`All <b>${jobs}</b>`)
   const delays = monitorEventLoopDelay()

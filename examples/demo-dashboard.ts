@@ -55,7 +55,10 @@ const migration = await admin.acquire('migrate')
 
 // An application mounts this behind its login, and returns the name of the user from authorize().
 const options = { title: 'Demo shop', refreshMs: 1_000, commandArgs: ['--store', url], authorize: () => 'you' }
-const server = createServer(nodeDashboard(admin, options)).listen(Number(process.env.PORT ?? 0), '127.0.0.1')
+const server = createServer(nodeDashboard(admin, { ...options, canRead: 'checked-by-server' })).listen(
+  Number(process.env.PORT ?? 0),
+  '127.0.0.1',
+)
 await once(server, 'listening')
 console.log(`Open http://127.0.0.1:${(server.address() as AddressInfo).port}/ and press Ctrl-C to end the demo.`)
 

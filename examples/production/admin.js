@@ -17,7 +17,15 @@ function requireLogin(request, response, next) {
 
 export const admin = Router().use(requireLogin)
 
-admin.use('/jobs', nodeDashboard(leases, { title: 'Orders', expect: ['report'], authorize: (request) => request.user }))
+admin.use(
+  '/jobs',
+  nodeDashboard(leases, {
+    canRead: 'checked-by-server',
+    title: 'Orders',
+    expect: ['report'],
+    authorize: (request) => request.user,
+  }),
+)
 
 admin.get('/metrics', async (_request, response) => {
   response.type(register.contentType).send(await register.metrics())

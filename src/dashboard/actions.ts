@@ -1,9 +1,11 @@
 /** What the buttons do. */
-import { countWaiting, isScheduled } from '../display/job-reasons.js'
+import { countWaiting, describePause, isScheduled } from '../display/job-reasons.js'
 import { missedTimes } from '../display/missed-times.js'
 import { mayOfferRerun, timeToRerun } from '../display/undone.js'
 import type { Leases } from '../index.js'
+import type { OperatorRequest, Repeated } from '../jobs/control/requests.js'
 import type { RerunObstacle } from '../jobs/control/rerun.js'
+import { systemEnvironment } from '../runtime/environment.js'
 import { isRunning, type Job } from './health.js'
 import { link } from './html.js'
 import { operatorApiOf } from './operator-api.js'
@@ -13,9 +15,20 @@ export interface Action {
   /** Shown before the operator confirms. */
   readonly effect: string
   appliesTo(job: Job): boolean
-  /** Resolves with a reason if it has done nothing. */
-  perform(leases: Leases, key: string, by: string, query: URLSearchParams): Promise<string | undefined>
+  /** Resolves with `undefined` if it has stored the request. */
+  perform(leases: Leases, request: OperatorRequest, query: URLSearchParams): Promise<Result>
 }
+
+type Result = { readonly refusal: string } | Repeated | undefined
+
+/** Each button has its own ID, which stays in the address of its confirmation, and so also survives Back. */
+export const newRequestId = (): string => systemEnvironment().random.id().slice(0, 12)
+
+export const requestIdOf = (query: URLSearchParams): string | undefined =>
+  /^[\w-]{12}$/.exec(query.get('request') ?? '')?.[0]
+
+/** The records do not say which request has ended a pause or a run. For a button, it is enough that it has ended. */
+const endedAlready = ({ id }: OperatorRequest, refusal: string): Result => (id ? 'repeated' : { refusal })
 
 const NOT_STOPPED: Partial<Record<string, string>> = {
   'not-running': 'the job is not running, and no retry is pending',
@@ -49,27 +62,29 @@ export const ACTIONS = {
       'One replica runs the job for this planned time. Nothing runs if the time has succeeded meanwhile, ' +
       'is running or is queued.',
     appliesTo: (job) => offersReruns(job) && timeToRerun(job) !== undefined,
-    async perform(leases, key, by, query) {
+    async perform(leases, { key, by, id }, query) {
       const time = plannedAtOf(query)
       if (!time) throw new TypeError('planned-at must be a time such as 2026-03-04T01:30:00.000Z')
-      const obstacle = await operatorApiOf(leases).rerun(key, time, by, missedTimes)
-      return obstacle && NOT_RERUN[obstacle]
+      const obstacle = await operatorApiOf(leases).rerun(key, time, by, missedTimes, id)
+      return obstacle && obstacle !== 'repeated' ? { refusal: NOT_RERUN[obstacle] } : obstacle
     },
   },
   trigger: {
     label: 'Run now',
     effect: 'One replica runs the job as soon as its key is free. The run gets the present as its planned time.',
     appliesTo: isScheduled,
-    perform: async (leases, key, by) => void (await leases.triggerJob(key, { by })),
+    perform: (leases, request) => operatorApiOf(leases).trigger(request),
   },
   stop: {
     label: 'Stop run',
     effect: 'The replica is asked to end the run that is in progress when you confirm. The run is not retried.',
     appliesTo: (job) => isRunning(job) || job.retry !== undefined,
-    async perform(leases, key, by) {
-      const { outcome, triggers } = await leases.stopJob(key, { by })
+    async perform(leases, request) {
+      const { outcome, triggers } = await leases.stopJob(request.key, { by: request.by })
       const reason = NOT_STOPPED[outcome]
-      return reason && triggers ? `${reason}; a trigger is waiting, and a stop does not withdraw it` : reason
+      if (!reason) return undefined
+      if (triggers) return { refusal: `${reason}; a trigger is waiting, and a stop does not withdraw it` }
+      return outcome === 'unsupported' ? { refusal: reason } : endedAlready(request, reason)
     },
   },
   withdraw: {
@@ -78,24 +93,28 @@ export const ACTIONS = {
       'All triggers that are waiting when you confirm are withdrawn. This also stops a run that is in progress ' +
       'then, and cancels a pending retry.',
     appliesTo: (job) => countWaiting(job) > 0,
-    async perform(leases, key, by) {
-      const { outcome, triggers } = await leases.stopJob(key, { by, cancelTriggers: true })
-      const reason = NOT_STOPPED[outcome]
-      return reason && !triggers ? `no trigger is waiting, and ${reason}` : undefined
+    async perform(leases, request) {
+      const { outcome, triggers } = await leases.stopJob(request.key, { by: request.by, cancelTriggers: true })
+      if (triggers || !NOT_STOPPED[outcome]) return undefined
+      const refusal = `no trigger is waiting, and ${NOT_STOPPED[outcome]}`
+      return outcome === 'unsupported' ? { refusal } : endedAlready(request, refusal)
     },
   },
   resume: {
     label: 'Resume',
     effect: 'The job runs again from its next planned time.',
     appliesTo: ({ pause }) => pause !== undefined,
-    perform: async (leases, key) => ((await leases.resumeJob(key)) ? undefined : 'the job is not paused'),
+    perform: async (leases, request) =>
+      (await leases.resumeJob(request.key)) ? undefined : endedAlready(request, 'the job is not paused'),
   },
   pause: {
     label: 'Pause',
     effect: 'No replica starts a planned run until the job is resumed. A run in progress continues.',
     appliesTo: ({ pause }) => pause === undefined,
-    perform: async (leases, key, by, query) =>
-      void (await leases.pauseJob(key, { by, reason: query.get('reason') || undefined })),
+    async perform(leases, request, query) {
+      const other = await operatorApiOf(leases).pause(request, query.get('reason') || undefined)
+      return typeof other === 'object' ? { refusal: `the job is already ${describePause(other)}` } : other
+    },
   },
 } satisfies Record<string, Action>
 
@@ -112,20 +131,22 @@ const VARIANTS = [
 ] as const
 
 /** The address of a POST. */
-export function addressOf(key: string, name: string, reason: string | undefined, time: Date | undefined): string {
+export function addressOf(job: string, name: string, request: string, reason?: string, time?: Date): string {
   const variant = VARIANTS.find((each) => each.name === name)
-  if (!variant) return link({ job: key, action: name, reason })
-  return link({ job: key, action: variant.action }) + `&${variant.parameter}=${time?.toJSON() ?? 'yes'}`.repeat(2)
+  if (!variant) return link({ job, action: name, request, reason })
+  return link({ job, action: variant.action, request }) + `&${variant.parameter}=${time?.toJSON() ?? 'yes'}`.repeat(2)
 }
 
 /** Returns `undefined` if a parameter has no single meaning, because `authorize()` may have judged it by another. */
 export function requestedAction(key: string, query: URLSearchParams): Action | undefined {
-  const isClear = [...query].every(([name, value]) =>
-    VARIANTS.some(({ parameter }) => parameter === name) ? value === query.get(name) : query.getAll(name).length === 1,
-  )
+  const last = new Map(query)
+  const others = [...query].filter(([name]) => !VARIANTS.some(({ parameter }) => parameter === name))
+  const isClear =
+    new Map(others).size === others.length && [...query].every(([name, value]) => value === last.get(name))
   const name = query.get('action')
   // Under its own name, a variant would get past `authorize()`.
   if (!isClear || query.get('job') !== key || VARIANTS.some((each) => each.name === name)) return undefined
+  if (query.has('request') && !requestIdOf(query)) return undefined
   if ((query.get('cancel-triggers') ?? 'yes') !== 'yes') return undefined
   return findAction(VARIANTS.find(({ action, parameter }) => action === name && query.has(parameter))?.name ?? name)
 }

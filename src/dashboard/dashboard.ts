@@ -4,10 +4,10 @@ import type { LeaseError, Leases } from '../index.js'
 import { nextLoopIteration } from '../runtime/environment.js'
 import { errorMessage } from '../util/error-message.js'
 import * as check from '../util/validate.js'
-import { requestedAction } from './actions.js'
+import { requestedAction, requestIdOf } from './actions.js'
 import { serveAsset } from './assets.js'
 import { link } from './html.js'
-import { isSameOrigin, type Reply, reply, textReply, type Visit } from './http.js'
+import { isSameOrigin, type Reply, refuseReader, reply, textReply, type Visit } from './http.js'
 import { covers, type Settings } from './options.js'
 import type { Snapshot } from './shared-read.js'
 import { type Checked, Snapshots } from './snapshots.js'
@@ -35,6 +35,8 @@ export class Dashboard {
 
   /** Never rejects, because that would end a process that uses plain `node:http`. */
   async respond(visit: Visit): Promise<Reply> {
+    const refusal = await refuseReader(visit)
+    if (refusal) return refusal
     const { method, query } = visit
     const settings = this.#settings
     const section = query.has('lease') || query.get('view') === 'leases' ? 'leases' : 'jobs'
@@ -99,7 +101,10 @@ export class Dashboard {
     if (typeof operator !== 'string' || operator.trim() === '') return refuse(403, 'you may not control this job')
     const action = requestedAction(key, query)
     if (!action) return refuse(400, 'the request must name one job and one action')
-    const reason = await action.perform(this.#leases, key, operator, query).finally(() => this.snapshots.expire(key))
-    return reason ? refuse(409, reason) : reply(303, '', { location: link({ job: key, done: 1 }) })
+    const asked = { key, by: operator, id: requestIdOf(query) }
+    const result = await action.perform(this.#leases, asked, query).finally(() => this.snapshots.expire(key))
+    if (result && result !== 'repeated') return refuse(409, result.refusal)
+    const done = result ? `already-${query.get('action')}` : 1
+    return reply(303, '', { location: link({ job: key, done }) })
   }
 }

@@ -1,4 +1,5 @@
 /** Adapts the dashboard to the two kinds of server. Neither reads a request's body, which a parser may have taken. */
+import type { AllowUndefined } from '../util/allow-undefined.js'
 import type { Dashboard } from './dashboard.js'
 import type { DashboardOptions } from './options.js'
 
@@ -16,14 +17,17 @@ export interface NodeResponse {
   end(body: string): unknown
 }
 
+type Access<R> = AllowUndefined<Pick<DashboardOptions<R>, 'canRead' | 'authorize'>>
+
 export const toNodeHandler =
-  <R extends NodeRequest>(dashboard: Dashboard, authorize?: DashboardOptions<R>['authorize']) =>
+  <R extends NodeRequest>(dashboard: Dashboard, { canRead, authorize }: Access<R>) =>
   async (request: R, response: NodeResponse): Promise<void> => {
     const { method = 'GET', url = '', headers } = request
     const reply = await dashboard.respond({
       method,
       query: new URLSearchParams(url.replace(/^[^?]*/, '')),
       header: (name) => (headers[name] ?? (name === 'host' ? headers[':authority'] : undefined))?.toString(),
+      canRead: () => canRead === 'checked-by-server' || canRead(request),
       authorize: () => authorize?.(request),
     })
     // The application's timeout may have answered meanwhile.
@@ -33,13 +37,14 @@ export const toNodeHandler =
   }
 
 export const toFetchHandler =
-  <R extends Request>(dashboard: Dashboard, authorize?: DashboardOptions<R>['authorize']) =>
+  <R extends Request>(dashboard: Dashboard, { canRead, authorize }: Access<R>) =>
   async (request: R): Promise<Response> => {
     const { searchParams, host } = new URL(request.url)
     const { body, ...head } = await dashboard.respond({
       method: request.method,
       query: searchParams,
       header: (name) => request.headers.get(name) ?? (name === 'host' ? host : undefined),
+      canRead: () => canRead === 'checked-by-server' || canRead(request),
       authorize: () => authorize?.(request),
     })
     return new Response(request.method === 'HEAD' ? null : body, head)

@@ -4,6 +4,7 @@ export interface Visit {
   readonly method: string
   readonly query: URLSearchParams
   header(name: string): string | undefined
+  canRead(): unknown
   authorize(): unknown
 }
 
@@ -34,6 +35,17 @@ export const reply = (status: number, body: string, headers?: Reply['headers']):
 
 export const textReply = (status: number, body: string, headers?: Reply['headers']): Reply =>
   reply(status, body, { 'content-type': 'text/plain; charset=utf-8', ...headers })
+
+/** Returns the reply to a visitor who may not read. It is not a page, because that names the deployment. */
+export async function refuseReader(visit: Visit): Promise<Reply | undefined> {
+  try {
+    const answer = await visit.canRead()
+    if (answer === true) return undefined
+    return textReply(403, answer ? 'canRead() must return true or false.\n' : 'You may not read this page.\n')
+  } catch {
+    return textReply(403, "The application's canRead() function threw an error.\n")
+  }
+}
 
 /** Browsers send `Sec-Fetch-Site` only over HTTPS and to loopback. A form on another site can set none of these. */
 export function isSameOrigin({ header }: Visit): boolean {

@@ -8,7 +8,7 @@ import { type DashboardOptions, resolveSettings } from './options.js'
 export type { DashboardOptions, NodeRequest, NodeResponse }
 
 /**
- * Returns a handler for `node:http`, Express or Fastify that serves the dashboard at any path. It has no login.
+ * Returns a handler for `node:http`, Express or Fastify that serves the dashboard at any path.
  *
  * If the store fails, or does not answer within 2 seconds, the page shows the last data that it has and marks it as
  * old. The response then has the HTTP status 503.
@@ -21,30 +21,32 @@ export type { DashboardOptions, NodeRequest, NodeResponse }
  * import { createServer } from 'node:http'
  * import { nodeDashboard } from 'holdfast/dashboard'
  *
- * createServer(nodeDashboard(leases)).listen(8080, '127.0.0.1')
+ * const dashboard = nodeDashboard(leases, { canRead: 'checked-by-server' })
+ * createServer(dashboard).listen(8080, '127.0.0.1') // only this machine can connect
  * ```
  */
 export function nodeDashboard<R extends NodeRequest = NodeRequest>(
   leases: Leases,
-  options: AllowUndefined<DashboardOptions<R>> = {},
+  options: AllowUndefined<DashboardOptions<R>>,
 ): (request: R, response: NodeResponse) => Promise<void> {
-  return toNodeHandler(new Dashboard(leases, resolveSettings('nodeDashboard', options)), options.authorize)
+  return toNodeHandler(new Dashboard(leases, resolveSettings('nodeDashboard', options)), options)
 }
 
 /**
- * Returns a handler for the Fetch API that serves the dashboard at any path. It has no login.
+ * Returns a handler for the Fetch API that serves the dashboard at any path.
  *
  * @example
  * ```ts
  * import { fetchDashboard } from 'holdfast/dashboard'
  *
- * const dashboard = fetchDashboard(leases, { title: 'Shop' })
+ * // Call it only from a route that requires a login.
+ * const dashboard = fetchDashboard(leases, { canRead: 'checked-by-server', title: 'Shop' })
  * const response = await dashboard(new Request('http://localhost/admin/jobs'))
  * ```
  */
 export function fetchDashboard<R extends Request = Request>(
   leases: Leases,
-  options: AllowUndefined<DashboardOptions<R>> = {},
+  options: AllowUndefined<DashboardOptions<R>>,
 ): (request: R) => Promise<Response> {
-  return toFetchHandler(new Dashboard(leases, resolveSettings('fetchDashboard', options)), options.authorize)
+  return toFetchHandler(new Dashboard(leases, resolveSettings('fetchDashboard', options)), options)
 }

@@ -5,8 +5,15 @@ import * as check from '../util/validate.js'
 /** The options of `nodeDashboard()` and `fetchDashboard()`. `R` is the type of the requests. */
 export interface DashboardOptions<R = unknown> {
   /**
-   * Enables the buttons. It runs on every POST, which is denied unless it returns the operator's name. It does not
-   * protect reading: mount the handler behind a login.
+   * Decides who may read the pages, which show keys, holders and error messages. Required.
+   *
+   * A function runs on every request, which gets the status 403 unless the function returns `true`. Pass
+   * `'checked-by-server'` if only the people who may read can reach the handler, as behind your application's login.
+   */
+  readonly canRead: ((request: R) => boolean | Promise<boolean>) | 'checked-by-server'
+  /**
+   * Enables the buttons. It runs on every POST that `canRead` has allowed, which is denied unless it returns the
+   * operator's name.
    *
    * In TypeScript, annotate the parameter with your framework's request type, so that you can use properties such as
    * `user`.
@@ -53,13 +60,21 @@ export interface Settings extends Required<Pick<DashboardOptions, 'prefix' | 'ex
   readonly hasButtons: boolean
 }
 
-const OPTIONS = ['authorize', 'title', 'prefix', 'expect', 'refreshMs', 'commandArgs']
+const OPTIONS = ['canRead', 'authorize', 'title', 'prefix', 'expect', 'refreshMs', 'commandArgs']
 
-export function resolveSettings(caller: string, options: AllowUndefined<DashboardOptions<never>>): Settings {
+export function resolveSettings(
+  caller: string,
+  options: AllowUndefined<Partial<DashboardOptions<never>>> = {},
+): Settings {
   check.knownOptions(caller, options, OPTIONS)
-  const { authorize, title, prefix = '', expect = [], refreshMs = 5_000 } = options
+  const { canRead, authorize, title, prefix = '', expect = [], refreshMs = 5_000 } = options
   // Without a store, a pasted command would act on the user's default file.
   const { commandArgs = ['--store', STORE_PLACEHOLDER] } = options
+  if (typeof canRead !== 'function' && canRead !== 'checked-by-server')
+    throw new TypeError(
+      `${caller}() must be told who may read its pages, but canRead is ${check.describeValue(canRead)}. Pass a ` +
+        "function that returns true for a request that may, or 'checked-by-server' if the handler is behind your login",
+    )
   if (authorize !== undefined) check.callable('authorize', authorize)
   if (title !== undefined) check.text('title', title, 4096)
   if (prefix !== '') check.text('prefix', prefix, 1024)

@@ -1,25 +1,38 @@
 /** Keeps an open page current and adds copy buttons. Everything else works without it. A string survives bundlers. */
 export const SCRIPT = `
 const byId = (id) => document.getElementById(id)
-const FOCUSABLE = 'main a, main button, main input, main [tabindex]'
 let loadedAt = Date.now()
 let isBusy = false
 
-const isInUse = () => !getSelection().isCollapsed || document.activeElement.matches('input')
+// A row, form or command is known by what it acts on, so that the focus never passes to another one.
+function identify(node) {
+  if (!node.matches) return node.nodeName
+  const named = (node.matches('tr, li, dd, form') && node.querySelector('a, button, time')) || node
+  const name = ['href', 'aria-label', 'name', 'datetime', 'class'].map((each) => named.getAttribute(each)).find(Boolean)
+  return node.nodeName + name + (named.matches('form button') ? named.textContent : '')
+}
 
-function replaceContent(page) {
-  const identify = (element) => element.getAttribute('href') ?? element.ariaLabel ?? element.textContent
-  const focused = document.activeElement.matches(FOCUSABLE) && identify(document.activeElement)
-  const scrollers = () => [...document.querySelectorAll('.scroll')]
-  const offsets = scrollers().map((each) => [each.scrollLeft, each.scrollTop])
-  for (const field of document.querySelectorAll('input[aria-label]'))
-    page.getElementsByName(field.name)[0]?.replaceWith(field)
-  for (const id of ['content', 'age']) byId(id).replaceWith(page.getElementById(id))
-  scrollers().forEach((each, index) => each.scrollTo(...(offsets[index] ?? [0, 0])))
-  Array.from(document.querySelectorAll(FOCUSABLE))
-    .find((each) => identify(each) === focused)
-    ?.focus({ preventScroll: true })
-  loadedAt = Date.now()
+// Changes only what differs, which keeps the focus, the selection, typed text and scroll positions.
+function update(node, fresh, inUse) {
+  if (node.isEqualNode(fresh)) return node
+  if (!node.matches) return Object.assign(node, { data: fresh.data })
+  for (const name of node.getAttributeNames()) if (!fresh.hasAttribute(name)) node.removeAttribute(name)
+  for (const { name, value } of fresh.attributes) if (node.getAttribute(name) !== value) node.setAttribute(name, value)
+  const spare = new Map(Array.from(node.childNodes, (child) => [child, identify(child)]))
+  const children = [...fresh.childNodes].map((child) => {
+    const name = identify(child)
+    const [match] = [...spare].find(([, each]) => each === name) ?? []
+    return spare.delete(match) ? update(match, child, inUse) : child
+  })
+  for (const child of spare.keys()) child.remove()
+  let next = node.firstChild
+  for (const child of children) {
+    // A node that is moved loses the focus and the selection, so the others move around it.
+    const stays = child === next || child.contains(inUse) || (next?.data && next.nextSibling === child)
+    if (stays) next = child.nextSibling
+    else node.insertBefore(child, next)
+  }
+  return node
 }
 
 async function refresh() {
@@ -29,9 +42,12 @@ async function refresh() {
     const response = await fetch(location.origin + location.pathname + location.search,
       { redirect: 'error', signal: AbortSignal.timeout(10000) })
     const page = new DOMParser().parseFromString(await response.text(), 'text/html')
-    const alert = page.getElementById('store-alert')
-    if (alert.textContent !== byId('store-alert').textContent) byId('store-alert').replaceChildren(...alert.childNodes)
-    if (!isInUse() || document.title !== page.title) replaceContent(page)
+    // A button that moved while it is pressed would miss the click.
+    for (let waits = 0; waits < 20 && document.querySelector('a:active, button:active'); waits++)
+      await new Promise((resolve) => setTimeout(resolve, 100))
+    const inUse = getSelection().isCollapsed ? document.activeElement : getSelection().anchorNode
+    for (const id of ['store-alert', 'content', 'age']) update(byId(id), page.getElementById(id), inUse)
+    loadedAt = Date.now()
     document.body.className = page.body.className
     document.title = page.title
     byId('offline').hidden = true
@@ -60,7 +76,10 @@ if (document.body.dataset.refresh) {
 setInterval(showAge, 1000)
 
 if (navigator.clipboard) document.documentElement.className = 'can-copy'
-document.addEventListener('click', async ({ target }) => {
+document.addEventListener('click', async (event) => {
+  const { target, detail } = event
+  // The second click on a stop could otherwise reach the next run.
+  if (detail > 1 && target.matches('[method=post] button')) event.preventDefault()
   if (!target.matches('.copy')) return
   const written = navigator.clipboard.writeText(target.previousElementSibling.textContent)
   target.textContent = await written.then(() => 'Copied', () => 'Not allowed')

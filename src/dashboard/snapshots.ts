@@ -21,6 +21,7 @@ const MAX_SINGLES = 200
 const MAX_SHARED_READS = 200
 /** Shorter than a viewer's wait for a page's data. */
 const PROBE_PATIENCE_MS = 1_500
+const LISTING_PATIENCE_MS = 1_000
 /** Nothing is stored under this key. */
 const PROBE_KEY = 'holdfast-dashboard'
 
@@ -75,6 +76,8 @@ export class Snapshots {
   readonly #leases: Leases
   readonly #settings: Settings
   readonly #reads = new BoundedMap<string, SharedRead<unknown>>(MAX_SHARED_READS)
+  /** There are only a few of these, and requests for other pages must not displace them. */
+  readonly #costlyReads = new Map<string, SharedRead<unknown>>()
 
   constructor(leases: Leases, settings: Settings) {
     this.#leases = leases
@@ -111,7 +114,7 @@ export class Snapshots {
         problems,
       }
     }
-    return this.#list(name, read, patienceMs)
+    return this.#list(this.#share(name, read, true), patienceMs)
   }
 
   /** Reads the unchecked jobs that a page shows. */
@@ -133,30 +136,49 @@ export class Snapshots {
   }
 
   leases(): Promise<Snapshot<Listing<Entry> & Checked>> {
-    return this.#list('leases', async () => {
+    return this.#list(this.#allLeases())
+  }
+
+  /** A listing can scan the whole database, whatever its prefix, so the pages of all leases share this one. */
+  #allLeases(): SharedRead<Listing<Entry> & Checked> {
+    const read = async () => {
       const listing = collect(this.#leases.list(this.#settings.prefix))
       const [{ items, gap }, general] = await Promise.all([listing, this.#problems()])
       const keys = items.slice(0, MAX_CHECKED_KEYS).map(({ key }) => key)
       const problems = forLeases(await this.#narrow(general, keys))
       const hasOtherClients = hidesAny(general) && !hidesAny(problems)
       return { items: withoutRepeatedSlots(groupSlots(items)), gap, problems, hasOtherClients }
-    })
+    }
+    return this.#share('leases', read, true)
   }
 
   lease(key: string): Promise<Snapshot<Listing<Entry> & Checked>> {
     return this.#share(`lease ${key}`, async () => {
+      const listing = listsNames(this.#leases) ? this.#allLeases().get(LISTING_PATIENCE_MS) : undefined
       const { holding, readers, leftovers = [] } = await inspectWithReaders(this.#leases, key)
-      const permitsRead = findPermits(this.#leases, key, listsNames(this.#leases))
+      const listed = listing?.then(({ last }) => last?.value)
+      const permitsRead = findPermits(
+        this.#leases,
+        key,
+        listed?.then((all) => all?.items),
+      )
       const [permits, general] = await Promise.all([permitsRead, this.#problems()])
       const items = withoutRepeatedSlots([...(holding ? [holding] : []), ...permits, ...readers, ...leftovers])
-      return { items, problems: forLeases(await this.#narrow(general, [key])) }
+      const isPartial = await listed?.then(
+        (all) => !all || all.gap === 'truncated' || !key.startsWith(this.#settings.prefix),
+      )
+      return {
+        items,
+        gap: isPartial ? ('truncated' as const) : undefined,
+        problems: forLeases(await this.#narrow(general, [key])),
+      }
     }).get()
   }
 
   /** Makes an operator's change visible. */
   expire(key: string): void {
     this.#reads.delete(`job ${key}`)
-    for (const name of ['jobs', 'all jobs']) this.#reads.get(name)?.expire()
+    for (const name of ['jobs', 'all jobs']) this.#costlyReads.get(name)?.expire()
   }
 
   /** Resolves with `undefined` if the store cannot list jobs. */
@@ -188,15 +210,17 @@ export class Snapshots {
   }
 
   /** A listing that hangs looks like a long one, so the probe decides whether the previous one can be trusted. */
-  async #list<T>(name: string, read: () => Promise<T>, patienceMs?: number): Promise<Snapshot<T>> {
-    const [{ last, doubt }, probe] = await Promise.all([this.#share(name, read, true).get(patienceMs), this.probe()])
+  async #list<T>(shared: SharedRead<T>, patienceMs?: number): Promise<Snapshot<T>> {
+    const [{ last, doubt }, probe] = await Promise.all([shared.get(patienceMs), this.probe()])
     return { last, doubt: doubt?.error === undefined ? (probe.doubt ?? doubt) : doubt }
   }
 
   #share<T>(name: string, read: () => Promise<T>, isCostly = false): SharedRead<T> {
     const { refreshMs } = this.#settings
-    const shared = this.#reads.get(name) ?? new SharedRead(systemEnvironment().clock, refreshMs, read, isCostly)
-    this.#reads.setNewest(name, shared)
+    const reads = isCostly ? this.#costlyReads : this.#reads
+    const shared = reads.get(name) ?? new SharedRead(systemEnvironment().clock, refreshMs, read, isCostly)
+    reads.delete(name)
+    reads.set(name, shared)
     return shared as SharedRead<T>
   }
 

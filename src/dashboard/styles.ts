@@ -12,7 +12,7 @@ export const STYLES = `
 .busy { --tone: var(--busy) }
 .idle, .stale #content :is(.good, .busy) { --tone: var(--muted) }
 .stale :is(.verdict, nav b) { display: none }
-.stale :is(.jobs, .heading, li) .badge::before { content: 'Was: ' }
+.stale :is(.flush, .heading, li) .badge::before, .stale .empty h2::before { content: 'Was: ' }
 
 * { box-sizing: border-box }
 body { margin: 0; background: var(--page); color: var(--text); font: 0.875rem/1.5 system-ui, sans-serif;
@@ -53,6 +53,7 @@ main { padding-bottom: 24px }
 .notice { padding: 12px 16px; border: 1px solid color-mix(in srgb, var(--tone) 40%, var(--card)); border-radius: 10px }
 .notice > strong { display: block; color: var(--tone) }
 .notice p + p { margin-top: 4px }
+[autofocus] { border-radius: 10px }
 .notice form { margin-top: 10px }
 .badge { padding: 3px 9px; border-radius: 99px; font-size: 0.78rem; white-space: nowrap }
 .badge, .verdict { color: var(--tone); font-weight: 600 }

@@ -34,23 +34,23 @@ export function groupPermits(entries: readonly Entry[]): Row[] {
 }
 
 /**
- * Returns the permits after the first. The store does not know the limit, and callers choose permits at random, so only
- * a listing finds them all. Where that is impossible, the search ends at the first block of free permits.
+ * Returns the permits after the first. The store does not know the limit, and callers choose permits at random, so the
+ * search can miss some, because it ends at the first block of free ones. `listed` adds those, and may be out of date.
  */
-export async function findPermits(leases: Leases, key: string, listsNames: boolean): Promise<Entry[]> {
-  const listed = listsNames && (await listPermits(leases, key).catch(() => undefined))
-  if (listed) return listed
+export async function findPermits(
+  leases: Leases,
+  key: string,
+  listed?: Promise<readonly Entry[] | undefined>,
+): Promise<Entry[]> {
+  const inspect = async (keys: readonly string[]) =>
+    (await Promise.all(keys.map((each) => leases.inspect(each)))).filter((each) => each !== null)
   const found: Entry[] = []
-  for (let from = 1; ; from += BLOCK) {
-    const block = await Promise.all(Array.from({ length: BLOCK }, (_, i) => leases.inspect(permitKey(key, from + i))))
-    if (block.every((each) => each === null)) return found
-    found.push(...block.filter((each) => each !== null))
+  let next = 1
+  for (let before = -1; found.length > before; next += BLOCK) {
+    before = found.length
+    found.push(...(await inspect(Array.from({ length: BLOCK }, (_, i) => permitKey(key, next + i)))))
   }
-}
-
-async function listPermits(leases: Leases, key: string): Promise<Entry[]> {
   const prefix = permitKey(key, 1).slice(0, -1)
-  const found: Entry[] = []
-  for await (const each of leases.list(prefix)) if (/^\d+$/.test(each.key.slice(prefix.length))) found.push(each)
-  return found
+  const isBeyond = (each: Entry) => each.key.startsWith(prefix) && Number(each.key.slice(prefix.length)) >= next
+  return found.concat(await inspect((await listed)?.filter(isBeyond).map((each) => each.key) ?? []))
 }

@@ -1,9 +1,13 @@
 /** Finds out whether a store that can be read keeps jobs from running, or makes their status wrong. It only reads. */
 import type { Finding, ProbeOptions } from '../store.js'
 import { errorMessage } from '../util/error-message.js'
+import { formatDuration } from '../util/format-duration.js'
 import type { Jobs } from './jobs.js'
 
-export type StoreProblem = Pick<Finding, 'topic' | 'hidesLeases' | 'hiddenKeys' | 'message'>
+export interface StoreProblem extends Pick<Finding, 'topic' | 'hidesLeases' | 'hiddenKeys' | 'message'> {
+  /** It was seen earlier, and only another write would show whether it lasts. */
+  readonly isPast?: true
+}
 
 /** Whether a run of the job that seems to have died may hold a lease that this process cannot see. */
 export const hidesLease = (problems: readonly StoreProblem[], key: string): boolean =>
@@ -30,7 +34,9 @@ export async function findStoreProblems(
     )
   const failure = sideRecords.writeFailure
   if (!failure) return found
+  const ago = formatDuration(Math.ceil(failure.agoMs / 1_000) * 1_000)
   // The error for a missing table has the same remedy as the finding.
-  const message = `this process could not write to the store: ${errorMessage(failure)}`
-  return [...found.filter(({ topic }) => topic !== 'records'), { message }]
+  const cause = errorMessage(failure.error)
+  const message = `this process could not write to the store when it last tried, ${ago} ago: ${cause}`
+  return [...found.filter(({ topic }) => topic !== 'records'), { message, isPast: true }]
 }

@@ -11,6 +11,18 @@ const ACCEPTED_BREAKS: Readonly<Record<string, string>> = {
     'A job that locks its own key gets an error, instead of succeeding without work or hanging.',
   'holdfast.createLeases().history().triggers.mayStillRun: no longer includes "old-replica"':
     'Only a replica older than 0.7.0 caused this value, and none runs beside the current version.',
+  ...Object.fromEntries(
+    ['fetchDashboard', 'nodeDashboard']
+      .flatMap((name) => [
+        `${name}: requires more arguments`,
+        `${name}(argument 2): no longer includes undefined`,
+        `${name}(argument 2).canRead: now required`,
+      ])
+      .concat('DashboardOptions.canRead: now required')
+      .map((line) => [`holdfast/dashboard.${line}`, 'The application must say who may read the pages.']),
+  ),
+  'holdfast.createLeases().__@OPERATOR_API.rerun(): may now be "repeated"':
+    'Only the dashboard of the same version calls it.',
   'log warning.code: "HOLDFAST_DEFAULT_STORE"': 'The commands that gave this warning now refuse the default store.',
   'log warning.fence: string': 'In these runs, only the warning about the default store came after the grant.',
   'run -E 0 exits with 0 if the store is not ready': 'No host has run the job then, so the code is 69.',

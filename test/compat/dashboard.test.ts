@@ -18,7 +18,12 @@ async function deployment(version: Version) {
   await fleet.env.advance(2 * MINUTE)
   const mount = async (server: Version, options = { authorize: () => 'ana' }) => {
     const leases = (await server.load('.')).createLeases(fleet.server.connect(), { environment: fleet.env })
-    const handler = (await server.load('./dashboard')).fetchDashboard(leases, { prefix: 'app:', ...options })
+    const readers = server === current && { canRead: 'checked-by-server' }
+    const handler = (await server.load('./dashboard')).fetchDashboard(leases, {
+      prefix: 'app:',
+      ...readers,
+      ...options,
+    })
     return (query: string, method = 'GET', headers = { origin: ORIGIN }) =>
       handler(new Request(`${ORIGIN}/admin${query}`, { method, headers }))
   }
@@ -133,5 +138,5 @@ test('authorize() judges a withdrawal as a stop', async () => {
   await fleet.env.advance(MINUTE)
   const { runs, triggers } = await fleet.history('app:running')
   assert.deepEqual([runs.length, runs[0].stoppedBy, triggers], [1, 'ana', undefined])
-  assert.equal((await request(target, 'POST')).status, 409)
+  assert.match((await request(target, 'POST')).headers.get('location'), /done=already-stop/)
 })

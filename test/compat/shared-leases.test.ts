@@ -12,8 +12,8 @@ const leasesOf = async (version: Version) =>
 
 const USES = [
   ['./cron', 'schedule', 'job', { cron: '@hourly' }, () => {}],
-  ['./dashboard', 'nodeDashboard'],
-  ['./dashboard', 'fetchDashboard'],
+  ['./dashboard', 'nodeDashboard', { canRead: 'checked-by-server' }],
+  ['./dashboard', 'fetchDashboard', { canRead: 'checked-by-server' }],
   ['./metrics', 'prometheus', new Registry()],
   ['./node-cron', 'runCoordinator'],
   ['./opentelemetry', 'openTelemetry'],

@@ -35,10 +35,11 @@ export async function dashboard(parsed: Parsed): Promise<number> {
   const title = [target.namespace, prefix && `${prefix}*`, target.location].filter(Boolean).join(' · ')
   // A viewer's shell may lack the variable, and a command without the flag would then use the default file.
   const commandArgs = has(parsed, 'store') ? target.args : [...variableArgs(), ...target.args]
-  const settings = asUsage(() => resolveSettings('dashboard', { ...flags, prefix, title, commandArgs }))
+  const options = { ...flags, prefix, title, commandArgs, canRead: 'checked-by-server' } as const
+  const settings = asUsage(() => resolveSettings('dashboard', options))
   return withLeases(target, async (leases) => {
     const page = new Dashboard(leases, settings)
-    const servePage = toNodeHandler(page)
+    const servePage = toNodeHandler(page, options)
     const isReady = watchReadiness(leases, async () => (await page.snapshots.probe()).last !== undefined)
     const intercept = async ({ url = '', headers }: IncomingMessage): Promise<Reply | undefined> => {
       const [path] = url.split('?')

@@ -139,7 +139,7 @@ export function jobView(details: JobDetails, context: ViewContext): View {
     describeDropped(job, wall),
   ].flatMap((text) => (text ? html`<p>${sentence(text)}</p>` : []))
   const content = html`<div class="row spread">
-      <div class="row heading"><h1>${key}</h1>${badge(tone, word)}</div>${settings.hasButtons && buttons(job)}
+      <div class="row heading"><h1>${key}</h1>${badge(tone, word)}</div>${settings.hasButtons && buttons(job, context)}
     </div>
     ${settings.hasButtons && confirmation(job, context)}
     ${messages.length > 0 && html`<div class="notice ${tone === 'good' ? 'idle' : tone}">${messages}</div>`}

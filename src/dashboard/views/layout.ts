@@ -9,7 +9,6 @@ import type { Checked } from '../snapshots.js'
 import { capitalize, notice, sentence } from './parts.js'
 
 const MIN_RELOAD_MS = 1_000
-const STORE_PROBLEM = 'The store has a problem'
 
 export interface PageRequest {
   readonly settings: Settings
@@ -43,13 +42,11 @@ export function snapshotPage<T extends Checked>(
     const { problems } = last.value
     if (problems.length === 0) return frame(request, view, snapshot)
     const causes = problems.map(({ message }) => html`<p>${sentence(message)}</p>`)
-    const body = html`${causes}<p>Work may not start, and the states below may be wrong.</p>`
-    return frame(
-      request,
-      { ...view, title: `${STORE_PROBLEM} · ${view.title}` },
-      snapshot,
-      notice('bad', STORE_PROBLEM, body),
-    )
+    const [tone, title, consequence] = problems.every(({ isPast }) => isPast)
+      ? (['warn', 'The store had a problem', 'It may have been repaired since then.'] as const)
+      : (['bad', 'The store has a problem', 'Work may not start, and the states below may be wrong.'] as const)
+    const alert = notice(tone, title, html`${causes}<p>${consequence}</p>`)
+    return frame(request, { ...view, title: `${title} · ${view.title}` }, snapshot, alert)
   }
   const error = doubt?.error
   const title = error === undefined ? 'Waiting for the store' : 'The store cannot be read'
@@ -62,7 +59,8 @@ export function snapshotPage<T extends Checked>(
 }
 
 export function errorPage(request: PageRequest, status: number, title: string, reason: string): Reply {
-  const back = request.query.has('action') ? { job: request.key } : { view: request.section }
+  const { query, key, section } = request
+  const back = query.has('action') ? { job: key, reason: query.get('reason') ?? '' } : { view: section }
   const content = [notice('bad', title, sentence(reason)), html`<p><a href="${link(back)}">Go back</a></p>`]
   return frame(request, { title, content, status })
 }

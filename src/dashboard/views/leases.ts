@@ -91,7 +91,7 @@ export function leasesView(listing: Listing<Entry> & Checked, { query }: ViewCon
   return {
     title: 'Leases',
     content: [
-      html`<div class="row spread"><h1>Leases</h1>${items.length > 0 && filterForm(filter)}</div>`,
+      html`<div class="row spread"><h1>Leases</h1>${gap !== 'unsupported' && filterForm(filter)}</div>`,
       gapNotice(listing, 'lease'),
       hasOtherClients &&
         html`<p class="muted">Other clients of this database use session locks. If they have the same namespace, they
@@ -101,10 +101,14 @@ export function leasesView(listing: Listing<Entry> & Checked, { query }: ViewCon
   }
 }
 
-export function leaseView({ items, problems }: Listing<Entry> & Checked, { key, settings }: ViewContext): View {
+export function leaseView({ items, problems, gap }: Listing<Entry> & Checked, { key, settings }: ViewContext): View {
   const semaphore = groupPermits(items).find((row) => row.isSemaphore && row.key === key)
   const permits = semaphore && badge('busy', inUse(semaphore.entries))
-  const heading = html`<div class="row heading"><h1>${key}</h1>${permits}</div>`
+  const heading = [
+    html`<div class="row heading"><h1>${key}</h1>${permits}</div>`,
+    gap &&
+      note('Not all leases could be listed. If this key is a semaphore with over 64 permits, some may be missing.'),
+  ]
   const [first] = items
   if (!first) {
     const nothing = problems.length === 0 && empty('The key is free', 'No process holds it.')

@@ -52,9 +52,10 @@ export const table = (heads: readonly string[], rows: readonly (readonly Content
   </tbody></table>`
 
 export function commands(all: readonly (readonly [string, string | undefined])[]): Content {
+  // A screen reader and the page's script tell the buttons apart by their labels.
   const copyable = (purpose: string, line: string) =>
-    html`<div class="command"><code>${line}</code><button class="copy" aria-label="Copy: ${purpose}">Copy</button>
-    </div>`
+    html`<div class="command"><code>${line}</code><button class="copy"
+      aria-label="Copy: ${purpose}${/ --planned-at( [\d:.TZ-]+)/.exec(line)?.[1]}">Copy</button></div>`
   return card('Commands', [
     fields(all.map(([purpose, line]) => [purpose, line && copyable(purpose, line)])),
     all.some(([, line]) => line?.includes(STORE_PLACEHOLDER)) &&

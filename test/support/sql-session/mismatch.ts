@@ -65,7 +65,8 @@ export function mismatchTests(session: () => Store, table: () => Store) {
       const show = async (query = '') => {
         let page: string
         await until('the page is complete', async () => {
-          const [handler, startedAt] = [fetchDashboard(app.leases, { authorize: () => 'ada' }), performance.now()]
+          const handler = fetchDashboard(app.leases, { canRead: 'checked-by-server', authorize: () => 'ada' })
+          const startedAt = performance.now()
           const response = await handler(new Request(`http://localhost/?${query}`))
           page = await response.text()
           // After 1.5 s, a page is sent without the answer about other clients' locks.

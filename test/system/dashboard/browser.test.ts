@@ -1,7 +1,7 @@
 /** Uses the dashboard in Chromium, mounted in applications. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { createServer, request as forward } from 'node:http'
+import { request as forward } from 'node:http'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
@@ -21,6 +21,7 @@ import {
   stageIncidents,
   stageRun,
 } from '../../support/dashboard/incidents.js'
+import { photograph, serve } from '../../support/dashboard/pages.js'
 import { dailyAt, shiftedEnvironment } from '../../support/dashboard/shifted.js'
 import { launchBrowser } from '../../support/host/browser.js'
 import { ROOT } from '../../support/host/packaging.js'
@@ -34,13 +35,6 @@ const cli = new CliFixture()
 const { store, admin, end } = await stageIncidents()
 const browser = await launchBrowser()
 after(() => Promise.all([browser.close(), end()]).finally(() => cli.end()))
-
-async function serve(t, handler) {
-  const server = createServer(handler).listen(0, '127.0.0.1')
-  t.after(() => server.close().closeAllConnections())
-  await once(server, 'listening')
-  return `http://127.0.0.1:${server.address().port}`
-}
 
 async function open(t, url?: string, options = {}) {
   const page = await browser.newPage(options)
@@ -60,7 +54,14 @@ const MOUNTS = {
   async 'Express, behind body parsers and a proxy that changes the path and host'(t) {
     const app = express().use(express.urlencoded(), express.text(), express.json())
     const login = (request, _, next) => next(void Object.assign(request, { user: 'ada' }))
-    const inner = await serve(t, app.use('/admin/jobs', login, nodeDashboard(admin, { authorize: ({ user }) => user })))
+    const inner = await serve(
+      t,
+      app.use(
+        '/admin/jobs',
+        login,
+        nodeDashboard(admin, { canRead: 'checked-by-server', authorize: ({ user }) => user }),
+      ),
+    )
     const outer = await serve(t, (request, response) => {
       // Browsers omit Sec-Fetch-Site over plain HTTP, except to loopback.
       const { host, 'sec-fetch-site': _, ...rest } = request.headers
@@ -73,7 +74,7 @@ const MOUNTS = {
   async Fastify(t) {
     const app = fastify({ forceCloseConnections: true }).decorateRequest('user', 'ada')
     t.after(() => app.close())
-    const dashboard = nodeDashboard(admin, { authorize: ({ user }) => user })
+    const dashboard = nodeDashboard(admin, { canRead: 'checked-by-server', authorize: ({ user }) => user })
     app.all('/admin/jobs', (request, reply) => dashboard(request, reply.hijack().raw))
     return `${await app.listen({ host: '127.0.0.1', port: 0 })}/admin/jobs`
   },
@@ -81,7 +82,10 @@ const MOUNTS = {
     const outfile = join(cli.directory, 'bundle.cjs')
     const entryPoints = [join(ROOT, 'dist/src/dashboard/index.js')]
     await build({ entryPoints, outfile, bundle: true, minify: true, platform: 'node' })
-    const dashboard = createRequire(outfile)(outfile).fetchDashboard(admin, { authorize: async () => 'ada' })
+    const dashboard = createRequire(outfile)(outfile).fetchDashboard(admin, {
+      canRead: 'checked-by-server',
+      authorize: async () => 'ada',
+    })
     const app = new Hono().all('/admin/jobs', (context) => dashboard(context.req.raw))
     const origin = await serve(t, async ({ url, method, headers }, response) => {
       const reply = await app.fetch(new Request(origin + url, { method, headers }))
@@ -116,7 +120,7 @@ test('a run that a deploy interrupts is explained by the shutdown', async (t) =>
   await viewer.triggerJob('backup', { plannedAt: new Date('2026-01-05T01:30Z') })
   await until('it runs', async () => isRunning, 60_000)
   await replica.close({ drainMs: 10 })
-  const url = await serve(t, nodeDashboard(viewer))
+  const url = await serve(t, nodeDashboard(viewer, { canRead: 'checked-by-server' }))
   for (const query of ['', '?job=backup']) {
     const text = await (await open(t, `${url}/${query}`)).textContent('main')
     assert.match(text, /interrupted because its process shut down.*raise drainMs/)
@@ -125,7 +129,7 @@ test('a run that a deploy interrupts is explained by the shutdown', async (t) =>
 })
 
 test('another origin can neither post to the page nor frame it', async (t) => {
-  const url = await serve(t, nodeDashboard(admin, { authorize: () => 'ada' }))
+  const url = await serve(t, nodeDashboard(admin, { canRead: 'checked-by-server', authorize: () => 'ada' }))
   const form = `<form method=post action="${url}/?job=index&action=pause"><button>Go</button></form>`
   const other = await serve(t, (_, response) => response.end(`<!doctype html>${form}<iframe src="${url}"></iframe>`))
   const page = await open(t, other)
@@ -136,7 +140,7 @@ test('another origin can neither post to the page nor frame it', async (t) => {
 })
 
 test('a phone without scripts stops a hung run, and controls a job with an awkward key', async (t) => {
-  const url = await serve(t, nodeDashboard(admin, { authorize: () => 'ada' }))
+  const url = await serve(t, nodeDashboard(admin, { canRead: 'checked-by-server', authorize: () => 'ada' }))
   const key = `"><img src=x>\n%41+&#${'x'.repeat(200)}`
   await admin.once(key, { slot: 'only' }, () => {})
   const page = await open(t, url, { viewport: { width: 360, height: 700 }, javaScriptEnabled: false })
@@ -154,7 +158,7 @@ test('a phone without scripts stops a hung run, and controls a job with an awkwa
 
 test('an open page updates, keeps the keyboard focus, and shows when its server or store is gone', async (t) => {
   await using leases = await connect(store)
-  const dashboard = nodeDashboard(leases, { refreshMs: 100, prefix: 'index' })
+  const dashboard = nodeDashboard(leases, { canRead: 'checked-by-server', refreshMs: 100, prefix: 'index' })
   let isUp = true
   const page = await open(t, await serve(t, (request, reply) => (isUp ? dashboard(request, reply) : reply.destroy())))
   const focused = () => page.evaluate(() => document.activeElement.textContent)
@@ -176,16 +180,6 @@ test('an open page updates, keeps the keyboard focus, and shows when its server 
 
 const HOUR = 3_600_000
 const QUIET = { ttlMs: 30_000, onWarning() {} }
-
-/** Set HOLDFAST_TEST_SCREENSHOTS to a directory to look at the incidents. */
-async function photograph(page, name: string) {
-  const directory = process.env.HOLDFAST_TEST_SCREENSHOTS
-  if (!directory) return
-  for (const width of [360, 1280]) {
-    await page.setViewportSize({ width, height: 720 })
-    await page.screenshot({ path: join(directory, `${name}-${width}.png`), fullPage: true })
-  }
-}
 
 async function shows(page, pattern: RegExp) {
   let text = ''
@@ -233,7 +227,10 @@ slowTest('each of three failed nights has a Rerun until it has succeeded, and "R
   await using app = await connect(store, { ...QUIET, namespace: 'nights' })
   const ran: Date[] = []
   schedule(app, 'invoices', options, (_, { plannedAt }) => assert.ok(+plannedAt <= +nights[0] && ran.push(plannedAt)))
-  const url = await serve(t, nodeDashboard(app, { authorize: () => 'ada', refreshMs: 100 }))
+  const url = await serve(
+    t,
+    nodeDashboard(app, { canRead: 'checked-by-server', authorize: () => 'ada', refreshMs: 100 }),
+  )
   const page = await open(t, `${url}?job=invoices`, PHONE)
   const history = async () => (await runIn('nights', 'history', 'invoices')).stdout
   const suggested = (text: string) => [...text.matchAll(/--planned-at (\S+)/g)].map(([, time]) => new Date(time))
@@ -277,7 +274,10 @@ async function attend(t, namespace: string, options, work = (_lease): unknown =>
     await work(lease)
     ran.push(plannedAt)
   })
-  const url = await serve(t, nodeDashboard(app, { authorize: () => 'ada', refreshMs: 100 }))
+  const url = await serve(
+    t,
+    nodeDashboard(app, { canRead: 'checked-by-server', authorize: () => 'ada', refreshMs: 100 }),
+  )
   return { app, ran, url, page: await open(t, `${url}?job=invoices`, PHONE) }
 }
 
@@ -380,7 +380,11 @@ test('a run that has lasted 15 hours withholds the all-clear, but passes the che
   for (let count = 0; count < 9; count++) await assert.rejects(run(`failure ${count}`, () => assert.fail()))
   await run('d', () => {})
   const hung = run('hung', ({ signal }) => once(signal, 'abort')).catch(() => {})
-  const page = await open(t, await serve(t, nodeDashboard(viewer, { refreshMs: 100 })), PHONE)
+  const page = await open(
+    t,
+    await serve(t, nodeDashboard(viewer, { canRead: 'checked-by-server', refreshMs: 100 })),
+    PHONE,
+  )
   const reason = 'unusually long: it has lasted 15h.*4 recorded successes'
   await shows(page, new RegExp(`1 job needs attention.*${reason}.*Unusually long`, 's'))
   await assertFits(page)
@@ -403,7 +407,11 @@ test("the main button reruns yesterday's failed time, and a stale page cannot re
   const ran: Date[] = []
   schedule(today, 'invoices', options, (_, { plannedAt }) => void ran.push(plannedAt))
 
-  const url = `${await serve(t, nodeDashboard(today, { authorize: () => 'ada', refreshMs: 100 }))}?job=invoices`
+  const origin = await serve(
+    t,
+    nodeDashboard(today, { canRead: 'checked-by-server', authorize: () => 'ada', refreshMs: 100 }),
+  )
+  const url = `${origin}?job=invoices`
   const [page, stale] = [await open(t, url), await open(t, url, { javaScriptEnabled: false })]
   const label = `Rerun ${shown(time)}`
   assert.deepEqual(await page.locator('form button').allInnerTexts(), [label, 'Run now', 'Pause', 'Rerun'])
@@ -424,7 +432,10 @@ test('a trigger is withdrawn, and a plain stop says that it would stay', async (
   const ran: Date[] = []
   schedule(app, 'invoices', options, (_, { plannedAt }) => void ran.push(plannedAt))
   const blocker = await app.acquire('invoices')
-  const url = await serve(t, nodeDashboard(app, { authorize: () => 'ada', refreshMs: 100 }))
+  const url = await serve(
+    t,
+    nodeDashboard(app, { canRead: 'checked-by-server', authorize: () => 'ada', refreshMs: 100 }),
+  )
   const page = await open(t, `${url}?job=invoices`, { viewport: { width: 360, height: 700 } })
   await confirm(page, 'Run now')
   await shows(page, /Triggered by ada .* waiting for a host.*--cancel-triggers/s)
@@ -457,7 +468,7 @@ test('a job that waits for a place says so, and withholds the all-clear', async 
   await app.triggerJob('hung')
   await until('it hangs', async () => (await app.history('hung')).state === 'running')
   schedule(app, 'invoices', options, () => {})
-  const page = await open(t, await serve(t, nodeDashboard(app, { refreshMs: 100 })))
+  const page = await open(t, await serve(t, nodeDashboard(app, { canRead: 'checked-by-server', refreshMs: 100 })))
   const reason = 'waits for a place.*limit of 1 .*maxRunningJobs'
   await shows(page, new RegExp(`1 job needs attention.*invoices.*${reason}.*Waiting`, 's'))
   await photograph(page, 'no-place')
@@ -472,10 +483,10 @@ test('a full Redis is shown to a viewer who may only read, and a late start with
   const shift = { ms: -120_000 }
   const app = await connect(`${server.url()}?trust-restart=yes`, { ...QUIET, environment: shiftedEnvironment(shift) })
   await server.send('ACL', 'SETUSER', 'viewer', 'on', '>hunter2', '%R~*', '+@read', '+@connection', '+info', '+time')
-  const viewer = await connect(`redis://viewer:hunter2@127.0.0.1:${server.port}`, QUIET)
+  const viewer = await connect(`redis://viewer:hunter2@127.0.0.1:${server.port}?trust-restart=yes`, QUIET)
   t.after(() => Promise.all([app.close(), viewer.close()]).finally(() => server.end()))
   schedule(app, 'index', RARELY, () => {})
-  const page = await open(t, await serve(t, nodeDashboard(viewer, { refreshMs: 100 })))
+  const page = await open(t, await serve(t, nodeDashboard(viewer, { canRead: 'checked-by-server', refreshMs: 100 })))
   await shows(page, /No problems.*Replicas: 1 alive/s)
   assert.equal(await page.textContent('#store-alert'), '')
 
@@ -507,7 +518,10 @@ test('the banner names missing grants and the wrong kind of locks, and spares a 
   const urlOf = (role: string, query = '?locks=table') => server.url(`${role}:hunter2`) + query
   const join = async (url: string) => opened[opened.push(await connect(url, QUIET)) - 1]
   const view = async (leases) =>
-    open(t, await serve(t, nodeDashboard(leases, { refreshMs: 100, authorize: () => 'ada' })))
+    open(
+      t,
+      await serve(t, nodeDashboard(leases, { canRead: 'checked-by-server', refreshMs: 100, authorize: () => 'ada' })),
+    )
 
   const app = await join(urlOf('app'))
   const page = await view(app)
@@ -562,7 +576,10 @@ test("a session lock gives a table store a banner, and removes a Rerun, only if 
   t.after(() => Promise.all([table, session, other].map((leases) => leases.close())).finally(() => server.end()))
   await using _foreign = await other.acquire('crashed')
   await using _crash = await stageCrash(table, 'crashed')
-  const url = await serve(t, nodeDashboard(table, { authorize: () => 'ada', refreshMs: 100 }))
+  const url = await serve(
+    t,
+    nodeDashboard(table, { canRead: 'checked-by-server', authorize: () => 'ada', refreshMs: 100 }),
+  )
   const [list, page] = [await open(t, url), await open(t, `${url}?job=crashed`)]
   // A page has the banner until the store has said whose locks they are, which can take long on a busy machine.
   await shows(list, /^(?!.*store has a problem).*crashed.*Failed/s)

@@ -42,7 +42,7 @@ function reader(request: (path: string) => Promise<Response>) {
 }
 
 const inApplication = (leases, options = {}) => {
-  const handler = fetchDashboard(leases, { refreshMs: 100, ...options })
+  const handler = fetchDashboard(leases, { canRead: 'checked-by-server', refreshMs: 100, ...options })
   return reader((path) => handler(new Request(`http://localhost${path}`)))
 }
 
@@ -78,7 +78,7 @@ for (const kind of ['Redis', 'PostgreSQL'])
     const press = async (leases, time = PLANNED.toJSON()) => {
       const post = { method: 'POST', headers: { origin: 'http://localhost' } }
       const request = new Request(`http://localhost/?job=invoices&action=trigger&planned-at=${time}`, post)
-      return (await fetchDashboard(leases, { authorize: () => 'ada' })(request)).status
+      return (await fetchDashboard(leases, { canRead: 'checked-by-server', authorize: () => 'ada' })(request)).status
     }
     const statuses = await Promise.all([first, second, first, second].map((leases) => press(leases)))
     assert.deepEqual(statuses.sort(), [303, 409, 409, 409])

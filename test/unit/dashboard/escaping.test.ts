@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Dashboard } from '../../../src/dashboard/dashboard.js'
 import { resolveSettings } from '../../../src/dashboard/options.js'
+import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
 import { JOBS } from '../../../src/jobs/shared.js'
 import { PACKAGE_VERSION } from '../../../src/util/package-version.js'
 import { type PageElement, parsePage } from '../../support/dashboard/parse-page.js'
@@ -92,11 +93,17 @@ function visitsWith(input: Input) {
 /** Replaces the reads of the store, which have real timeouts. */
 function respond(input: Input, query, data?, method = 'GET') {
   const texts = { title: input('title'), prefix: input('prefix'), expect: [input('key')], commandArgs: [input('flag')] }
-  const leases = { [JOBS]: { version: PACKAGE_VERSION }, async pauseJob() {} }
-  const dashboard = new Dashboard(leases, resolveSettings('test', { ...texts, authorize() {} }))
+  const leases = { [JOBS]: { version: PACKAGE_VERSION }, [OPERATOR_API]: { async pause() {} } }
+  const dashboard = new Dashboard(leases, resolveSettings('test', { ...texts, canRead() {}, authorize() {} }))
   const read = async () => (data instanceof Error ? Promise.reject(data) : data)
   Object.assign(dashboard.snapshots, { job: read, jobs: read, lease: read, leases: read, rows: async () => ({}) })
-  const visit = { method, query: new URLSearchParams(query), header: () => 'same-origin', authorize: () => 'ada' }
+  const visit = {
+    method,
+    query: new URLSearchParams(query),
+    header: () => 'same-origin',
+    canRead: () => true,
+    authorize: () => 'ada',
+  }
   return dashboard.respond(visit)
 }
 
@@ -105,7 +112,8 @@ async function pagesWith(input: Input): Promise<PageElement[]> {
   for (const [expected, query, data] of visitsWith(input)) {
     const { status, body } = await respond(input, query, data)
     assert.equal(status, expected, body)
-    elements.push(...parsePage(body))
+    // Each button has a random ID.
+    elements.push(...parsePage(body.replace(/(request=|name="request" value=")[\w-]{12}/g, '$1ID')))
   }
   return elements
 }
@@ -152,7 +160,8 @@ for (const [odd, visible = odd] of ODD)
 test('text that is long, has several lines or is wholly markup changes no structure either', async () => {
   const shapeOf = ({ path, attributes }: PageElement) => `${path} ${Object.keys(attributes)}`
   for (const odd of ['\n\t<i>"\r\n', `${'x '.repeat(200)}<i>"`]) {
-    const elements = await pagesWith((name) => `<b>${name}${odd}</b>`)
+    // A reason that is too long gets another page.
+    const elements = await pagesWith((name) => `<b>${name}${name === 'typed' ? odd.slice(-200) : odd}</b>`)
     assert.deepEqual(elements.map(shapeOf), plainPages.map(shapeOf))
   }
 })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { fetchDashboard } from '../../../src/dashboard/index.js'
+import { fetchDashboard, nodeDashboard } from '../../../src/dashboard/index.js'
 import { createLeases } from '../../../src/index.js'
 import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
@@ -23,7 +23,7 @@ async function setUp(t, options = {}, { without = [], label = 'web-1' } = {}) {
   const leases = createLeases(store, { label, onWarning() {} })
   t.after(() => leases.close())
   await leases.once('a', { slot: 'first' }, () => {})
-  const handler = fetchDashboard(leases, { refreshMs: 60_000, ...options })
+  const handler = fetchDashboard(leases, { canRead: 'checked-by-server', refreshMs: 60_000, ...options })
   const send = (query, init?) => handler(new Request(`http://localhost/x?${new URLSearchParams(query)}`, init))
   const get = async (query = '') => (await send(query)).text()
   const keys = async (query = '') => [...(await get(query)).matchAll(/class="key"[^>]*>([^<]*)/g)].map(([, key]) => key)
@@ -59,6 +59,65 @@ test('markup in every field stays text, and no page has an owner token or a pass
   assert.doesNotMatch(pages, /<x-|"'|hunter2|\u202e/)
   const owners = calls.flatMap(([, claim]) => claim?.owner ?? [])
   assert.ok(owners.length > 0 && !owners.some((owner) => pages.includes(owner)))
+})
+
+test('the application must say who may read', async (t) => {
+  const { leases } = await setUp(t)
+  for (const create of [fetchDashboard, nodeDashboard])
+    for (const options of [undefined, {}, { authorize: () => false }, { canRead: true }, { canRead: 'everyone' }])
+      assert.throws(() => create(leases, options), { name: 'TypeError', message: /canRead.*'checked-by-server'/ })
+})
+
+test('a visitor learns and changes nothing unless canRead returns true', async (t) => {
+  let answer: (request: Request) => unknown
+  const options = { canRead: (request) => answer(request), authorize: () => 'ada', title: 'secret', prefix: 'a' }
+  const { send, calls } = await setUp(t, options)
+  const answers = [false, undefined, 'false', new Response('', { status: 401 })].map((value) => async () => value)
+  const before = calls.length
+  for (answer of [...answers, () => assert.fail('secret'), () => Promise.reject(new Error('secret'))])
+    for (const [query, init] of [[''], ['view=leases'], ['job=a'], ['job=b'], ['lease=a'], [PAUSE, POST]]) {
+      const response = await send(query, init)
+      assert.match(`${response.status} ${await response.text()}`, /^403 (?!.*secret)[^<]*$/s)
+    }
+  assert.deepEqual(
+    calls.slice(before).filter(([name]) => name !== 'release'),
+    [],
+  )
+  answer = async ({ method }) => method === 'GET'
+  assert.deepEqual([(await send('')).status, (await send(PAUSE, POST)).status], [200, 403])
+})
+
+test('a request runs once, also after its trigger has left the record and its slot has been archived', async (t) => {
+  const { leases, send } = await setUp(t, { authorize: () => 'ada' })
+  let runs = 0
+  schedule(leases, 'a', RARELY, () => void runs++)
+  await until('it has a schedule', async () => (await leases.history('a')).schedule)
+  const press = async () => (await send('job=a&action=trigger&request=0123456789ab', POST)).headers.get('location')
+  assert.equal(await press(), '?job=a&done=1')
+  for (let others = 1; others <= 70; others++) {
+    await until('all have run', async () => runs === others)
+    assert.equal(await press(), '?job=a&done=already-trigger')
+    await leases.triggerJob('a')
+  }
+  assert.equal((await send('job=a&action=trigger&request=short', POST)).status, 400)
+})
+
+test('a POST with many parameters is not searched once for each', async (t) => {
+  const { send } = await setUp(t, { authorize: () => 'ada' })
+  const searches = ['get', 'getAll', 'has'].map((name) => t.mock.method(URLSearchParams.prototype, name).mock)
+  const query = Array.from({ length: 2_000 }, (_, index) => `&p${index}=1`).join('')
+  assert.equal((await send(PAUSE + query, POST)).status, 303)
+  assert.ok(searches.every((search) => search.callCount() < 50))
+})
+
+test('the pages of many leases share one listing, which finds the permits of a large semaphore', async (t) => {
+  const { leases, get, calls } = await setUp(t)
+  await using _permit = await leases.acquire('gpus#holdfast-permit-900')
+  await Promise.all(Array.from({ length: 250 }, (_, index) => get(`job=other-${index}`)))
+  assert.match(await get('lease=gpus'), /1 permit in use/)
+  await Promise.all(Array.from({ length: 250 }, (_, index) => get(`job=more-${index}`)))
+  for (const key of ['b', 'c', 'd']) assert.match(await get(`lease=${key}`), /The key is free/)
+  assert.equal(calls.filter(([name]) => name === 'list').length, 1)
 })
 
 test('without authorize, there is no button and no POST', async (t) => {
@@ -140,9 +199,9 @@ test('a store without histories still shows its leases', async (t) => {
 
 test('wrong arguments are refused', async (t) => {
   const { leases } = await setUp(t)
-  assert.throws(() => fetchDashboard(Promise.resolve(leases)), /missing await/)
+  assert.throws(() => fetchDashboard(Promise.resolve(leases), { canRead: 'checked-by-server' }), /missing await/)
   for (const [name, value] of Object.entries({ authorise() {}, authorize: true, expect: 'a', refreshMs: 5, prefix: 1 }))
-    assert.throws(() => fetchDashboard(leases, { [name]: value }), new RegExp(name))
+    assert.throws(() => fetchDashboard(leases, { canRead: 'checked-by-server', [name]: value }), new RegExp(name))
 })
 
 test('the event loop turns between the pages of viewers who have waited together', async (t) => {
@@ -247,7 +306,7 @@ test('a slow probe neither holds up the pages nor is a problem, and they share i
   await using leases = createLeases(slow, { ttlMs: 1_500, onWarning() {} })
   t.after(() => answer())
   await leases.once('a', { slot: 'first' }, () => {})
-  const handler = fetchDashboard(leases, { refreshMs: 100 })
+  const handler = fetchDashboard(leases, { canRead: 'checked-by-server', refreshMs: 100 })
   const get = async (query = '') => (await handler(new Request(`http://localhost/?${query}`))).text()
   const pages = await Promise.all(['', 'job=a', 'view=leases', 'lease=a'].map(get))
   assert.doesNotMatch(pages.join(), /store has a problem/)

@@ -196,7 +196,7 @@ test("the dashboard's server survives a login that fails", async (t) => {
   const { leases } = setUp(t)
   async function findUser({ url }) {
     if (url === '/?down') throw new Error('the session store is down')
-    return url === '/' && { name: 'Ada' }
+    return url === '/' && { name: 'Ada', role: 'support' }
   }
   const server = createServer()
   t.after(() => server.close().closeAllConnections())

@@ -132,7 +132,7 @@ describe('a failed job', { concurrency: true }, () => {
       const state = { holding, readers: [], permits: [] }
       const target = resolveTarget(parse(findCommand('ls'), ['--store=sqlite:/a.db']))
       assertHarmless('show', formatHoldingDetails(key, state, target, store, wall), true)
-      const handler = fetchDashboard(leases, { authorize: () => true })
+      const handler = fetchDashboard(leases, { canRead: 'checked-by-server', authorize: () => true })
       for (const query of [{}, { view: 'leases' }, { lease: key }, { job: key }, { job: key, confirm: 'resume' }]) {
         let response: Response
         await until('the dashboard has read the store', async () => {

@@ -1,0 +1,86 @@
+/**
+ * Stores a pause or a trigger once, however often and through whichever process it is requested. The request's ID
+ * becomes that of the pause or trigger, so the job's own records show whether it has been stored.
+ */
+import type { Jobs } from '../jobs.js'
+import { findOlderName } from '../older-names.js'
+import { activePause, type Control, triggerSlot } from './format.js'
+import { newId, pauseJob, triggerJob } from './operations.js'
+import { type JobPause, toJobPause } from './status.js'
+
+export interface OperatorRequest {
+  readonly key: string
+  readonly by: string
+  /** Without it, every request is a new one. */
+  readonly id?: string | undefined
+}
+
+/** The request had been stored before, so this call has added nothing. */
+export type Repeated = 'repeated'
+
+/** Leaves a change under the lease without writing. */
+class Refusal<T> {
+  readonly result: T
+
+  constructor(result: T) {
+    this.result = result
+  }
+}
+
+/** Resolves with the obstacle if there is one, and otherwise with the result of `change`. */
+export async function unless<T, R>(
+  findObstacle: (control: Control) => T | undefined | Promise<T | undefined>,
+  change: (assertWanted: (control: Control) => Promise<void>) => Promise<R>,
+): Promise<T | R> {
+  try {
+    return await change(async (control) => {
+      const obstacle = await findObstacle(control)
+      if (obstacle) throw new Refusal(obstacle)
+    })
+  } catch (error) {
+    if (error instanceof Refusal) return error.result
+    throw error
+  }
+}
+
+/** A trigger that has run can leave the control record, but its slot stays used. */
+async function hasRun(jobs: Jobs, key: string, id: string): Promise<boolean> {
+  const [slots, slot] = [await jobs.peekSlots(key), triggerSlot({ id })]
+  return slots.has(slot) || (await findOlderName(jobs, key, slots, slot)) !== undefined
+}
+
+export async function triggerOnce<T = never>(
+  jobs: Jobs,
+  { key, by, id }: OperatorRequest,
+  plannedAt?: Date,
+  findObstacle?: (control: Control) => Promise<T | undefined>,
+): Promise<T | Repeated | undefined> {
+  let isNew = false
+  const obstacle = await unless<T | Repeated, undefined>(
+    async (control) => {
+      isNew = true
+      return id !== undefined && (await hasRun(jobs, key, id)) ? 'repeated' : findObstacle?.(control)
+    },
+    async (assertWanted) => void (await triggerJob(jobs, key, { by, plannedAt }, { id, assertWanted })),
+  )
+  return isNew ? obstacle : 'repeated'
+}
+
+/** Resolves with the pause that is in force if it is another one, which `pauseJob()` would have replaced. */
+export async function pauseOnce(
+  jobs: Jobs,
+  { key, by, id = newId(jobs) }: OperatorRequest,
+  reason: string | undefined,
+): Promise<JobPause | Repeated | undefined> {
+  let isNew = false
+  const findObstacle = (control: Control) => {
+    if (!isNew && control.pauses.some((each) => each.id === id)) return 'repeated'
+    isNew = true
+    const pause = activePause(control, jobs.clock.wall())
+    return pause && pause.id !== id ? toJobPause(pause) : undefined
+  }
+  return unless<JobPause | Repeated, undefined>(
+    findObstacle,
+    async (assertWanted) => void (await pauseJob(jobs, key, { by, reason }, { id, assertWanted })),
+  )
+}
