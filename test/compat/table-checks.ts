@@ -22,7 +22,7 @@ import {
 import { runSlot } from './pattern-checks.js'
 import { promotionChecks } from './promotion-checks.js'
 import { storeChecks } from './store-checks.js'
-import { BOTH_ORDERS, current, orderName, previous, releasesSince, type Version } from './versions.js'
+import { BOTH_ORDERS, current, orderName, previous, releaseOf, releasesSince, type Version } from './versions.js'
 
 interface Tables {
   readonly open: OpenStore
@@ -158,4 +158,26 @@ export function tableChecks({ open, port, url, openRestricted, countRows, promot
   }
 
   promotionChecks(open, promote)
+
+  test('current waits after a promotion that 0.9.5 was the first to record', async (t) => {
+    const old = releaseOf('0.9.5')
+    const grant = async (version: Version) => {
+      const { leases, close } = await openClient(t, open, version, 'recorded')
+      await leases.run('k', WAIT, () => {}).finally(close)
+    }
+    // The time of the first promotion must not count for the second.
+    for (const version of [current, old]) {
+      await grant(current)
+      await promote()
+      await grant(version)
+    }
+    const { connect } = await current.load('./connect')
+    const codes: string[] = []
+    const waiting = new AbortController()
+    const onWarning = ({ code, message }) => /was promoted/.test(message) && codes.push(code) && waiting.abort()
+    const untrusting = url('recorded').replace('trust-restart=yes&', '')
+    await using leases = await connect(untrusting, { onWarning, ttlMs: 30_000 })
+    await assert.rejects(leases.acquire('k', { signal: waiting.signal }))
+    assert.deepEqual(codes, ['HOLDFAST_RESTART_GRACE'])
+  })
 }

@@ -13,7 +13,10 @@ export interface TableStoreOptions {
    * the default is 30,000, and all clients must use the same value, because it determines the restart grace period.
    */
   readonly maxTtlMs?: number
-  /** Skips the restart grace period of a server whose commits are not durable, at the risk of two holders. */
+  /**
+   * Skips the wait after a promotion, and the restart grace period of a server whose commits are not durable, at the
+   * risk of two holders.
+   */
   readonly trustRestart?: boolean
   /** The server's name in messages, such as `'postgres at db-1:5432'`. Must not contain a password. */
   readonly location?: string

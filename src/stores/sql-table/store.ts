@@ -189,6 +189,7 @@ export class TableStore implements Store {
           ? this.#contention.takeOver(claim, ask)
           : this.#contention.attempt(claim, ask))
         this.#others.onUse(claim.key)
+        if (result.kind === 'not-ready') return result
         if (result.kind === 'held') {
           await this.#connections.stalledCommits.assertCanCommit(call.timeoutMs)
           return { ...result, queued: false }

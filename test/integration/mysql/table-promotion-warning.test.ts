@@ -14,6 +14,7 @@ import { resolveTableOptions } from '../../../src/stores/sql-table/options.js'
 import { deferred } from '../../../src/util/async.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
+import { SKIP_WAIT } from '../../support/checks/table-failover.js'
 import { mysqlDatabase, tableClients } from '../../support/checks/table-liveness.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { relay } from '../../support/network/relay.js'
@@ -34,7 +35,7 @@ afterEach(() => Promise.all(opened.splice(0).map((leases) => leases.close())))
 function client(fenceFloor?: bigint, database = pool) {
   const warnings: string[] = []
   const onWarning = ({ code, message }) => code === 'HOLDFAST_FENCE_WENT_BACK' && warnings.push(message)
-  const leases = createLeases(mysqlTableStore(database), { onWarning, fenceFloor, ttlMs: 30_000 })
+  const leases = createLeases(mysqlTableStore(database, SKIP_WAIT), { onWarning, fenceFloor, ttlMs: 30_000 })
   opened.push(leases)
   return { leases, warnings, grant: (key: string) => leases.run(key, WAIT, ({ fence }) => fence) }
 }
@@ -146,7 +147,7 @@ for (const [situation, connectionId, ageMs] of [
   test(`a poll does not hide a promotion from the next grant if it ${situation}`, async () => {
     const environment = virtualEnvironment(1)
     const adapted = adaptClient(pool)
-    const backend = mysqlTableBackend(adapted, resolveTableOptions('test', { environment }))
+    const backend = mysqlTableBackend(adapted, resolveTableOptions('test', { ...SKIP_WAIT, environment }))
     const [polling, granting] = ['first', connectionId].map((id) => backend.dialect(adapted.query, { id }))
     const claim = plainClaim('waiter', { key: { namespace: 'default', name: 'polled' }, ttlMs: 30_000 })
     await polling.inspectServer()
@@ -201,7 +202,7 @@ test('processes that end during the scan continue it, unless another server has 
 test("at 60 ms, stores from a URL and on the application's pool finish a long scan together", async (t) => {
   await fill(200_100)
   await addFloor('f')
-  const { open, warnings } = tableClients(t, mysqlDatabase(server))
+  const { open, warnings } = tableClients(t, mysqlDatabase(server, SKIP_WAIT))
   const clients = await Promise.all(
     [false, true, true].map((isShared) => open({ roundTripMs: 60, isShared, ttlMs: 30_000 })),
   )
@@ -227,7 +228,7 @@ test('a call that times out during the scan names it, and a timeout after the sc
   const system = systemEnvironment()
   const now = system.clock.now()
   const clock = { now: () => now, wall: () => system.clock.wall(), timer: (...args) => system.clock.timer(...args) }
-  const store = mysqlTableStore({ query }, { environment: { ...system, clock } })
+  const store = mysqlTableStore({ query }, { ...SKIP_WAIT, environment: { ...system, clock } })
   const leases = createLeases(store, { ttlMs: 30_000, callTimeoutMs: 3_000, onWarning() {} })
   opened.push(leases)
   await assert.rejects(leases.tryAcquire('low'), /timed out.*a replica was promoted.* whole lease table.*try again/)
@@ -263,7 +264,7 @@ test('a page of the scan that is never answered does not block later calls', asy
   let pages = 0
   const query = (text, values) => (isScan(text) && ++pages === 1 ? new Promise(() => {}) : pool.query(text, values))
   const options = { ttlMs: 30_000, callTimeoutMs: 1_000, waitForStore: true, onWarning() {} }
-  const leases = createLeases(mysqlTableStore({ query }), options)
+  const leases = createLeases(mysqlTableStore({ query }, SKIP_WAIT), options)
   opened.push(leases)
   assert.equal(skipsIn(await leases.run('low', WAIT, ({ fence }) => fence)), 1n)
 })
@@ -279,7 +280,7 @@ test('the scan stops when its store is closed', async () => {
     sent.push(page.promise.then(() => pool.query(text, values)))
     return sent.at(-1)
   }
-  const store = mysqlTableStore({ query })
+  const store = mysqlTableStore({ query }, SKIP_WAIT)
   const leases = createLeases(store, { ttlMs: 30_000, onWarning() {} })
   await assert.rejects(leases.acquire('low', { ...WAIT, signal: caller.signal }))
   await leases.close()
@@ -328,7 +329,11 @@ for (const isFull of [false, true])
     await operator.grant('high')
     const proxy = await tcpProxy({ port: server.port, latencyMs: 60 })
     const shared = server.pool({ port: proxy.port, connectionLimit: 2 })
-    const leases = createLeases(mysqlTableStore(shared), { ttlMs: 30_000, waitForStore: true, onWarning() {} })
+    const leases = createLeases(mysqlTableStore(shared, SKIP_WAIT), {
+      ttlMs: 30_000,
+      waitForStore: true,
+      onWarning() {},
+    })
     const borrowed: { release(): void }[] = []
     t.after(async () => {
       for (const connection of borrowed) connection.release()
@@ -365,8 +370,8 @@ async function intercepted(
   const options = { ttlMs: 60_000, callTimeoutMs: 15_000, waitForStore: true, onWarning() {} }
   const shared = isShared ? server.pool({ port: proxy.port, connectionLimit: size }) : undefined
   const leases = shared
-    ? createLeases(mysqlTableStore(shared), options)
-    : await connect(`${mysqlDatabase(server).url(proxy.port)}&max-connections=${size}`, options)
+    ? createLeases(mysqlTableStore(shared, SKIP_WAIT), options)
+    : await connect(`${mysqlDatabase(server, SKIP_WAIT).url(proxy.port)}&max-connections=${size}`, options)
   t.after(() =>
     leases
       .close()
@@ -439,7 +444,7 @@ test("a lock on the primary's row does not keep a job from recording its end", a
   await leases.once('locked', { slot: 'only', ...WAIT }, async () => {
     await startIsRecorded(operator, 'locked')
     await promote()
-    rollBack = await mysqlDatabase(server).begin(`SELECT 1 FROM holdfast_leases WHERE id = x'${PRIMARY_ID}' FOR UPDATE`)
+    rollBack = await mysqlDatabase(server, SKIP_WAIT).begin(`SELECT 1 FROM holdfast_leases WHERE id = x'${PRIMARY_ID}' FOR UPDATE`)
   })
   await until('the end is recorded', async () => (await outcomeOf(operator, 'locked')) === 'succeeded')
 })
@@ -542,7 +547,7 @@ for (const isShared of [false, true])
     const where = isShared ? "on the application's pool" : 'from a URL'
     const floor = fenceFloor ? 'with a floor' : 'without a floor'
     test(`at 60 ms, a busy store ${where} grants higher tokens ${floor}`, async (t) => {
-      const { open, warnings } = tableClients(t, mysqlDatabase(server))
+      const { open, warnings } = tableClients(t, mysqlDatabase(server, SKIP_WAIT))
       const { leases, query } = await open({ roundTripMs: 60, isShared, fenceFloor, ttlMs: 30_000 })
       const fences = new Map<string, bigint>()
       const grants = { a: 0, b: 0, c: 0 }

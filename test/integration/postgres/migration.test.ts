@@ -15,7 +15,7 @@ const HOUR_MS = 3_600_000
 /** The kinds have separate schemas, because a table store would continue above the tokens of session locks. */
 const KINDS = {
   table: (server: PostgresServer, schema: string, config = {}) =>
-    postgresTableStore(openPool(server, config), { schema: `${schema}_table` }),
+    postgresTableStore(openPool(server, config), { schema: `${schema}_table`, trustRestart: true }),
   session: (server: PostgresServer, schema: string, config = {}) =>
     postgresStore(() => server.client(config), { schema, trustRestart: true }),
 }
@@ -110,6 +110,12 @@ async function acquireWithGrace(schema: string): Promise<string> {
 for (const schema of ['stamped', 'unstamped'])
   test(`session: the first server's record of the timeline does not end the grace period: ${schema}`, async () =>
     assert.match(await acquireWithGrace(schema), /was promoted to primary/))
+
+test("table: the first server's time of its promotion does not end the wait", async () => {
+  await standby.sql('checkpoint')
+  const store = postgresTableStore(openPool(standby), { schema: 'stamped_table' })
+  assert.equal((await store.acquire(claimOf('k'), call).finally(() => store.close())).kind, 'not-ready')
+})
 
 test("session: an older release's record of this promotion starts no second grace period", async () => {
   await standby.sql(`insert into upgraded.fences values (-2, 0, ${(Date.now() + HOUR_MS / 2) * 1_000})`)

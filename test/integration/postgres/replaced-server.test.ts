@@ -16,7 +16,7 @@ const STORES = {
   'session locks': (Client) => postgresStore(() => new Client(), { trustRestart: true }),
   table(Client, pools) {
     pools.push(new pg.Pool({ Client }).on('error', () => {}))
-    return postgresTableStore(pools.at(-1), { schema: 'tables' })
+    return postgresTableStore(pools.at(-1), { schema: 'tables', trustRestart: true })
   },
 }
 

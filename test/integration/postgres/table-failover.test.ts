@@ -12,6 +12,7 @@ import {
   claimOf,
   hold,
   nextFence,
+  SKIP_WAIT,
 } from '../../support/checks/table-failover.js'
 import { setStandbyNames, WAITING_COMMITS } from '../../support/postgres/synchronous.js'
 import { openPool } from '../../support/postgres/table.js'
@@ -34,7 +35,7 @@ test("a promoted standby's tokens are higher at once, even for a pool that has n
   const standby = await postgresStandby(primary, -3_600_000)
   t.after(() => standby.end())
   let pool = openPool(primary, APP)
-  const redirected = postgresTableStore({ query: (text, values) => pool.query(text, values) })
+  const redirected = postgresTableStore({ query: (text, values) => pool.query(text, values) }, SKIP_WAIT)
   await nextFence(redirected)
 
   // Dirty pages spread the first checkpoint over minutes.
@@ -43,7 +44,7 @@ test("a promoted standby's tokens are higher at once, even for a pool that has n
   await standby.promote()
   pool = openPool(standby, APP)
   await assertNewSideWins(former, redirected)
-  await assertNewSideWins(former, postgresTableStore(pool))
+  await assertNewSideWins(former, postgresTableStore(pool, SKIP_WAIT))
   assert.deepEqual((await standby.sql('select timeline_id from pg_control_checkpoint()')).map(Number), [1])
 })
 
@@ -57,7 +58,7 @@ test('tokens follow the clock on the first timeline, and stay below 2^53 on any 
     ...unprivileged(primary.program('pg_resetwal'), ['-f', '-l', `7FFFFFFF${'9'.padStart(16, '0')}`, primary.data]),
   )
   await primary.start()
-  const fence = await nextFence(postgresTableStore(openPool(primary)))
+  const fence = await nextFence(postgresTableStore(openPool(primary), SKIP_WAIT))
   assert.ok(fence > clock + 2n ** 52n && fence <= Number.MAX_SAFE_INTEGER, `${fence}`)
 })
 

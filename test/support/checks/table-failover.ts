@@ -8,6 +8,9 @@ import { until } from '../waiting/until.js'
 
 export const call = { signal: new AbortController().signal, timeoutMs: 60_000 }
 
+/** For the tests of tokens, which request them straight after a promotion. */
+export const SKIP_WAIT = { trustRestart: true }
+
 export const claimOf = (name: string = randomUUID()) =>
   plainClaim(randomUUID(), { key: { namespace: 'default', name }, ttlMs: 300_000 })
 

@@ -48,13 +48,16 @@ export const postgresDatabase = (server: PostgresServer): TableDatabase => ({
     Number(await server.sql("select count(*) from pg_locks where not granted and waitstart < now() - interval '3 s'")),
 })
 
-export const mysqlDatabase = (server: MariadbServer, { locksGaps = false } = {}): TableDatabase => ({
+export const mysqlDatabase = (
+  server: MariadbServer,
+  { locksGaps = false, trustRestart = false } = {},
+): TableDatabase => ({
   port: server.port,
-  url: (port) => `mysql://app@127.0.0.1:${port}/test?locks=table`,
+  url: (port) => `mysql://app@127.0.0.1:${port}/test?locks=table${trustRestart ? '&trust-restart=yes' : ''}`,
   share(t, port) {
     const pool = server.pool({ port, user: 'app', connectionLimit: 10 })
     t.after(() => pool.end().catch(() => {}))
-    return { store: mysqlTableStore(pool), query: (text) => pool.query(text) }
+    return { store: mysqlTableStore(pool, { trustRestart }), query: (text) => pool.query(text) }
   },
   async begin(statement) {
     const pool = server.pool({ connectionLimit: 1 })

@@ -39,7 +39,9 @@ export interface Tables {
 
 export type CreateTables = () => Promise<Tables>
 
-const SETTINGS = resolveTableOptions('test', {})
+/** These tests are about tokens, which they request straight after a promotion. */
+const OPTIONS = { trustRestart: true }
+const SETTINGS = resolveTableOptions('test', OPTIONS)
 let tableSets = 0
 
 async function startPostgres(): Promise<CreateTables> {
@@ -69,7 +71,7 @@ async function startPostgres(): Promise<CreateTables> {
   return async () => {
     const schema = `tables_${++tableSets}`
     const changes: Interruption[] = []
-    const store = postgresTableStore(pool, { schema })
+    const store = postgresTableStore(pool, { ...OPTIONS, schema })
     const dialectOn = (query: typeof client.query) => postgresTableBackend(client, schema, SETTINGS).dialect(query)
     const rival = dialectOn(client.query)
     const slow = dialectOn((text, values) => {
@@ -101,7 +103,7 @@ async function startMysql(): Promise<(kind: 'shared' | 'dedicated') => Promise<T
     if (kind === 'dedicated') dedicatedPools.add(pool)
     const client = adaptMysql(pool)
     const changes: Interruption[] = []
-    const store = mysqlTableStore(pool)
+    const store = mysqlTableStore(pool, OPTIONS)
     const dialectOn = (query: typeof client.query) => mysqlTableBackend(client, SETTINGS).dialect(query)
     const rival = dialectOn(client.query)
     const slow = dialectOn(async (text, values) => {

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { after, afterEach, describe, type TestContext, test } from 'node:test'
 import type { Pool, PoolOptions } from 'mysql2/promise'
 import { idOf } from '../../../src/stores/mysql/table/statements.js'
-import { mysqlTableStore } from '../../../src/stores/mysql.js'
+import { type MysqlQueryable, mysqlTableStore } from '../../../src/stores/mysql.js'
 import { dedicatedPools } from '../../../src/stores/sql-table/client.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { assertIgnoresReplica } from '../checks/split-reads.js'
@@ -15,6 +15,7 @@ import {
   claimOf,
   hold,
   nextFence,
+  SKIP_WAIT,
 } from '../checks/table-failover.js'
 import { type MariadbServer, type MysqlFlavor, mysqlServer } from '../servers/mariadb.js'
 import { until } from '../waiting/until.js'
@@ -24,6 +25,8 @@ const settingsOf = (id: number) => [`server-id=${id}`, 'log-bin=binlog', 'sync-b
 
 /** Ignores the clause that only asks for the primary, which the store omits on older servers. */
 const isPlainRead = (text: string) => /FORCE INDEX/.test(text) && !/UPDATE(?!$)|DELETE/.test(text)
+
+const storeOn = (client: MysqlQueryable) => mysqlTableStore(client, SKIP_WAIT)
 
 function poolOn(t: TestContext, server: MariadbServer, options: PoolOptions = {}): Pool {
   const pool = server.pool({ user: 'ordinary', connectionLimit: 4, ...options })
@@ -65,10 +68,10 @@ export function failoverTests(flavor: MysqlFlavor): void {
         for (const server of [primary, replica])
           await server.sql(`SET GLOBAL binlog_format = '${format}'`, `CREATE DATABASE ${database}`)
         const pools = [primary, replica].map((server) => poolOn(t, server, { database }))
-        const [first, second] = pools.map((pool) => mysqlTableStore(pool))
+        const [first, second] = pools.map((pool) => storeOn(pool))
         await follow(replica, primary)
         let target = pools[0]
-        const redirected = mysqlTableStore(rowsOnly({ query: (text) => target.query(text) }))
+        const redirected = storeOn(rowsOnly({ query: (text) => target.query(text) }))
         const clock = BigInt(Date.now()) * 1_000n
         assert.ok((await nextFence(redirected, 'k')) < clock + 2n ** 32n, 'tokens follow the clock until then')
         const survivor = await hold(first)
@@ -96,7 +99,7 @@ export function failoverTests(flavor: MysqlFlavor): void {
           await server.sql(`SET GLOBAL binlog_format = '${format}'`, `CREATE DATABASE ${database}`)
         const pools = [primary, replica, replica].map((server) => poolOn(t, server, { database }))
         dedicatedPools.add(pools[2])
-        const [first, ...seconds] = pools.map((pool) => mysqlTableStore(pool))
+        const [first, ...seconds] = pools.map((pool) => storeOn(pool))
         const fenceFloor = BigInt(Date.now() + 57 * 3_600_000) * 1_000n
         const grant = async (store, name: string, floor = known === 'missed' ? fenceFloor : 0n) => {
           const held = await hold(store, { ...claimOf(name), fenceFloor: floor })
@@ -110,7 +113,7 @@ export function failoverTests(flavor: MysqlFlavor): void {
         if (known !== 'held') await first.release(survivor, call)
         if (known === 'pruned')
           await until('the row is pruned', async () => {
-            const pruner = mysqlTableStore(pools[0])
+            const pruner = storeOn(pools[0])
             await hold(pruner).finally(() => pruner.close())
             return (await primary.sql(`SELECT 1 FROM ${database}.holdfast_leases WHERE name = 'k'`)).length === 0
           })
@@ -152,10 +155,10 @@ export function failoverTests(flavor: MysqlFlavor): void {
       })
       await follow(replica, primary)
       await assertIgnoresReplica(t, {
-        direct: mysqlTableStore(writer),
+        direct: storeOn(writer),
         split: {
-          pool: mysqlTableStore(lender),
-          wrapper: mysqlTableStore(rowsOnly({ query: (text) => (isRead(text) ? reader : writer).query(text) })),
+          pool: storeOn(lender),
+          wrapper: storeOn(rowsOnly({ query: (text) => (isRead(text) ? reader : writer).query(text) })),
         },
         freeze: () => promote(replica, primary),
       })
@@ -165,9 +168,9 @@ export function failoverTests(flavor: MysqlFlavor): void {
       for (const server of [primary, replica]) await server.sql('CREATE DATABASE split')
       const [writer, reader] = [primary, replica].map((server) => poolOn(t, server, { database: 'split' }))
       await follow(replica, primary)
-      const fence = await nextFence(mysqlTableStore(writer))
+      const fence = await nextFence(storeOn(writer))
       await promote(replica, primary)
-      const split = mysqlTableStore({ query: (text) => (isPlainRead(text) ? reader : writer).query(text) })
+      const split = storeOn({ query: (text) => (isPlainRead(text) ? reader : writer).query(text) })
       for (let round = 0; round < 3; round++) assert.ok((await nextFence(split)) < fence + 2n ** 32n)
     })
 
@@ -177,23 +180,23 @@ export function failoverTests(flavor: MysqlFlavor): void {
         for (const server of [primary, replica]) await server.sql(`CREATE DATABASE ${database}`)
         const [one, two] = [primary, replica].map((server) => poolOn(t, server, { database }))
         await follow(replica, primary)
-        const fence = await nextFence(mysqlTableStore(one))
+        const fence = await nextFence(storeOn(one))
         await promote(replica, primary)
         await follow(primary, replica)
         t.after(() => primary.sql('SET GLOBAL read_only = OFF'))
         await primary.sql(`SET GLOBAL read_only = ${readOnly}`)
-        const split = mysqlTableStore({ query: (text) => (isPlainRead(text) ? one : two).query(text) })
+        const split = storeOn({ query: (text) => (isPlainRead(text) ? one : two).query(text) })
         const first = await nextFence(split)
         if (readOnly === 'ON') assert.ok(first > fence + 2n ** 36n)
         await promote(primary, replica)
         assert.ok((await nextFence(split)) > fence + 2n ** 36n)
 
         await primary.sql('SET GLOBAL read_only = OFF')
-        await assertNewSideWins(mysqlTableStore(two), mysqlTableStore(one))
+        await assertNewSideWins(storeOn(two), storeOn(one))
       })
 
     test('the former primary keeps granting, and loses to the promoted replica', async (t) => {
-      const [former, promoted] = [primary, replica].map((server) => mysqlTableStore(poolOn(t, server)))
+      const [former, promoted] = [primary, replica].map((server) => storeOn(poolOn(t, server)))
       await follow(replica, primary)
       await nextFence(former, 'k')
       await promote(replica, primary)
@@ -217,7 +220,7 @@ export function failoverTests(flavor: MysqlFlavor): void {
         test(`writes wait for the replica: ${point}`, async (t) => {
           await primary.sql(set('wait_point', point))
           const pool = poolOn(t, primary)
-          await assertWritesWait(() => mysqlTableStore(pool), standby, 100)
+          await assertWritesWait(() => storeOn(pool), standby, 100)
         })
 
       if (isMariadb)
@@ -225,20 +228,20 @@ export function failoverTests(flavor: MysqlFlavor): void {
           await primary.sql('ALTER USER ordinary WITH MAX_STATEMENT_TIME 0.3')
           t.after(() => primary.sql('ALTER USER ordinary WITH MAX_STATEMENT_TIME 0'))
           const pool = poolOn(t, primary)
-          await assertWritesWait(() => mysqlTableStore(pool), standby, 500)
+          await assertWritesWait(() => storeOn(pool), standby, 500)
         })
 
       test('a repeated request does not rely on the unacknowledged grant of the first', async (t) => {
         // In this format, a statement that changes no row is not logged, and so does not wait.
         await primary.sql(set('wait_point', 'AFTER_COMMIT'), "SET GLOBAL binlog_format = 'ROW'")
         const pool = poolOn(t, primary)
-        const [earlier, first, claim] = [mysqlTableStore(pool), mysqlTableStore(pool), claimOf()]
+        const [earlier, first, claim] = [storeOn(pool), storeOn(pool), claimOf()]
         // The key needs a free row, so it is released only after pruning has ended.
         const held = await hold(earlier, claimOf(claim.key.name))
         await earlier.close()
         await first.release(held, call)
         let overtaking: Promise<unknown> | undefined
-        const second = mysqlTableStore(
+        const second = storeOn(
           rowsOnly(pool, async (text) => {
             if (overtaking || !/UPDATE .* SET fence = GREATEST/.test(text)) return text
             await standby.setAbsent(true)
@@ -264,7 +267,7 @@ export function failoverTests(flavor: MysqlFlavor): void {
         const pool = poolOn(t, primary, { port: proxy.port })
         t.after(() => proxy.close())
         proxy.delay(30)
-        await assertBackendsBounded(mysqlTableStore(pool), standby)
+        await assertBackendsBounded(storeOn(pool), standby)
       })
     })
   })

@@ -1,6 +1,7 @@
 import type { TableClient } from '../../sql-table/client.js'
 import type { TableBackend } from '../../sql-table/dialect.js'
 import type { TableSettings } from '../../sql-table/options.js'
+import { promotionWait } from '../../sql-table/promotion-wait.js'
 import { isServerLimit } from '../errors.js'
 import { watchTables } from '../table-watch.js'
 import type { TableReply } from './client.js'
@@ -16,7 +17,7 @@ import { LEASES, PRUNED } from './statements.js'
 
 export function mysqlTableBackend(
   client: TableClient<TableReply>,
-  { location = client.location, environment }: TableSettings,
+  { location = client.location, environment, trustRestart }: TableSettings,
   configuredDatabase?: string,
 ): TableBackend<TableReply> {
   const server: KnownServer = { isPool: client.pool !== undefined }
@@ -30,7 +31,8 @@ export function mysqlTableBackend(
   const gaps = client.pool && new LockedGaps(client.pool, environment.clock, qualify)
   const lastPoll = new LastPoll(environment.clock)
   const inspector = new TableServerInspector(isDedicated, environment.clock, database)
-  const shared = { environment, lastPoll, promotionWatch, running, isDedicated, gaps, inspector }
+  const waitOf = promotionWait({ trustRestart })
+  const shared = { environment, lastPoll, promotionWatch, waitOf, running, isDedicated, gaps, inspector }
   const tables = watchTables(
     { [LEASES]: 'leases', [PRUNED]: 'tokens' },
     (error) => isMissingTable(error) && !database?.reportsOtherDatabase(error),

@@ -22,6 +22,7 @@ import {
   type TableGrant,
   type TableServer,
 } from '../../sql-table/dialect.js'
+import { isOnJobRecords, type WaitOf, waitRefusal } from '../../sql-table/promotion-wait.js'
 import { ERRNO, serverErrno } from '../errors.js'
 import { findTableMismatches } from '../other-clients.js'
 import { parseRecordColumn, RECORD_COLUMN, tableRecords } from '../records.js'
@@ -31,7 +32,6 @@ import type { LastPoll } from './last-poll.js'
 import type { Statement } from './lock-waits.js'
 import type { LockedGaps } from './locked-gaps.js'
 import {
-  bypassesScan,
   knownPromotions,
   NO_PROMOTIONS,
   type Promotions,
@@ -70,6 +70,7 @@ interface Shared {
   readonly environment: Environment
   readonly lastPoll: LastPoll
   readonly promotionWatch: PromotionWatch
+  readonly waitOf: WaitOf
   readonly running: RunningAcquisitions
   /** Whether statements may change the session's `LAST_INSERT_ID()`, which an application could be about to read. */
   readonly isDedicated: boolean
@@ -83,6 +84,7 @@ export class MysqlTableDialect implements TableDialect {
   readonly #environment: Environment
   readonly #lastPoll: LastPoll
   readonly #promotionWatch: PromotionWatch
+  readonly #waitOf: WaitOf
   readonly #running: RunningAcquisitions
   readonly #isDedicated: boolean
   readonly #gaps: LockedGaps | undefined
@@ -90,7 +92,7 @@ export class MysqlTableDialect implements TableDialect {
 
   constructor(
     executor: TableExecutor,
-    { inspector, environment, lastPoll, promotionWatch, running, isDedicated, gaps }: Shared,
+    { inspector, environment, lastPoll, promotionWatch, waitOf, running, isDedicated, gaps }: Shared,
     connection?: PooledConnection<TableReply>,
   ) {
     this.#executor = executor
@@ -98,6 +100,7 @@ export class MysqlTableDialect implements TableDialect {
     this.#environment = environment
     this.#lastPoll = lastPoll
     this.#promotionWatch = promotionWatch
+    this.#waitOf = waitOf
     this.#running = running
     this.#isDedicated = isDedicated
     this.#gaps = gaps
@@ -161,16 +164,16 @@ export class MysqlTableDialect implements TableDialect {
     let rows = polled ?? (await this.#readWithRecords([...ids, ...batch.flatMap(turnIdsOf)], batch))
     const primary = rows.get(sql.PRIMARY_ID)
     let promotions = this.#promotionsIn(rows)
-    if (primary && batch.every(bypassesScan)) promotions ??= storedPromotions(primary)
+    if (primary && batch.every(isOnJobRecords)) promotions ??= storedPromotions(primary)
     refuseReserved(batch, rows)
     for (let rounds = 0; ; rounds++) {
       // A poll was read before this call began, so no TTL may be counted from it.
       if (rows !== polled) for (const attempt of batch) attempt.first ??= rows.get(attempt.id)
-      const writers = selectWriters(undecided(), rows)
-      if (writers.size === 0) break
+      if (selectWriters(undecided(), rows).size === 0) break
       await pauseAfterConflict(this.#environment.clock, rounds)
       promotions ??= await this.#recordPrimary(primary)
-      postponeForScan(promotions, undecided(), writers)
+      for (const attempt of undecided()) attempt.result = this.#delay(attempt, rows, promotions)
+      const writers = selectWriters(undecided(), rows)
       if (writers.size === 0) break
       const version = await this.#writeGrants([...writers.values()], rows, promotions)
       if (undecided().length === 0) break
@@ -180,7 +183,10 @@ export class MysqlTableDialect implements TableDialect {
       const isPromoted = [...rows.values()].some(
         ({ serverId }) => serverId !== undefined && serverId !== primary?.serverId,
       )
-      if (isPromoted) promotions = { ...(await this.#recordPrimary(primary)), isLate: true }
+      if (isPromoted) {
+        promotions = { ...(await this.#recordPrimary(primary)), isLate: true }
+        await this.#undoEarlyGrants(writers, seen, promotions)
+      }
       for (const attempt of writers.values()) confirmGrant(attempt, version, seen.get(attempt.id), rows.get(attempt.id))
       // In the first round, `seen` may predate this call or come from a replica, so a higher token proves nothing.
       if (rounds > 0) refuseOvertaken(undecided(), seen, rows)
@@ -188,12 +194,34 @@ export class MysqlTableDialect implements TableDialect {
     for (const attempt of batch) this.#checkGrant(attempt, primary, promotions ?? NO_PROMOTIONS)
   }
 
+  /** Returns what remains of the wait after a promotion. A request that repeats its own grant does not wait. */
+  #waitLeftMs(attempt: Attempt, rows: Rows, { ageMs }: Promotions): number {
+    return rows.get(attempt.id)?.holding ? 0 : this.#waitOf(attempt) - ageMs
+  }
+
+  /** Returns the result of an attempt that a promotion delays. A job can record its end without waiting for a scan. */
+  #delay(attempt: Attempt, rows: Rows, promotions: Promotions): Attempt['result'] {
+    if (promotions.countAfterScan !== undefined && !isOnJobRecords(attempt)) return { kind: 'postponed' }
+    const leftMs = this.#waitLeftMs(attempt, rows, promotions)
+    return leftMs > 0 ? waitRefusal(leftMs) : undefined
+  }
+
+  /** Frees the keys that were granted before a promotion came to light, and removes them from `writers`. */
+  async #undoEarlyGrants(writers: Map<string, Attempt>, seen: Rows, promotions: Promotions): Promise<void> {
+    const early = [...writers.values()].filter((attempt) => this.#waitLeftMs(attempt, seen, promotions) > 0)
+    await this.#writeBatch(sql.release, early, this.#newVersion())
+    for (const attempt of early) {
+      attempt.result = { kind: 'postponed' }
+      writers.delete(attempt.id)
+    }
+  }
+
   /**
    * If a proxy sends reads to the former primary, a promotion is noticed only after a grant has been written. That
    * grant is postponed too, because nothing else would start the scan. The repeated request then renews the lease.
    */
   #checkGrant(attempt: Attempt, primary: sql.LeaseRow | undefined, promotions: Promotions): void {
-    if (attempt.result?.kind !== 'granted' || bypassesScan(attempt)) return
+    if (attempt.result?.kind !== 'granted' || isOnJobRecords(attempt)) return
     this.#promotionWatch.onGrant(attempt.key, attempt.result.fence, primary, promotions)
     if (promotions.countAfterScan !== undefined) attempt.result = { kind: 'postponed' }
   }
@@ -240,6 +268,7 @@ export class MysqlTableDialect implements TableDialect {
     const rows = await this.#readForGrant([id, ...turnIdsOf(claim)])
     const [row, promotions] = [rows.get(id), this.#promotionsIn(rows)]
     if (!row?.holding || row.owner !== sql.ownerHash(ref.owner) || promotions === undefined) return null
+    if (promotions.ageMs < this.#waitOf(claim)) return null
     const refusal = reservedRefusal(claim, rows)
     if (refusal) return (await this.#releaseAll([{ ...ref, id, keepMs: 0 }])) ? refusal : null
     const [seen, version] = [{ ...withFloor(claim, promotions), id, row }, this.#newVersion()]
@@ -489,13 +518,6 @@ function refusalOf({ owner }: Claim, row: sql.LeaseRow | undefined): TableGrant 
 
 function refuseReserved(attempts: readonly Attempt[], rows: Rows): void {
   for (const attempt of attempts) if (!rows.get(attempt.id)?.holding) attempt.result ??= reservedRefusal(attempt, rows)
-}
-
-/** If a scan is due, postpones the attempts that need it, and removes them from `writers`. */
-function postponeForScan(promotions: Promotions, attempts: readonly Attempt[], writers: Map<string, Attempt>): void {
-  if (promotions.countAfterScan === undefined) return
-  for (const attempt of attempts) if (!bypassesScan(attempt)) attempt.result = { kind: 'postponed' }
-  for (const [id, { result }] of writers) if (result) writers.delete(id)
 }
 
 /**

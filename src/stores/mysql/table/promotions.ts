@@ -9,7 +9,6 @@
 import type { Clock } from '../../../runtime/environment.js'
 import type { Claim, Key } from '../../../store.js'
 import { optionName } from '../../../util/message-style.js'
-import { HISTORY_SUFFIX, JOB_RECORD_KEY } from '../../../util/reserved-names.js'
 import { StoreWarnings } from '../../../util/warnings.js'
 import { pauseAfterConflict } from '../../shared/conflict-retry.js'
 import { MAX_PROMOTIONS, MAX_SKIPS, PROMOTION_US, SKIPPED_TOKENS } from '../../sql-table/promotions.js'
@@ -19,6 +18,8 @@ import * as sql from './statements.js'
 /** Ten minutes. A grant reads the server's clock before it writes, so even an ordinary token is a little ahead. */
 const CLOCK_MARGIN_US = 600_000_000n
 const SCANNED_ROWS = 20_000
+/** How many rows are searched for a grant which shows that a promotion is older. */
+const SAMPLED_ROWS = 2_000
 /** A scan stores its position this often, so that it does not depend on any one call or process to finish. */
 const PAGES_PER_SAVE = 5
 /** If a scan has received no page for this long, a timeout probably has another cause. */
@@ -28,6 +29,8 @@ export interface Promotions {
   readonly count: bigint
   /** The lowest token that a new grant may have. */
   readonly floor: bigint
+  /** At least this much time has passed since the latest promotion. */
+  readonly ageMs: number
   /** Present if a scan is due. `count` and `floor` do not include the latest promotion then. */
   readonly countAfterScan?: bigint
   /** Present if a step of that scan has read a page without storing its position. */
@@ -36,7 +39,7 @@ export interface Promotions {
   readonly isLate?: boolean
 }
 
-export const NO_PROMOTIONS: Promotions = { count: 0n, floor: 0n }
+export const NO_PROMOTIONS: Promotions = { count: 0n, floor: 0n, ageMs: Number.POSITIVE_INFINITY }
 
 const max = (a: bigint, b: bigint): bigint => (a > b ? a : b)
 const min = (a: bigint, b: bigint): bigint => (a < b ? a : b)
@@ -63,7 +66,7 @@ interface ScanStep {
 
 interface Label {
   /** A stored row's count can have risen without a skip, so this has the count for which the skip was made. */
-  readonly skip: Promotions
+  readonly skip: Pick<Promotions, 'count' | 'floor'>
   /** An unfinished scan. It is valid only for the count and the server ID in `promotion`. */
   readonly scan: (Scan & { readonly promotion: string }) | undefined
 }
@@ -78,20 +81,27 @@ function parseLabel({ label }: sql.LeaseRow): Label {
 }
 
 /** Returns `undefined` unless the row was read from the writable server that it names, and no skip is due. */
-export function knownPromotions(row: sql.LeaseRow | undefined): Promotions | undefined {
-  if (!row || row.fenceFloor !== row.serverId) return undefined
+function completedSkip(row: sql.LeaseRow): Label['skip'] | undefined {
+  if (row.fenceFloor !== row.serverId) return undefined
   const { skip, scan } = parseLabel(row)
   return skip.count === row.fence && !scan ? skip : undefined
 }
 
-/** No guard sees the token of a lease on a job's records, so a job can record its end without waiting for a scan. */
-export const bypassesScan = ({ key, label }: Claim): boolean =>
-  label === HISTORY_SUFFIX && JOB_RECORD_KEY.test(key.name)
+/** Returns `undefined` if `recordPrimary` has something to do. */
+export function knownPromotions(row: sql.LeaseRow | undefined): Promotions | undefined {
+  const skip = row && completedSkip(row)
+  if (!skip) return undefined
+  if (skip.count === 0n) return { ...NO_PROMOTIONS, ...skip }
+  const ageMs = (row.readAtUs - row.grantedAtUs) / 1_000
+  // A time in the future is replaced, or a clock that was set back would prolong the wait without limit.
+  return row.owner === sql.promotionId(row) && ageMs >= 0 ? { ...skip, ageMs } : undefined
+}
 
 /** Returns what the row says, even if it does not yet include the latest promotion. */
 export const storedPromotions = (row: sql.LeaseRow): Promotions => ({
   count: row.fence,
   floor: parseLabel(row).skip.floor,
+  ageMs: 0,
 })
 
 export const withFloor = <T extends Claim>(claim: T, { floor }: Promotions): T =>
@@ -117,6 +127,10 @@ export async function recordPrimary(
     if (row?.serverId === undefined) return NO_PROMOTIONS
     const known = knownPromotions(row)
     if (known) return known
+    if (completedSkip(row)) {
+      await recordTime(executor, row)
+      continue
+    }
     const wasRecorded = row.fenceFloor === row.serverId
     const isCounted = wasRecorded || row.fenceFloor === sql.NO_SERVER || row.fence >= MAX_PROMOTIONS
     const count = isCounted ? row.fence : row.fence + 1n
@@ -133,6 +147,12 @@ export async function recordPrimary(
     const unsaved = await advanceSkip(executor, watch, row, { count, serverId: row.serverId }, step)
     if (unsaved) return { ...due, unsaved }
   }
+}
+
+/** 0.9.5 may have recorded the promotion long ago, without a time. Its grants since then show that. */
+async function recordTime(executor: TableExecutor, row: sql.LeaseRow): Promise<void> {
+  const [[grantedAtUs] = []] = await executor.select(sql.earliestGrant(row.fence, SAMPLED_ROWS))
+  await executor.write(sql.recordPromotionTime(row, Math.min(Number(grantedAtUs) || row.readAtUs, row.readAtUs)))
 }
 
 /** Raises the floor for all keys, after `recordPrimary`. An unfinished scan starts again, so that it includes it. */

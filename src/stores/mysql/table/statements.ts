@@ -67,6 +67,7 @@ export interface LeaseRow {
   readonly label: string
   readonly fence: bigint
   readonly fenceFloor: bigint
+  readonly grantedAtUs: number
   readonly expiresAtUs: number
   /** The server's time when it read the row. */
   readonly readAtUs: number
@@ -99,7 +100,7 @@ export function parseRow(columns: readonly string[]): LeaseRow {
   const serverId = columns[7] ? BigInt(columns[7]) : undefined
   const record = columns[8]
   const fenceFloor = BigInt(floor)
-  return { id, version, owner, label, fence, fenceFloor, expiresAtUs, readAtUs, serverId, record, holding }
+  return { id, version, owner, label, fence, fenceFloor, grantedAtUs, expiresAtUs, readAtUs, serverId, record, holding }
 }
 
 const rowsById = (ids: readonly string[], columns: string, lock?: Parameters<typeof select>[2]): Statement =>
@@ -182,7 +183,7 @@ const update = (batch: readonly Identified[], set: string, filter: string | ((sy
 
 /**
  * The row that has the number of promotions as its `fence`, the primary's ID as its `fence_floor`, and the latest skip
- * as its `label`.
+ * as its `label`. `granted_at` is a time by which the promotion that `owner` names had happened.
  */
 const PRIMARY = { namespace: '', name: 'primary' }
 export const PRIMARY_ID = idOf(PRIMARY)
@@ -204,6 +205,24 @@ export const updatePrimary = (row: LeaseRow, promotions: bigint, serverId: bigin
     `fence = ${promotions}, fence_floor = ${serverId}, label = ${label ? bytes(label) : 'NULL'}`,
     `fence = ${row.fence} AND fence_floor = ${row.fenceFloor} ` +
       `AND label <=> ${row.label ? bytes(row.label) : 'NULL'} LIMIT 1`,
+  )
+
+/** Names the row's promotion. 0.9.5 records a later one without changing `owner`. */
+export const promotionId = ({ fence, fenceFloor }: LeaseRow): string => sha256(`${fence} ${fenceFloor}`)
+
+export const recordPromotionTime = (row: LeaseRow, timeUs: number): Statement =>
+  update(
+    [row],
+    `owner = x'${promotionId(row)}', granted_at = ${BigInt(timeUs)}`,
+    `fence = ${row.fence} AND fence_floor = ${row.fenceFloor} AND granted_at = ${BigInt(row.grantedAtUs)} LIMIT 1`,
+  )
+
+/** Selects the time of the earliest grant, among the first rows, whose token shows that it followed these promotions. */
+export const earliestGrant = (promotions: bigint, rows: number): Statement =>
+  select(
+    `CONCAT(MIN(granted_at)) AS a FROM (SELECT fence, granted_at FROM ${BY_ID} ORDER BY id LIMIT ${rows}) sample ` +
+      `WHERE granted_at > 0 AND fence = granted_at + ${promotions * PROMOTION_US}`,
+    1,
   )
 
 /** Selects the highest token or floor of a page, and its last ID if the page is full. */

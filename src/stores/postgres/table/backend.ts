@@ -1,6 +1,7 @@
 import type { TableClient } from '../../sql-table/client.js'
 import type { TableBackend } from '../../sql-table/dialect.js'
 import type { TableSettings } from '../../sql-table/options.js'
+import { promotionWait } from '../../sql-table/promotion-wait.js'
 import { codeOf, isServerLimit, SQLSTATE } from '../errors.js'
 import { watchTables } from '../table-watch.js'
 import { PostgresTableDialect } from './dialect.js'
@@ -13,9 +14,15 @@ import { tableStatements } from './statements.js'
 export function postgresTableBackend(
   client: TableClient<TableReply>,
   schema: string,
-  { location = client.location, environment }: TableSettings,
+  { location = client.location, environment, trustRestart }: TableSettings,
 ): TableBackend<TableReply> {
-  const shared = { schema, sql: tableStatements(schema), inspector: new ServerInspector(schema), reuse: new KeyReuse() }
+  const shared = {
+    schema,
+    sql: tableStatements(schema),
+    inspector: new ServerInspector(schema),
+    reuse: new KeyReuse(),
+    waitOf: promotionWait({ trustRestart }),
+  }
   const tables = watchTables(schema, { leases: 'leases', lease_fences: 'tokens' })
   return {
     name: 'postgres-table',

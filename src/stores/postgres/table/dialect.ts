@@ -16,6 +16,7 @@ import {
   type TableGrant,
   type TableServer,
 } from '../../sql-table/dialect.js'
+import { type WaitOf, waitRefusal } from '../../sql-table/promotion-wait.js'
 import { failoverFindings } from '../failover.js'
 import { findTableMismatches } from '../other-clients.js'
 import { PostgresRecords } from '../records.js'
@@ -31,7 +32,8 @@ import { LEASE_TABLES, RECORD_TABLES, Tables } from './tables.js'
 type AcquireRow =
   | ['granted', position: number, fence: string, xid: string]
   | ['held', position: number, label: string | null, remainingMs: number]
-/** With `promoted`, nothing was granted, because the timeline has yet to be recorded. */
+  | ['early', position: number, label: null, remainingMs: number]
+/** With `promoted`, nothing was granted, because the promotion has yet to be recorded. */
 type BatchRow = AcquireRow | RecordRow | ['promoted']
 type RenewRow = [position: number, outcome: 'held' | LossReason, xid: string]
 
@@ -62,7 +64,8 @@ const isPromoted = (rows: readonly BatchRow[]): boolean => rows.some(([kind]) =>
 
 function toGrant(row: AcquireRow): TableGrant {
   if (row[0] === 'granted') return { kind: 'granted', fence: BigInt(row[2]) }
-  const [, , holder, remainingMs] = row
+  const [kind, , holder, remainingMs] = row
+  if (kind === 'early') return waitRefusal(remainingMs)
   return { kind: 'held', retryAfterMs: Math.max(remainingMs, 0), ...(holder && { holder: fromHex(holder) }) }
 }
 
@@ -72,6 +75,7 @@ interface Shared {
   readonly sql: ReturnType<typeof tableStatements>
   readonly inspector: ServerInspector
   readonly reuse: KeyReuse
+  readonly waitOf: WaitOf
 }
 
 export class PostgresTableDialect implements TableDialect {
@@ -80,15 +84,17 @@ export class PostgresTableDialect implements TableDialect {
   readonly #inspector: ServerInspector
   readonly #sql: Shared['sql']
   readonly #reuse: KeyReuse
+  readonly #waitOf: WaitOf
   readonly #canCombine: boolean
 
   /** `canCombine` is whether the client sends several statements in one message. */
-  constructor(executor: TableExecutor, { schema, sql, inspector, reuse }: Shared, canCombine = false) {
+  constructor(executor: TableExecutor, { schema, sql, inspector, reuse, waitOf }: Shared, canCombine = false) {
     this.#canCombine = canCombine
     this.#executor = executor
     this.#inspector = inspector
     this.#sql = sql
     this.#reuse = reuse
+    this.#waitOf = waitOf
     this.#tables = new Tables(executor, schema, LEASE_TABLES)
   }
 
@@ -123,15 +129,16 @@ export class PostgresTableDialect implements TableDialect {
       const { key, label = '', fenceFloor, yieldsExceptTo = '' } = claim
       const ms = durationMs(claim)
       const turn = yieldsExceptTo && rowId(reservationKey(key))
-      return [...identify(claim), ms, fenceFloor, turn, ...[key.namespace, key.name, label, yieldsExceptTo].map(toHex)]
+      const texts = [key.namespace, key.name, label, yieldsExceptTo].map(toHex)
+      return [...identify(claim), ms, fenceFloor, turn, ...texts, this.#waitOf(claim)]
     })
     const columns = toColumns(values)
     const wantsRecords = this.#canCombine && batch.some(({ readAhead }) => readAhead)
     const grant = () => (wantsRecords ? this.#grantAndRead(batch, columns) : this.#grant(columns))
     let all = await grant()
-    if (isPromoted(all)) all = await this.#tables.run(this.#sql.recordTimeline, [1]).then(grant)
+    if (isPromoted(all)) all = await this.#recordPromotion().then(grant)
     if (isPromoted(all)) throw new StoreError(`${this.#executor.location}: the server changed during a grant`, 'none')
-    const rows = all.filter((row) => row[0] === 'granted' || row[0] === 'held')
+    const rows = all.filter((row) => row[0] === 'granted' || row[0] === 'held' || row[0] === 'early')
     const records = all.filter((row) => row[0] === 'record')
     const xid = rows.find((row) => row[0] === 'granted')?.[3]
     if (xid) await this.#executor.confirm(xid)
@@ -141,7 +148,17 @@ export class PostgresTableDialect implements TableDialect {
     // A request has no row if another owner won the key, in this batch or after the statement took its snapshot.
     return batch.map(({ key, readAhead }, i) => {
       const result = results.get(i) ?? heldBy(labels.get(keyId(key)))
-      return readAhead ? { ...result, records: recordsOf(records, i) } : result
+      return readAhead && result.kind === 'granted' ? { ...result, records: recordsOf(records, i) } : result
+    })
+  }
+
+  /** The two are independent, because 0.9.5 records only the timeline. */
+  async #recordPromotion(): Promise<void> {
+    await this.#tables.run(this.#sql.recordTimeline, [1])
+    // A role may be denied the functions that show a promotion to be older.
+    await this.#executor.run(this.#sql.recordPromotionTime, [2]).catch((error: unknown) => {
+      if (!isUnavailable(error)) throw error
+      return this.#tables.run(this.#sql.recordPresentTime, [2])
     })
   }
 
@@ -169,7 +186,7 @@ export class PostgresTableDialect implements TableDialect {
     const lease = [sha256(owner), durationMs(claim), fenceFloor, toHex(label)]
     const turn = [yieldsExceptTo && rowId(reservationKey(key)), toHex(yieldsExceptTo)]
     const text = this.#inspector.hasTimeline ? this.#sql.handOver : this.#sql.handOverWithoutTimeline
-    const [row] = await this.#tables.run<AcquireRow>(text, [...identify(ref), ...lease, ...turn])
+    const [row] = await this.#tables.run<AcquireRow>(text, [...identify(ref), ...lease, ...turn, this.#waitOf(claim)])
     if (row?.[0] === 'granted') await this.#executor.confirm(row[3])
     return row ? toGrant(row) : null
   }

@@ -5,6 +5,7 @@ import { MAX_PROMOTIONS, PROMOTION_US } from '../../sql-table/promotions.js'
 import { TIMELINE } from '../facts.js'
 import { skipTokens, stamp } from '../promotions.js'
 import { quoteSchema } from '../schema.js'
+import { CLOCK_MS, LATER_TIMES, promotedBy, recordPromotionTime } from './promotion-time.js'
 
 /** Unlike `now()`, this advances while a statement waits for a lock. */
 export const NOW = 'clock_timestamp()'
@@ -71,10 +72,10 @@ const HOLDING = `json_build_object(
   'state', case when owner is null then 'kept' when revoked then 'revoked' else 'held' end,
   'heldForMs', ${msBetween('granted_at', NOW)}, 'remainingMs', ${msBetween(NOW, 'expires_at')})`
 
-/** The end of another store's reservation of a free key. A request that repeats its own grant is not affected. */
+/** The end of another store's reservation of a free key. */
 const reservedUntil = (leases: string) => `case when r.turn <> '' then (
-  select case when not exists (select from ${leases} where id = r.id and expires_at > ${NOW}) then t.expires_at end
-  from ${leases} t where t.id = decode(r.turn, 'hex') and t.label <> decode(r.store, 'hex') and t.expires_at > ${NOW}
+  select t.expires_at from ${leases} t
+  where t.id = decode(r.turn, 'hex') and t.label <> decode(r.store, 'hex') and t.expires_at > ${NOW}
 ) end`
 
 /** Losing a reservation is harmless, so the commit does not wait for the disk. */
@@ -98,16 +99,18 @@ const TIMELINE_OFFSET = `least(timeline - 1, ${MAX_PROMOTIONS})::bigint * ${PROM
 const SERVER = `(select ${TIMELINE} as timeline offset 0) server`
 
 /**
- * Selects what a grant adds to the clock, or no row until `recordTimeline` has run. Each grant reads the timeline
- * itself, because a pool can reconnect to a promoted standby without any error.
+ * Selects what a grant adds to the clock and the result of `promotedBy`, or no row until `recordTimeline` has run. Each
+ * grant reads the timeline itself, because a pool can reconnect to a promoted standby without any error.
  */
-const recordedOffset = (fences: string) => `select ${TIMELINE_OFFSET} from ${SERVER}
+const recordedOffset = (fences: string) => `select ${TIMELINE_OFFSET}, ${promotedBy(fences, 'timeline')} from ${SERVER}
   where coalesce((select fence = ${stamp('timeline', 'xmin')} from ${fences} where bucket = -1), timeline = 1)`
+
+const WITHOUT_WAITING = `${BRIEFLY} and set_config('synchronous_commit', 'off', true) is not null`
 
 /** The grant that follows makes this commit durable. `$1` is 1: a pool limits table locks only with parameters. */
 function recordTimeline(fences: string): string {
   const record = `insert into ${fences} as f (bucket, fence) select -$1::text::int, ${stamp(TIMELINE)}
-    where ${BRIEFLY} and set_config('synchronous_commit', 'off', true) is not null
+    where ${WITHOUT_WAITING}
     on conflict (bucket) do update set fence = excluded.fence where f.fence <> ${stamp(TIMELINE, 'f.xmin')}`
   return skipTokens(fences, record, `(select ${TIMELINE})`, `(select ${CLOCK} + ${TIMELINE_OFFSET} from ${SERVER})`)
 }
@@ -116,8 +119,8 @@ function recordTimeline(fences: string): string {
  * Grants a batch of requests in four stages:
  *
  * 1. `attempts` finds the requests that must be refused. It sets `held_until` if the key has a live lease that is
- *    revoked, kept or another owner's, or if another store has reserved the key. It also reads `shift`, which
- *    promotions add to the clock. That is null until the latest promotion has been recorded.
+ *    revoked, kept or another owner's, or if another store has reserved the key. `wait_ms` is what remains of the
+ *    wait after a promotion, if the key is free. It is null until the latest promotion has been recorded.
  * 2. `wanted` picks the first remaining request for each key, because an upsert cannot change a row twice. It also
  *    limits the lock waits of the next two stages.
  * 3. `counter` allocates the fencing tokens. Keys whose IDs have the same first byte share a counter, called a bucket.
@@ -130,17 +133,20 @@ function recordTimeline(fences: string): string {
  * work on the latest row versions, and lock rows in a fixed order to avoid deadlocks. The lock on a counter lasts until
  * the commit, so grants of a key commit in the order of their fencing tokens.
  *
- * The result has a row for each request that is `granted` or `held`, or `promoted` if it must be repeated after
- * `recordTimeline`. A request has no row if another one won its key, in this batch or since the snapshot.
+ * The result has a row for each request that is `granted`, `held` or `early`, or `promoted` if it must be repeated once
+ * the promotion is recorded. A request has no row if another one won its key, in this batch or since the snapshot.
  */
 const acquire = (leases: string, fences: string, offset: string) => `with attempts as materialized (
-  select r.*, l.label as holder, coalesce(l.expires_at, ${reservedUntil(leases)}) as held_until,
-    (${offset}) as shift
-  from ${requests('owner', 'ms', 'floor', 'turn', 'namespace', 'name', 'label', 'store')} left join ${lookUp(leases)}
-  on l.expires_at > ${NOW} and (l.revoked or l.owner is distinct from decode(r.owner, 'hex'))
+  with recorded(shift, promoted) as materialized (${offset})
+  select r.*, l.label as holder, shift,
+    case when l.id is null then ${reservedUntil(leases)}
+      when l.revoked or l.owner is distinct from decode(r.owner, 'hex') then l.expires_at end as held_until,
+    promoted + case when l.id is null then r.wait::int else 0 end - ${CLOCK_MS} as wait_ms
+  from ${requests('owner', 'ms', 'floor', 'turn', 'namespace', 'name', 'label', 'store', 'wait')}
+  left join ${lookUp(leases)} on l.expires_at > ${NOW} left join recorded on true
 ), wanted as materialized (
   select distinct on (id) *, get_byte(id, 0) as bucket from attempts
-  where held_until is null and shift is not null and ${BRIEFLY} order by id, i
+  where held_until is null and wait_ms <= 0 and ${BRIEFLY} order by id, i
 ), counter as (
   insert into ${fences} as f (bucket, fence)
   select bucket, greatest(max(floor::bigint), ${CLOCK} + max(shift))
@@ -162,20 +168,22 @@ const acquire = (leases: string, fences: string, offset: string) => `with attemp
     fence::text, ${XID}, ${DURABLE})::text as result
 )
 select result from granted union all
-select json_build_array(case when held_until is null then 'promoted' else 'held' end,
-  i, encode(holder, 'hex'), ${msBetween(NOW, 'held_until')})::text
-from attempts where held_until is not null or shift is null`
+select json_build_array(case when held_until is not null then 'held' when wait_ms > 0 then 'early' else 'promoted' end,
+  i, encode(holder, 'hex'), coalesce(${msBetween(NOW, 'held_until')}, wait_ms))::text
+from attempts where held_until is not null or coalesce(wait_ms > 0, true)`
 
 /**
  * Passes one live lease to a new owner, or frees it if another store has reserved the key. Like `acquire`, it locks the
- * counter before the lease. Parameters: ID, old owner, new owner, duration, floor, label, reservation ID and store ID.
+ * counter before the lease. Parameters: ID, old owner, new owner, duration, floor, label, reservation ID, store ID
+ * and the wait after a promotion.
  */
 const handOver = (leases: string, fences: string, offset: string) => `with turn as materialized (
   select expires_at from ${leases} where id = ${bytes(7)} and label <> ${bytes(8)} and expires_at > ${NOW}
 ), counter as (
   update ${fences}
-  set fence = greatest(fence + 1, $5::text::bigint, ${CLOCK} + shift) from (${offset}) recorded(shift)
-  where bucket = get_byte(${bytes(1)}, 0) and not exists (select from turn) and ${BRIEFLY} returning fence
+  set fence = greatest(fence + 1, $5::text::bigint, ${CLOCK} + shift) from (${offset}) recorded(shift, promoted)
+  where bucket = get_byte(${bytes(1)}, 0) and promoted + $9::text::int <= ${CLOCK_MS}
+    and not exists (select from turn) and ${BRIEFLY} returning fence
 ), granted as (
   update ${leases} l set owner = ${bytes(3)}, label = nullif(${bytes(6)}, ''), fence = counter.fence, revoked = false,
     granted_at = ${NOW}, expires_at = ${fromNow('$4::text')}
@@ -271,10 +279,12 @@ export function tableStatements(schema: string) {
     returning json_build_array(${XID}, ${DURABLE})::text as result`
   return {
     acquire: acquire(leases, fences, recordedOffset(fences)),
-    acquireWithoutTimeline: acquire(leases, fences, 'select 0'),
+    acquireWithoutTimeline: acquire(leases, fences, 'select 0, 0'),
     handOver: handOver(leases, fences, recordedOffset(fences)),
-    handOverWithoutTimeline: handOver(leases, fences, 'select 0'),
+    handOverWithoutTimeline: handOver(leases, fences, 'select 0, 0'),
     recordTimeline: recordTimeline(fences),
+    recordPromotionTime: recordPromotionTime(fences, WITHOUT_WAITING, LATER_TIMES),
+    recordPresentTime: recordPromotionTime(fences, WITHOUT_WAITING, []),
     reserve: reserve(leases),
     testCommit: testCommit(leases),
     renew: renew(leases),

@@ -118,7 +118,7 @@ export class Grants {
       const result =
         handed ??
         (await this.#rowLocks.run(claim.key, submission, (retry) => this.#sendClaim(each, { ...retry, ...hooks })))
-      isRefused = result.kind === 'held'
+      isRefused = result.kind !== 'granted'
       const backlog = result.kind === 'granted' && this.#backlogs.get(keyId(claim.key))
       if (backlog) backlog.obsoleteUpTo = Math.max(backlog.obsoleteUpTo, earlierReleases)
       assertNotReleased()

@@ -72,7 +72,9 @@ export class LocalContention {
     const shareMs = Math.max(SHARE.minMs, SHARE.inLatencies * this.#connections.latencyMs)
     const refusal = resultWithin(this.#clock, pauseMs + shareMs, attempt).then((result) => {
       if (this.#attempts.get(id)?.refusal === refusal) this.#attempts.delete(id)
-      return result && heldBy(result.kind === 'granted' ? claim.label : result.holder)
+      // The wait after a promotion depends on each caller's TTL.
+      if (!result || result.kind === 'not-ready') return undefined
+      return heldBy(result.kind === 'granted' ? claim.label : result.holder)
     }) as Promise<TableGrant | undefined>
     this.#attempts.set(id, { owner: claim.owner, refusal })
     return attempt

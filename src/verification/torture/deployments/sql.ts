@@ -1,6 +1,7 @@
 /** PostgreSQL and MySQL, with session locks or tables. A replica is started for each fault that needs one. */
 import { join } from 'node:path'
 import type { Key } from '../../../store.js'
+import { PROMOTION_WAIT, promotionWaitMs } from '../../../stores/shared/promotion-wait.js'
 import { VALID_MS as SERVER_CHECK_VALID_MS } from '../../../stores/sql-table/requests/server-checks.js'
 import type { CheckName } from '../history.js'
 import { faketimeClock, type SteppedClock } from '../servers/clock.js'
@@ -49,6 +50,10 @@ const rowName = ({ namespace, name }: Key): string => `${namespace.length}:${nam
 /** Without a synchronous standby, an isolated primary goes on granting. */
 const SPLIT_BRAIN = ['exclusion', 'fences', 'once'] as const
 
+/** The table's wait after a promotion outlasts a lost lease, unless the TTL is too long. */
+const tableFailoverWaives = (ttlMs: number): CheckName[] =>
+  ttlMs > PROMOTION_WAIT.maxMs ? ['exclusion', 'once'] : ['once']
+
 export function launchPostgres(
   ttlMs: number,
   locks: Locks,
@@ -59,7 +64,7 @@ export function launchPostgres(
   return launchSql<PostgresServer>(ttlMs, locks, relayed, {
     createClock: () => clockFor(join(bin, 'postgres')),
     // The session store detects a promotion and observes its grace period.
-    failoverWaives: locks === 'session' ? ['once'] : ['exclusion', 'once'],
+    failoverWaives: locks === 'session' ? ['once'] : tableFailoverWaives(ttlMs),
     promises: { waives: relayed?.isSynchronous ? [] : SPLIT_BRAIN, hasHigherTokens: true },
     create: (port) => new PostgresServer(bin, port, ['shared_buffers=16MB', 'dynamic_shared_memory_type=mmap']),
     url: (server) => `${server.url()}?sslmode=disable&`,
@@ -86,7 +91,7 @@ export function launchMysql(
   const replication = ['log-bin=binlog', 'sync-binlog=1', 'binlog-format=ROW', 'log-slave-updates']
   return launchSql<MysqlServer>(ttlMs, locks, relayed, {
     createClock: () => clockFor(program),
-    failoverWaives: locks === 'session' ? ['exclusion', 'fences', 'once'] : ['exclusion', 'once'],
+    failoverWaives: locks === 'session' ? ['exclusion', 'fences', 'once'] : tableFailoverWaives(ttlMs),
     promises: {
       waives: relayed?.isSynchronous && locks === 'table' ? [] : SPLIT_BRAIN,
       hasHigherTokens: locks === 'table',
@@ -199,8 +204,9 @@ async function launchSql<Server extends PostgresServer | MysqlServer>(
     },
   }
   const graceMs = locks === 'session' ? gracePeriodMs(ttlMs) : 0
+  const promotionMs = locks === 'session' ? graceMs : promotionWaitMs({ ttlMs, lockDelayMs: 0 })
   const { setSynchronous, promises } = engine
-  const pair = { graceMs, primary: () => primary, startStandby: startReplica, setSynchronous, promote }
+  const pair = { graceMs: promotionMs, primary: () => primary, startStandby: startReplica, setSynchronous, promote }
   const noticeMs = locks === 'table' && relayed?.isSynchronous ? SERVER_CHECK_VALID_MS : 0
   const replication = relayed && { ...sqlReplication(relayed, pair, promises), noticeMs }
   return {
@@ -216,7 +222,7 @@ async function launchSql<Server extends PostgresServer | MysqlServer>(
       },
       failover: {
         waives: engine.failoverWaives,
-        graceMs,
+        graceMs: promotionMs,
         prepare: () => startReplica(),
         async inject() {
           const old = primary

@@ -1,0 +1,39 @@
+/**
+ * Stores a time by which the server had been promoted, in bucket -2 of the counter table. The time is in the high bits,
+ * in ms. The low bits are those of a stamp, which is no longer valid after the next promotion or in a restored dump.
+ * The value is negated, because users take the table's maximum for the highest token.
+ */
+
+import { TIMELINE } from '../facts.js'
+import { stamp } from '../promotions.js'
+
+const STAMP_BITS = 21
+const lowBits = (value: string) => `(${value} & ${2 ** STAMP_BITS - 1})`
+const toMs = (time: string) => `floor(date_part('epoch', ${time}) * 1000)::bigint`
+
+export const CLOCK_MS = toMs('clock_timestamp()')
+const earliest = (times: readonly string[]) => toMs(`least(${['clock_timestamp()', ...times].join(', ')})`)
+
+/** A time in the future is replaced, or a clock that was set back would prolong the wait without limit. */
+const isValid = (timeline: string) =>
+  `${lowBits('-f.fence')} = ${lowBits(stamp(timeline, 'f.xmin'))} and -f.fence >> ${STAMP_BITS} <= ${CLOCK_MS}`
+
+/** The stored time, 0 if the server was never promoted, or null if `recordPromotionTime` must run. */
+export const promotedBy = (fences: string, timeline: string): string => `case when ${timeline} = 1 then 0
+  else (select -fence >> ${STAMP_BITS} from ${fences} f where bucket = -2 and ${isValid(timeline)}) end`
+
+/**
+ * Times that follow the promotion. A server that has replayed nothing was a primary when it started, and only a primary
+ * writes a checkpoint on its own timeline. The time of a checkpoint is in whole seconds.
+ */
+export const LATER_TIMES = [
+  'case when pg_last_wal_replay_lsn() is null then pg_postmaster_start_time() end',
+  `(select checkpoint_time + interval '1 second' from pg_control_checkpoint() where timeline_id = ${TIMELINE})`,
+]
+
+/** Stores the earliest of the present and `laterTimes`. `$1` is 2, and `setUp` is a condition that is always true. */
+export const recordPromotionTime = (fences: string, setUp: string, laterTimes: readonly string[]): string =>
+  `insert into ${fences} as f (bucket, fence)
+  select -$1::text::int, -(${earliest(laterTimes)} << ${STAMP_BITS}) - ${lowBits(stamp(TIMELINE))}
+  where ${TIMELINE} > 1 and ${setUp}
+  on conflict (bucket) do update set fence = excluded.fence where not (${isValid(TIMELINE)})`
