@@ -35,7 +35,7 @@ export async function failoverFindings(runner: StatementRunner, location: string
       'info',
       `the server has ${standbys} standbys. If one is promoted while the others still satisfy ` +
         `synchronous_standby_names, ${UNBOUNDED_OVERLAP}; a failover must detach them too, ` +
-        'and promote the one that has received the most. See docs/stores/failover.md#postgresql',
+        'and promote the one that has the most WAL. See docs/stores/failover.md#promoting-a-postgresql-standby',
     )
   return []
 }

@@ -77,9 +77,23 @@ test('data and leases survive synchronous replication, restarts with higher limi
   await (await old.acquire('report', { ttlMs: 600_000 })).detach()
   await old.close()
   await primary.stopNow()
-  await first.start()
-  const received = (server: PostgresServer) => server.sql("select pg_last_wal_receive_lsn() - '0/0'").then(Number)
-  assert.ok((await received(second)) > (await received(first)))
+  // The other standby restarts without its primary, and forgets how much it has received.
+  await second.stopNow()
+  await Promise.all([first.start(), second.start()])
+  const [measure] = exampleFile('docs/stores/failover.md').match(/^SELECT .*pg_last_wal_receive_lsn.*(?=;$)/m) ?? []
+  const positionOf = (server: PostgresServer, query: string) => server.sql(`select (${query}) - '0/0'`).then(Number)
+  async function settledPosition(server: PostgresServer): Promise<number> {
+    let [earlier, latest] = [-1, 0]
+    await until('the position has stopped rising', async () => {
+      await sleep(OPERATOR_PAUSE_MS)
+      ;[earlier, latest] = [latest, await positionOf(server, measure)]
+      return latest === earlier
+    })
+    return latest
+  }
+  const [behind, ahead] = await Promise.all([first, second].map(settledPosition))
+  assert.ok(ahead > behind)
+  assert.ok((await positionOf(second, 'select pg_last_wal_receive_lsn()')) < behind, 'the received position misleads')
   await second.promote()
   writable = second
   assert.equal(await count(second), orders)
