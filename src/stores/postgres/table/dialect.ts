@@ -152,7 +152,7 @@ export class PostgresTableDialect implements TableDialect {
     })
   }
 
-  /** The two are independent, because 0.9.5 records only the timeline. */
+  /** The first statement does nothing if 0.9.5, which stores no time, has recorded the timeline. */
   async #recordPromotion(): Promise<void> {
     await this.#tables.run(this.#sql.recordTimeline, [1])
     // A role may be denied the functions that show a promotion to be older.

@@ -14,13 +14,20 @@ const toMs = (time: string) => `floor(date_part('epoch', ${time}) * 1000)::bigin
 export const CLOCK_MS = toMs('clock_timestamp()')
 const earliest = (times: readonly string[]) => toMs(`least(${['clock_timestamp()', ...times].join(', ')})`)
 
+/**
+ * A restored row can have its old `xmin` by chance, so the stamp also covers that of bucket -1, which was written
+ * earlier. After a restore, it is the same or later.
+ */
+const checkBits = (fences: string, timeline: string, xid: string) =>
+  lowBits(stamp(timeline, `${xid}, (select xmin from ${fences} where bucket = -1)`))
+
 /** A time in the future is replaced, or a clock that was set back would prolong the wait without limit. */
-const isValid = (timeline: string) =>
-  `${lowBits('-f.fence')} = ${lowBits(stamp(timeline, 'f.xmin'))} and -f.fence >> ${STAMP_BITS} <= ${CLOCK_MS}`
+const isValid = (fences: string, timeline: string) =>
+  `${lowBits('-f.fence')} = ${checkBits(fences, timeline, 'f.xmin')} and -f.fence >> ${STAMP_BITS} <= ${CLOCK_MS}`
 
 /** The stored time, 0 if the server was never promoted, or null if `recordPromotionTime` must run. */
 export const promotedBy = (fences: string, timeline: string): string => `case when ${timeline} = 1 then 0
-  else (select -fence >> ${STAMP_BITS} from ${fences} f where bucket = -2 and ${isValid(timeline)}) end`
+  else (select -fence >> ${STAMP_BITS} from ${fences} f where bucket = -2 and ${isValid(fences, timeline)}) end`
 
 /**
  * Times that follow the promotion. A server that has replayed nothing was a primary when it started, and only a primary
@@ -34,6 +41,7 @@ export const LATER_TIMES = [
 /** Stores the earliest of the present and `laterTimes`. `$1` is 2, and `setUp` is a condition that is always true. */
 export const recordPromotionTime = (fences: string, setUp: string, laterTimes: readonly string[]): string =>
   `insert into ${fences} as f (bucket, fence)
-  select -$1::text::int, -(${earliest(laterTimes)} << ${STAMP_BITS}) - ${lowBits(stamp(TIMELINE))}
+  select -$1::text::int, -(${earliest(laterTimes)} << ${STAMP_BITS})
+    - ${checkBits(fences, TIMELINE, 'pg_current_xact_id()::xid')}
   where ${TIMELINE} > 1 and ${setUp}
-  on conflict (bucket) do update set fence = excluded.fence where not (${isValid(TIMELINE)})`
+  on conflict (bucket) do update set fence = excluded.fence where not (${isValid(fences, TIMELINE)})`
