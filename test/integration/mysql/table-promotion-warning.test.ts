@@ -444,7 +444,7 @@ test("a lock on the primary's row does not keep a job from recording its end", a
   await leases.once('locked', { slot: 'only', ...WAIT }, async () => {
     await startIsRecorded(operator, 'locked')
     await promote()
-    rollBack = await mysqlDatabase(server, SKIP_WAIT).begin(`SELECT 1 FROM holdfast_leases WHERE id = x'${PRIMARY_ID}' FOR UPDATE`)
+    rollBack = await mysqlDatabase(server).begin(`SELECT 1 FROM holdfast_leases WHERE id = x'${PRIMARY_ID}' FOR UPDATE`)
   })
   await until('the end is recorded', async () => (await outcomeOf(operator, 'locked')) === 'succeeded')
 })

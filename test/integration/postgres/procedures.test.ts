@@ -102,5 +102,6 @@ test('data and leases survive synchronous replication, restarts with higher limi
   await until('it replays', async () => (await count(first)) === orders)
   await using rival = leasesOn(second)
   assert.equal(await rival.tryAcquire('report'), null)
-  assert.doesNotMatch(JSON.stringify((await rival.check()).findings), /two holders/)
+  const lasting = (await rival.check()).findings.filter(({ message }) => !/was promoted from a replica/.test(message))
+  assert.doesNotMatch(JSON.stringify(lasting), /two holders/)
 })

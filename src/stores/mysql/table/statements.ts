@@ -217,7 +217,7 @@ export const recordPromotionTime = (row: LeaseRow, timeUs: number): Statement =>
     `fence = ${row.fence} AND fence_floor = ${row.fenceFloor} AND granted_at = ${BigInt(row.grantedAtUs)} LIMIT 1`,
   )
 
-/** Selects the time of the earliest grant, among the first rows, whose token shows that it followed these promotions. */
+/** Selects when the earliest of the first rows was granted with a token that includes these promotions. */
 export const earliestGrant = (promotions: bigint, rows: number): Statement =>
   select(
     `CONCAT(MIN(granted_at)) AS a FROM (SELECT fence, granted_at FROM ${BY_ID} ORDER BY id LIMIT ${rows}) sample ` +
