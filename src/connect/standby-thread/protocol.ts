@@ -12,6 +12,8 @@ export interface StandbyData {
   readonly state: SharedArrayBuffer
   /** The memory of a `Presence`. */
   readonly presence: SharedArrayBuffer
+  /** See `layoutCounters()`. */
+  readonly layouts: Int32Array
 }
 
 export type Notice =

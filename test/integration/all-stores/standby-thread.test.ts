@@ -224,17 +224,45 @@ describe('Redis, the PostgreSQL table and SQLite', { concurrency: true }, () => 
     const options = { namespace: 'quorum', onWarning() {} }
     const members = await Promise.all(quorumUrls.map((url) => connect(url, options)))
     t.after(() => Promise.all(members.map((member) => member.close())))
-    await members[2].check()
     const key = 'missing vote'
-    const blocker = await members[2].acquire(key, { waitMs: PATIENCE_MS })
+    const holdings = () => Promise.all(members.map((member) => member.inspect(key)))
+    // A client of one member would be refused, so another quorum client leaves a vote on the last member.
+    await using other = await connect(quorumUrls, options)
+    await other.acquire(key, { heartbeat: false, ttlMs: 30_000, waitMs: PATIENCE_MS })
+    await until('every member has voted', async () => !(await holdings()).includes(null))
+    for (const member of members.slice(0, 2)) await member.revoke(key, { force: true })
     const targets = [{ name: 'quorum', urls: quorumUrls }]
     const holder = start(t, HOLDER, { targets, key, work: 'block', options: { ttlMs: TTL_MS } })
     await until('the work begins', async () => holder.messages.length > 0, PATIENCE_MS)
     await sleep(500)
-    await blocker.release()
+    await members[2].revoke(key, { force: true })
     await holder.closed
     assert.equal(holder.messages.at(-1).results[0].outcome, 'kept')
-    assert.deepEqual(await Promise.all(members.map((member) => member.inspect(key))), [null, null, null])
+    assert.deepEqual(await holdings(), [null, null, null])
+  })
+
+  test('the thread renews on a Redis that makes new clients wait, and registers as its application does', async (t) => {
+    const [server, master] = await Promise.all([own(redisServer()), redisServer()])
+    const url = `redis://127.0.0.1:${server.port}?${TRUST}`
+    const key = 'changed server'
+    const targets = [{ name: 'redis', urls: [url] }]
+    const holder = start(t, HOLDER, { targets, key, work: 'block', options: { ttlMs: TTL_MS } })
+    await until('the work begins', async () => holder.messages.length > 0, PATIENCE_MS)
+    // A promotion without a resynchronization, which would delete the lease.
+    await master.end()
+    await server.send('REPLICAOF', '127.0.0.1', master.port)
+    await server.send('REPLICAOF', 'NO', 'ONE')
+    const [record] = await server.send('KEYS', '*clients*')
+    const entries = async () => JSON.parse((await server.send('GET', record)).slice('hc1 '.length))
+    const [entry] = await entries()
+    await server.send('SET', record, `hc1 ${JSON.stringify([{ ...entry, hashTag: true }])}`)
+    await holder.closed
+    assert.equal(holder.messages.at(-1).results[0].outcome, 'kept')
+    const written = (await entries()).filter(({ hashTag }) => !hashTag)
+    assert.deepEqual(
+      written.map(({ namespaces }) => namespaces?.map(([name]) => name)),
+      [['redis']],
+    )
   })
 })
 

@@ -5,6 +5,7 @@ import { LeaseRenewer } from '../../../core/renewer.js'
 import { type Clock, systemEnvironment } from '../../../runtime/environment.js'
 import type { Store } from '../../../store.js'
 import { errorMessage } from '../../../util/error-message.js'
+import { layoutCounters } from '../../../util/open-layouts.js'
 import { openMembers } from '../../open.js'
 import type { ThreadConfig } from '../../thread-common/config.js'
 import type { PublishedLease } from '../slots.js'
@@ -27,13 +28,18 @@ export interface Connection {
 }
 
 /** `now` is the application's clock, or behind it. */
-export async function openConnection({ members, quorum }: ThreadConfig, now: () => number): Promise<Connection> {
+export async function openConnection(
+  { members, quorum }: ThreadConfig,
+  now: () => number,
+  layouts: Int32Array,
+): Promise<Connection> {
+  layoutCounters(layouts)
   const store = await openMembers(members, { trustRestart: false, onlyRenews: true }, quorum)
   const { clock } = systemEnvironment()
   return connectionTo(store, { now, wall: () => clock.wall(), timer: (...args) => clock.timer(...args) })
 }
 
-export function connectionTo(store: Store, clock: Clock): Connection {
+function connectionTo(store: Store, clock: Clock): Connection {
   const registry = new Registry(store, clock)
   return {
     renew({ held, policy }, deadline, listener) {
