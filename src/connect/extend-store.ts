@@ -10,6 +10,13 @@ export function withCleanup(store: Store, cleanup: () => Promise<void>): Store {
   return store
 }
 
+/** Lets `source` explain a timeout before the store does. */
+export function withExplanation(store: Store, source: { explainTimeout(): string | undefined } | undefined): Store {
+  const explain = store.explainTimeout?.bind(store)
+  if (source) store.explainTimeout = () => source.explainTimeout() ?? explain?.()
+  return store
+}
+
 /** Opens a store whose warnings include those passed to `warn`. */
 export async function withWarnings(open: (warn: Warn) => Store | Promise<Store>): Promise<Store> {
   const warnings = new StoreWarnings()

@@ -7,6 +7,7 @@ import { registeredModules } from '../runtime/optional-module.js'
 import { hasRequestTimers } from '../runtime/request-clock.js'
 import { logOut } from '../stores/mysql/table/login.js'
 import type { MysqlConnect, MysqlConnectionLike } from '../stores/mysql.js'
+import { DEFAULT_CONNECT_TIMEOUT_MS } from '../stores/sql-session/options.js'
 import { dedicatedPools } from '../stores/sql-table/client.js'
 import type { Warn } from '../util/warnings.js'
 import { bundledDriver, installedDriver } from './drivers.js'
@@ -89,10 +90,7 @@ function canGenerateCode(): boolean {
   }
 }
 
-function configure(
-  { endpoints: [server], credentials, database, parameters, transport }: MysqlDescription,
-  warn: Warn,
-) {
+function configure({ endpoints: [server], credentials, database, transport }: MysqlDescription, warn: Warn) {
   const { socket, ssl: mode, sslCa, sslCert, sslKey, serverPublicKey, ...driverOptions } = transport
   const ssl = mode === 'false' ? undefined : mode
   // Early versions of mysql2 ignore these settings, so they are entrusted only to the tested version or later.
@@ -128,21 +126,18 @@ function configure(
     ...driverOptions,
     ...(ssl && { ssl: sslOptions(transport, warn) }),
   }
-  const onFallback = () =>
-    warn(
-      'HOLDFAST_TLS_FALLBACK',
-      `mysql at ${server?.host} offers TLS, but only a login without it has worked, so the connections are not ` +
-        'encrypted; check the TLS settings of the server, and of any proxy on the way to it',
-    )
-  const hooks = { createConnection: () => mysql.createConnection(config), onFallback }
-  return { mysql, config, tls: prefersTls ? new PreferredTls(hooks, parameters.connectTimeoutMs) : undefined }
+  return { mysql, config, prefersTls }
 }
 
-export function createConnect(
-  description: MysqlDescription,
-  warn: Warn,
-): { connect: MysqlConnect; close(): Promise<void> } {
-  const { mysql, config, tls } = configure(description, warn)
+interface Source {
+  readonly tls: PreferredTls | undefined
+  close(): Promise<void>
+}
+
+export function createConnect(description: MysqlDescription, warn: Warn): Source & { connect: MysqlConnect } {
+  const { mysql, config, prefersTls } = configure(description, warn)
+  const { connectTimeoutMs = DEFAULT_CONNECT_TIMEOUT_MS } = description.parameters
+  const tls = prefersTls ? new PreferredTls(connectTimeoutMs) : undefined
   const create = () => {
     // A waiter requests its lock and its fencing token in one query.
     const connection = mysql.createConnection({ ...config, multipleStatements: true })
@@ -167,10 +162,10 @@ export function createConnect(
       .finally(() => loggingIn.delete(socket))
   }
   return {
+    tls,
     connect: tls ? () => tls.connect(logIn) : create,
     async close() {
       isClosed = true
-      tls?.close()
       for (const socket of loggingIn) socket.destroy()
     },
   }
@@ -193,9 +188,10 @@ function closeIdleConnections(pool: EventEmitter): void {
     .on('release', (connection: Connection) => schedule(connection, IDLE_TIMEOUT_MS, () => close(connection)))
 }
 
-export function createPool(description: MysqlDescription, warn: Warn): { pool: Pool; close(): Promise<void> } {
-  const { mysql, config, tls } = configure(description, warn)
+export function createPool(description: MysqlDescription, warn: Warn): Source & { pool: Pool } {
+  const { mysql, config, prefersTls } = configure(description, warn)
   const { maxConnections, connectTimeoutMs } = poolLimits(description.parameters)
+  const tls = prefersTls ? new PreferredTls(connectTimeoutMs) : undefined
   const { socketPath, host = 'localhost', port = 3_306 } = config
   const sockets = new PoolSockets()
   const stream = (options: { config: ConnectionSettings }) => {
@@ -223,9 +219,8 @@ export function createPool(description: MysqlDescription, warn: Warn): { pool: P
   const pool = core.promise()
   dedicatedPools.add(pool)
   const close = () => {
-    tls?.close()
     // If a socket is destroyed without an error during a TLS handshake, mysql2 emits an error that nobody can handle.
     return sockets.close(pool.end(), new Error('the store is closed'))
   }
-  return { pool, close }
+  return { pool, tls, close }
 }

@@ -2,7 +2,7 @@ import type { Store } from '../store.js'
 import { poolsWithoutKind } from '../stores/sql-table/client.js'
 import type { Warn } from '../util/warnings.js'
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
-import { withCleanup, withWarnings } from './extend-store.js'
+import { withCleanup, withExplanation, withWarnings } from './extend-store.js'
 import { formatMysqlUrl, type MysqlDescription, parseMysqlUrl } from './mysql-url.js'
 import { assertMemberNamesKind, describeLockKind, isKindAssumed, lockKindOf, SQL_PARAMETERS } from './sql-parameters.js'
 import { formatHosts } from './url-parts.js'
@@ -18,13 +18,13 @@ async function open(description: MysqlDescription, trustRestart: boolean, warn: 
   const { locks, ...parameters } = description.parameters
   const options = { location: describe(description), ...parameters, ...(trustRestart && { trustRestart }) }
   if (lockKindOf(description.parameters) === 'session') {
-    const { connect, close } = createConnect(description, warn)
-    return withCleanup(mysqlStore(connect, options), close)
+    const { connect, tls, close } = createConnect(description, warn)
+    return withCleanup(withExplanation(mysqlStore(connect, options), tls), close)
   }
   const { maxConnections, ...tableOptions } = options
-  const { pool, close } = createPool(description, warn)
+  const { pool, tls, close } = createPool(description, warn)
   if (isKindAssumed(description.parameters)) poolsWithoutKind.add(pool)
-  return withCleanup(mysqlTableStore(pool, tableOptions), close)
+  return withCleanup(withExplanation(mysqlTableStore(pool, tableOptions), tls), close)
 }
 
 export const mysqlAdapter: StoreAdapter<MysqlDescription> = {

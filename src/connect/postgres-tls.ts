@@ -12,33 +12,34 @@ const SSL_VALUES = new Map<string, string>([
   ['{"rejectunauthorized":false}', 'no-verify'],
 ])
 /** pg takes any other text for an object of TLS options, and throws from an event listener when it reads them. */
-const UNDERSTOOD = ['', 'true', '1', '0', 'no-verify']
+const UNDERSTOOD = ['true', '1', '0', 'no-verify']
 
-type Parameters = { get(name: string): string | null | undefined }
+const normalise = (ssl: string): string => ssl.toLowerCase().replaceAll(' ', '')
 
-const modeOf = (ssl: string): string | undefined => SSL_VALUES.get(ssl.toLowerCase().replaceAll(' ', ''))
+/** The values of `ssl` that insist on a verified server. Unlike them, `true` is often combined with `no-verify`. */
+const VERIFYING = ['verify-ca', 'verify-full', '{"rejectunauthorized":true}']
 
-/** Returns the parameter, if any, that makes pg ignore `ssl`. */
-const overriding = (query: Parameters): string | undefined => ['sslmode', ...TLS_FILES].find((name) => query.get(name))
-
-/** Replaces a value of `ssl` that pg would misread. The error does not quote it, because JSON can contain a key. */
-export function translateSsl(url: string, query: Map<string, string>): void {
-  const ssl = query.get('ssl') ?? ''
-  if (UNDERSTOOD.includes(ssl) || overriding(query)) return
-  const mode = modeOf(ssl)
-  if (mode === undefined)
+/**
+ * Refuses TLS parameters that pg would not follow, and replaces a value of `ssl` that it would misread. The errors do
+ * not quote `ssl`, because JSON can contain a key.
+ */
+export function resolveTls(url: string, query: Map<string, string>): void {
+  const [ssl = '', sslmode] = [query.get('ssl'), query.get('sslmode')]
+  const implied = SSL_VALUES.get(normalise(ssl))
+  if (sslmode && !MODES.includes(sslmode)) throw invalidUrl(url, `sslmode must be one of ${MODES.join(', ')}`)
+  if (ssl && !implied)
     throw invalidUrl(url, `ssl must be true or false; for other settings, use sslmode (${MODES.join(', ')})`)
+  const contradiction = (first: string, second: string) =>
+    invalidUrl(url, `${first} and ${second} contradict each other; remove the one that you do not mean`)
+  if (implied && sslmode) {
+    const losesCheck = sslmode === 'no-verify' && VERIFYING.includes(normalise(ssl))
+    if (losesCheck || (implied === 'disable') !== (sslmode === 'disable'))
+      throw contradiction('ssl', `sslmode=${sslmode}`)
+  }
+  const file = TLS_FILES.find((name) => query.get(name))
+  if (file && (sslmode || implied) === 'disable') throw contradiction(sslmode ? 'sslmode=disable' : 'ssl=false', file)
+  // pg ignores `ssl` beside either of these.
+  if (sslmode || file || !implied || UNDERSTOOD.includes(ssl)) return
   query.delete('ssl')
-  query.set('sslmode', mode)
-}
-
-/** Describes TLS parameters with which pg connects, but not as they say. Returns `null` if there are none. */
-export function describeIgnoredTls(query: Parameters): string | null {
-  const [ssl, mode, winner] = [query.get('ssl'), query.get('sslmode'), overriding(query)]
-  if (mode && !MODES.includes(mode))
-    return `sslmode is not one of ${MODES.join(', ')}, so the connection uses verify-full; correct the value`
-  if (!ssl || !winner) return null
-  const [wanted, isOff] = [modeOf(ssl), mode === 'disable']
-  if (wanted !== undefined && (wanted === 'disable') === isOff) return null
-  return `${winner} overrides ssl, so TLS is ${isOff ? 'off' : 'on'}; remove one of the two`
+  query.set('sslmode', implied)
 }

@@ -4,7 +4,6 @@ import { type Address, formatAddress } from '../util/address.js'
 import type { Warn } from '../util/warnings.js'
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
 import { withCleanup, withWarnings } from './extend-store.js'
-import { describeIgnoredTls } from './postgres-tls.js'
 import {
   driverParameters,
   formatPostgresUrl,
@@ -31,8 +30,6 @@ function describe(store: PostgresDescription): string {
 }
 
 async function open(description: PostgresDescription, trustRestart: boolean, warn: Warn): Promise<Store> {
-  const ignored = describeIgnoredTls(driverParameters(description))
-  if (ignored) warn('HOLDFAST_TLS_PARAMETER', `in the URL of ${describe(description)}, ${ignored}`)
   const { postgresStore, postgresTableStore } = await import('../stores/postgres.js')
   const { createClientClass, createPool } = await import('./postgres-client.js')
   const { locks, maxConnections, ...parameters } = description.parameters

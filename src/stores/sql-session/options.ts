@@ -7,6 +7,8 @@ import { applyTable, duration, OFF_BY_DEFAULT, type OptionTable, only, type Reso
 import * as check from '../../util/validate.js'
 import { type ConnectTuning, connectTuning, MAX_TTL_MS, SESSION_TRAITS, ttlLimits } from '../shared/options.js'
 
+export const DEFAULT_CONNECT_TIMEOUT_MS = 3_000
+
 export interface SessionStoreOptions {
   /**
    * The maximum TTL in ms. **All clients of a server must use the same value**, because it also determines the restart
@@ -47,7 +49,7 @@ const RULES = {
   trustRestart: OFF_BY_DEFAULT,
   fencing: { check: only('none') },
   location: { check: checkLocation },
-  connectTimeoutMs: { default: 3_000, check: duration(1, 600_000) },
+  connectTimeoutMs: { default: DEFAULT_CONNECT_TIMEOUT_MS, check: duration(1, 600_000) },
   environment: { default: systemEnvironment },
 } satisfies OptionTable<SessionStoreOptions>
 

@@ -6,7 +6,6 @@ import type { Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, type TestContext, test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { createServer } from 'node:tls'
 import { connect } from '../../../src/connect/index.js'
 import { certificateFor, forward, listen } from '../../support/cli/tls.js'
@@ -31,19 +30,14 @@ after(async () => {
 await allowBothKinds(mysql)
 await mysql.sql("CREATE USER secure IDENTIFIED BY 'secret' REQUIRE SSL", 'GRANT ALL ON test.* TO secure')
 
-/** Makes one request, and returns the warnings about the URL. */
-async function use(url: string, connectTimeout = '30s'): Promise<string[]> {
-  const warnings: string[] = []
-  await using leases = await connect(`${url}&connect-timeout=${connectTimeout}`, {
-    ttlMs: 30_000,
-    callTimeoutMs: 10_000,
-    onWarning: ({ code, message }) => void (code.startsWith('HOLDFAST_TLS_') && warnings.push(message)),
-  })
+/** Makes one request. */
+async function use(url: string, connectTimeout = '30s', callTimeoutMs = 10_000): Promise<void> {
+  const options = { ttlMs: 30_000, callTimeoutMs, onWarning() {} }
+  await using leases = await connect(`${url}&connect-timeout=${connectTimeout}`, options)
   await leases.inspect('k')
-  return warnings
 }
 
-test('PostgreSQL: ssl is honoured, and a value that pg ignores causes a warning', async (t) => {
+test('PostgreSQL: ssl is honoured, and a value that pg would ignore is refused', async (t) => {
   let isEncrypted = false
   const tls = createServer({ cert: readFileSync(certFile), key: readFileSync(keyFile) }, (socket) =>
     forward(socket, postgres.port),
@@ -61,17 +55,16 @@ test('PostgreSQL: ssl is honoured, and a value that pg ignores causes a warning'
     }),
   )
   const outcomeOf = async (query: string) => {
-    const warnings = await use(`postgres://postgres@127.0.0.1:${port}/postgres?locks=table&${query}`)
-    return `${isEncrypted ? 'encrypted' : 'plain'}${warnings.map((text) => `: ${text}`).join()}`
+    await use(`postgres://postgres@127.0.0.1:${port}/postgres?locks=table&${query}`)
+    return isEncrypted ? 'encrypted' : 'plain'
   }
   const trusted = `sslrootcert=${certFile}`
   assert.equal(await outcomeOf('ssl=false'), 'plain')
   assert.equal(await outcomeOf('ssl=require&uselibpqcompat=true'), 'encrypted')
   assert.equal(await outcomeOf(`ssl=true&${trusted}`), 'encrypted')
   await assert.rejects(outcomeOf('ssl=yes'), /self.signed certificate/)
-  assert.match(await outcomeOf('ssl=true&sslmode=disable'), /^plain: .*sslmode overrides ssl, so TLS is off/)
-  assert.match(await outcomeOf(`ssl=false&${trusted}`), /^encrypted: .*sslrootcert overrides ssl, so TLS is on/)
-  assert.match(await outcomeOf(`sslmode=disabled&${trusted}`), /^encrypted: .*uses verify-full/)
+  assert.equal(await outcomeOf('ssl=true&sslmode=no-verify'), 'encrypted')
+  await assert.rejects(outcomeOf('ssl=true&sslmode=disable'), /contradict each other/)
 })
 
 /** This spelling of 127.0.0.1 is treated as a remote host. */
@@ -108,7 +101,7 @@ for (const locks of ['session', 'table']) {
 
     test('a remote server is reached over TLS unless the URL rules that out, and a denial is explained', async () => {
       const denial = /wrong user name or password.*REQUIRE SSL.*ssl=encrypt/
-      assert.deepEqual(await use(urlOf('secure:secret', REMOTE)), [])
+      await use(urlOf('secure:secret', REMOTE))
       for (const query of ['ssl=false', 'allow-public-key-retrieval=no'])
         await assert.rejects(use(`${urlOf('secure:secret', REMOTE)}&${query}`), denial)
       await assert.rejects(use(urlOf('secure:secret', '127.0.0.1')), denial)
@@ -126,11 +119,14 @@ for (const locks of ['session', 'table']) {
     }
 
     for (const fault of ['closes', 'ignores'] as const) {
-      test(`a plain URL works through a proxy that ${fault} TLS connections, with a warning`, async (t) => {
-        const { port, blocked } = await blockTls(t, fault)
-        const warnings = await use(urlOf('app', REMOTE, port), fault === 'ignores' ? '8s' : '30s')
-        assert.match(warnings.join('\n'), /^[^\n]*not encrypted[^\n]*$/)
-        assert.notEqual(blocked.size, 0)
+      test(`a plain URL fails behind a proxy that ${fault} TLS connections, and works with ssl=false`, async (t) => {
+        const { port, tls } = await blockTls(t, fault)
+        const url = urlOf('app', REMOTE, port)
+        const advice = /offers TLS, but .* add ssl=false/
+        // Either the login or the call may time out first.
+        await Promise.all([assert.rejects(use(url, '8s'), advice), assert.rejects(use(url, '30s', 6_000), advice)])
+        assert.equal(tls.plainLogins, 0)
+        await use(`${url}&ssl=false`)
       })
 
       test(`once TLS has worked, it stays on when a proxy ${fault} some handshakes`, async (t) => {
@@ -146,21 +142,9 @@ for (const locks of ['session', 'table']) {
 
     test('TLS stays on when the very first handshake is lost', async (t) => {
       const { port, blocked, tls } = await blockTls(t, 'ignores', 1)
-      assert.deepEqual(await use(urlOf('app', REMOTE, port), '15s'), [])
+      await using leases = await connect(`${urlOf('app', REMOTE, port)}&trust-restart=yes&connect-timeout=5s`, PATIENT)
+      await runSomething(leases)
       assert.deepEqual([blocked.size, tls.plainLogins], [1, 0])
-    })
-
-    test('TLS stays on when a login that got no greeting times out after another has succeeded', async (t) => {
-      const { port, tls } = await blockTls(t, 'ignores', 0)
-      const gate = await loginGate(t, port)
-      gate.admit = () => gate.waiting.size + gate.abandoned === 1 && NEVER
-      await using leases = await connect(`${urlOf('app', REMOTE, gate.port)}&trust-restart=yes`, PATIENT)
-      await runSomething(leases)
-      await sleep(5_000)
-      await until('the lost login has ended', async () => gate.abandoned > 0)
-      gate.cut()
-      await runSomething(leases)
-      assert.equal(tls.plainLogins, 0)
     })
 
     test('a call that times out while it logs in again names callTimeoutMs', async (t) => {

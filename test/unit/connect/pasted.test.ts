@@ -56,12 +56,42 @@ for (const [text, cause] of [
   ['postgres://h?sslaccept=strict', /sslmode=verify-full/],
   ['postgres://h?ssl=maybe', /ssl must be true or false/],
   ['postgres://h?ssl=false&channel_binding=require', /needs TLS/],
+  ['postgres://h?ssl=0&channel_binding=require', /needs TLS/],
+  ['postgres://h?ssl=maybe&sslmode=require', /ssl must be true or false/],
+  ['postgres://h?sslmode=disabled', /sslmode must be one of disable, /],
+  ['postgres://h?ssl=true&sslmode=disable', /ssl and sslmode=disable contradict/],
+  ['postgres://h?ssl=false&sslmode=require', /ssl and sslmode=require contradict/],
+  ['postgres://h?ssl=verify-full&sslmode=no-verify', /ssl and sslmode=no-verify contradict/],
+  ['postgres://h?ssl=false&sslrootcert=x', /ssl=false and sslrootcert contradict/],
+  ['postgres://h?sslmode=disable&sslcert=x', /sslmode=disable and sslcert contradict/],
+  ['postgres://h?sslmode=disable&sslrootcert=system', /contradict/],
+  ['postgres:///d?host=a,b', /only one host/],
+  ['postgres:///d?host=a,b&port=5432,5433', /only one host/],
+  ['postgres:///d?host=/run/a,/run/b', /only one host/],
   ['mysql://h/d?ssl=verify&ssl-mode=DISABLED', /contradict/],
   ['mysql://h/d?requireSSL=true', /requireSSL is not supported/],
   ['mysql://h/d?enabledTLSProtocols=TLSv1.3', /unknown parameter/],
 ] as const) {
   test(`names the fault in ${text}`, () => assert.throws(() => splitUrlList(text).map(parseStoreUrl), cause))
 }
+
+test('the TLS settings that providers and frameworks put in a PostgreSQL URL are accepted', () => {
+  for (const query of [
+    'sslmode=require&channel_binding=require',
+    'sslmode=require&supa=base-pooler.x',
+    'sslmode=require&pgbouncer=true&connect_timeout=15',
+    'sslmode=prefer&schema=public&connection_limit=5',
+    'sslmode=verify-full&sslrootcert=system&sslnegotiation=direct',
+    'ssl=true',
+    'ssl=true&sslmode=require',
+    'ssl=true&sslmode=no-verify',
+    'ssl=true&sslmode=verify-full&sslrootcert=root.crt',
+    'ssl=false&sslmode=disable',
+    'sslmode=disable&sslcert=&sslkey=&sslrootcert=',
+    'host=/cloudsql/project:region:a,b&sslmode=disable',
+  ])
+    assert.equal(parseStoreUrl(`postgresql://u:p@h/d?${query}`).kind, 'postgres', query)
+})
 
 test('quotes may surround a list or each URL', () => {
   for (const text of ['"redis://a redis://b"', '"redis://a" "redis://b"'])

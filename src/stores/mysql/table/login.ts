@@ -49,7 +49,7 @@ export class MysqlLogin implements Login {
     return this.#connection.connectTimeout ? this.#connection.config?.connectTimeout : undefined
   }
 
-  /** After a failed TLS handshake, the pool of a URL repeats the login on another socket. */
+  /** A login whose socket has closed fails by itself, with an error that says more than a timeout would. */
   stage(): ReturnType<Login['stage']> {
     return this.#socket.destroyed ? 'in-use' : this.#isLookingUp() ? 'lookup' : 'login'
   }
