@@ -35,6 +35,7 @@ import { ClaimRegistry } from './claims.js'
 import type { Client } from './client/client.js'
 import { Handover } from './handover.js'
 import type { KeySpace } from './keys.js'
+import { LateReleases } from './late-releases.js'
 import { etcdTraits, TTL_ADVICE } from './options.js'
 import { listRecords, peekRecord, readRecord, writeRecord } from './records.js'
 import { release, renew } from './renew-release.js'
@@ -57,6 +58,7 @@ export class EtcdStore implements Store {
   readonly #space: KeySpace
   readonly #claims: ClaimRegistry
   readonly #admin: Admin
+  readonly #lateReleases: LateReleases
   readonly #readAhead = new ReadAhead()
   readonly #handovers = new Handovers({
     acquire: (claim, call) => acquire(this.#claims, claim, call),
@@ -74,6 +76,7 @@ export class EtcdStore implements Store {
     this.#environment = environment
     this.#space = space
     this.#claims = new ClaimRegistry(client, environment, space)
+    this.#lateReleases = new LateReleases(this.#claims)
     this.#admin = new Admin(client, environment.clock, space)
   }
 
@@ -82,6 +85,7 @@ export class EtcdStore implements Store {
   }
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
+    this.#lateReleases.cancel(claim)
     return this.#readAhead.keep(claim, this.#handovers.acquire(claim, call))
   }
 
@@ -91,7 +95,10 @@ export class EtcdStore implements Store {
 
   release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
     this.#readAhead.forget(ref.owner)
-    return this.#handovers.release(ref, call)
+    this.#lateReleases.cancel(ref)
+    const releasing = this.#handovers.release(ref, call)
+    releasing.catch(() => this.#lateReleases.add(ref, call.keepMs ?? 0))
+    return releasing
   }
 
   readRecord(held: HeldRef, call: ReadOptions): Promise<ReadRecordOutcome> {
@@ -116,6 +123,7 @@ export class EtcdStore implements Store {
   }
 
   adopt(adoption: Adoption, call: CallOptions): Promise<RenewOutcome> {
+    this.#lateReleases.cancel(adoption)
     return adopt(this.#claims, adoption, cancellationOf(call))
   }
 
@@ -151,6 +159,7 @@ export class EtcdStore implements Store {
   }
 
   async close(): Promise<void> {
+    this.#lateReleases.close()
     this.#claims.watches.close()
     this.#client.close()
   }
