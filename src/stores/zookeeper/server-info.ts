@@ -12,7 +12,7 @@ export async function probe(
   traits: StoreTraits,
 ): Promise<Probe> {
   const id = await tree.id()
-  const { timeoutMs } = session
+  const { timeoutMs } = session.lifetime
   const findings: Finding[] = []
   const report = (level: Finding['level'], message: string) => findings.push({ level, message })
   if (timeoutMs < sessionTimeoutMs)
@@ -34,7 +34,7 @@ export async function probe(
   return {
     id: `zookeeper ${id}`,
     incarnation: id,
-    traits: { ...traits, ttlMaxMs: Math.min(timeoutMs, traits.ttlMaxMs) },
+    traits: { ...traits, ttlMaxMs: Math.min(session.timeoutMs, traits.ttlMaxMs) },
     findings,
   }
 }

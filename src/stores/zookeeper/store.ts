@@ -78,6 +78,7 @@ export class ZookeeperStore implements Store {
     this.#client = new Client({
       ...{ servers, tls, credentials, timeoutMs: sessionTimeoutMs, environment },
       onExpired: (session) => this.#queue.onSessionExpired(session),
+      onShortened: (session) => this.#queue.onSessionShortened(session),
       onResumed: () => this.#queue.onSessionResumed(),
     })
     const acl = credentials === null ? 'anyone' : 'creator'
@@ -225,7 +226,8 @@ export class ZookeeperStore implements Store {
     if (entry.isFirst) {
       // A waiter may have learned its position from a partitioned server, and a repeated acquire may follow a loss.
       const leftMs = session.lifetime.certainUntil - this.#clock.now()
-      const isCertain = !entry.isHeld && leftMs >= Math.min(claim.ttlMs, session.timeoutMs * MIN_GRANT_FRACTION)
+      const isCertain =
+        !entry.isHeld && leftMs >= Math.min(claim.ttlMs, session.lifetime.timeoutMs * MIN_GRANT_FRACTION)
       if (!isCertain && !(await awaitResponse(this.#queue.confirm(entry), signal))) {
         if (entry.isRevoked) return held
         throw entryLostError()
@@ -276,8 +278,12 @@ export class ZookeeperStore implements Store {
     call: CallOptions,
     work: (entry: QueueEntry, signal: Cancellation) => Promise<T | null>,
   ): Promise<T | Extract<RenewOutcome, { kind: 'lost' }>> {
+    const outlasted = { kind: 'lost', reason: 'session' } as const
+    // The holder must learn of this even if the connection has failed again.
+    if (this.#queue.get(held)?.outlastsSession) return Promise.resolve(outlasted)
     return this.#withSession(call, async (_session, signal) => {
       const entry = this.#queue.get(held)
+      if (entry?.outlastsSession) return outlasted
       if (!entry?.isHeld || entry.isReleased) return { kind: 'lost', reason: this.#queue.lossReason(held) }
       if (entry.fence !== held.fence) return { kind: 'lost', reason: 'taken' }
       if (this.#clock.now() >= entry.expiresAt) return { kind: 'lost', reason: 'expired' }

@@ -122,6 +122,7 @@ export class WaitQueue {
   /** Calls `listener` when a holder's znode is changed or deleted. The watch is delayed, so short leases skip it. */
   async watchHolder(entry: QueueEntry, listener: () => void): Promise<() => void> {
     entry.listeners.add(listener)
+    if (entry.outlastsSession) listener()
     await sleep(this.#clock, HOLDER_WATCH_DELAY_MS)
     if (entry.releasing) return noop
     const path = entry.node?.path ?? ''
@@ -139,6 +140,18 @@ export class WaitQueue {
   /** Ends all entries of an expired session. */
   onSessionExpired(session: ZooKeeperSession): void {
     for (const entry of [...this.#entries.values()]) if (entry.session === session) this.#end(entry, 'session')
+  }
+
+  /**
+   * Gives up the leases that were granted beyond the session's new end, because a holder's deadline cannot move back.
+   * Their znodes stay until they are released or expire, so that no rival starts before the holder has been told.
+   */
+  onSessionShortened(session: ZooKeeperSession): void {
+    for (const entry of [...this.#entries.values()]) {
+      if (!entry.isHeld || entry.session !== session || entry.expiresAt <= session.lifetime.certainUntil) continue
+      entry.outlastsSession = true
+      entry.notify()
+    }
   }
 
   /** Retries the releases and queue reads that a lost connection interrupted. */
@@ -313,6 +326,8 @@ export class QueueEntry {
   /** Whether release has been requested, for a waiter or a holder. The znode may still exist. */
   isReleased = false
   isRevoked = false
+  /** Whether the lease was granted for longer than its session is now certain to last. */
+  outlastsSession = false
   /** The release in progress, which concurrent calls share. */
   releasing: Promise<boolean> | null = null
   failedReleases = 0

@@ -74,6 +74,16 @@ describe('ZooKeeper: guaranteed session lifetime', () => {
     assert.equal(lifetime.certainUntil, TIMEOUT_MS)
   })
 
+  test('a lower timeout counts from its handshake, and a higher one does not undo it', () => {
+    const lifetime = new SessionLifetime(15_000, 0)
+    lifetime.recordResume(1_000)
+    assert.deepEqual([lifetime.lowerTimeout(4_000), lifetime.certainUntil], [true, 5_000])
+    lifetime.recordResume(2_000)
+    assert.equal(lifetime.lowerTimeout(15_000), false)
+    lifetime.recordCommit(2_100)
+    assert.equal(lifetime.certainUntil, 6_000)
+  })
+
   test('a handshake counts only once a later request on its connection has committed', () => {
     const lifetime = new SessionLifetime(TIMEOUT_MS, 0)
     lifetime.recordResume(2_500)
