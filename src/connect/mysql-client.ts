@@ -44,6 +44,7 @@ interface Mysql {
 
 /** An open connection keeps a serverless database from pausing. */
 const IDLE_TIMEOUT_MS = 180_000
+const DRIVER_CONNECT_TIMEOUT_MS = 10_000
 const LOGOUT_TIMEOUT_MS = 5_000
 /** The login tokens of AWS, Azure and Google Cloud. Once one has expired, only the open connections still work. */
 const EXPIRING_TOKEN = /X-Amz-Signature=|^eyJ[\w-]+\.eyJ|^ya29\./
@@ -138,9 +139,11 @@ export function createConnect(description: MysqlDescription, warn: Warn): Source
   const { mysql, config, prefersTls } = configure(description, warn)
   const { connectTimeoutMs = DEFAULT_CONNECT_TIMEOUT_MS } = description.parameters
   const tls = prefersTls ? new PreferredTls(connectTimeoutMs) : undefined
+  // The driver's own limit must not end a login before the store's does.
+  const connectTimeout = Math.max(DRIVER_CONNECT_TIMEOUT_MS, connectTimeoutMs + 1_000)
   const create = () => {
     // A waiter requests its lock and its fencing token in one query.
-    const connection = mysql.createConnection({ ...config, multipleStatements: true })
+    const connection = mysql.createConnection({ ...config, connectTimeout, multipleStatements: true })
     if (config.host) setTlsHost(connection.stream, config.host)
     tls?.watch(connection.stream, connection.config)
     return connection

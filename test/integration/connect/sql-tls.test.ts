@@ -31,9 +31,9 @@ await allowBothKinds(mysql)
 await mysql.sql("CREATE USER secure IDENTIFIED BY 'secret' REQUIRE SSL", 'GRANT ALL ON test.* TO secure')
 
 /** Makes one request. */
-async function use(url: string, connectTimeout = '30s', callTimeoutMs = 10_000): Promise<void> {
+async function use(url: string, connectTimeout: string | null = '30s', callTimeoutMs = 10_000): Promise<void> {
   const options = { ttlMs: 30_000, callTimeoutMs, onWarning() {} }
-  await using leases = await connect(`${url}&connect-timeout=${connectTimeout}`, options)
+  await using leases = await connect(connectTimeout ? `${url}&connect-timeout=${connectTimeout}` : url, options)
   await leases.inspect('k')
 }
 
@@ -123,8 +123,10 @@ for (const locks of ['session', 'table']) {
         const { port, tls } = await blockTls(t, fault)
         const url = urlOf('app', REMOTE, port)
         const advice = /offers TLS, but .* add ssl=false/
-        // Either the login or the call may time out first.
-        await Promise.all([assert.rejects(use(url, '8s'), advice), assert.rejects(use(url, '30s', 6_000), advice)])
+        const attempts = [use(url, '8s')]
+        // By default, the call of a table store times out before its login does.
+        if (locks === 'table') attempts.push(use(url, null, 6_000))
+        await Promise.all(attempts.map((attempt) => assert.rejects(attempt, advice)))
         assert.equal(tls.plainLogins, 0)
         await use(`${url}&ssl=false`)
       })
