@@ -3,8 +3,9 @@ import type { Store } from '../store.js'
 import * as check from '../util/validate.js'
 import { rejectUrl } from '../util/wrong-argument.js'
 import { type CasOptions, casStore } from './cas.js'
-import { DEFAULT_COLLECTION, mongodbBackend } from './mongodb/backend.js'
+import { mongodbBackend } from './mongodb/backend.js'
 import type { MongodbDatabase } from './mongodb/driver.js'
+import { DEFAULT_COLLECTION } from './mongodb/ttl-index.js'
 
 export type { MongodbDatabase }
 
@@ -26,7 +27,7 @@ export interface MongodbOptions extends CasOptions {
    *
    * If you create the collection, make it an ordinary one. It may have a collation, a clustered index, or TTL
    * indexes of your own. A role without the privilege `createIndex` needs `listIndexes`, and an index that you create
-   * with `createIndex({ deleteAfter: 1 }, { expireAfterSeconds: 0 })`.
+   * with the command that `holdfast doctor` prints.
    *
    * If you shard the collection, use the shard key `{ _id: 'hashed' }`. With any other field, two shards can grant the
    * same key.

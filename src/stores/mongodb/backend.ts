@@ -1,27 +1,27 @@
 /** One document per key, as described in `docs/internals/stores/cas.md`. */
 import type { Clock } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
-import { isPermanent, markPermanent } from '../../util/permanent-error.js'
+import { markPermanent } from '../../util/permanent-error.js'
 import * as check from '../../util/validate.js'
 import { StoreWarnings } from '../../util/warnings.js'
 import { finishWithin } from '../../util/within.js'
 import type { CasRead } from '../cas/backend.js'
 import { CATCH_UP, type LaggingBackend } from '../cas/entries.js'
 import { keyHash, sha256 } from '../shared/key-hash.js'
-import { findProblems, findTtlIndex, indexAdvice, TTL_INDEX } from './checks.js'
+import { findProblems } from './checks.js'
 import { CollectionGuard } from './collection.js'
 import { Commands } from './commands.js'
 import type { ClusterTime, MongodbDatabase } from './driver.js'
 import { CODES, codeOf } from './errors.js'
 import { listEntries } from './listing.js'
 import { describeOtherProduct } from './products.js'
+import { TtlIndex } from './ttl-index.js'
 
-export const DEFAULT_COLLECTION = 'holdfast_leases'
 /** The timeout frees the server's thread if no majority can be reached. The outcome is then unknown. */
 const WRITE_CONCERN = { w: 'majority', j: true, wtimeout: 30_000 }
 /** Only the current primary can answer. It proves that with a write, which is too costly for every read. */
 const LINEARIZABLE = { readConcern: { level: 'linearizable' }, maxTimeMS: WRITE_CONCERN.wtimeout }
-const INDEX = { timeoutMs: 30_000, finishMs: 1_000 }
+const BACKGROUND = { timeoutMs: 30_000, finishMs: 1_000 }
 
 interface Entry {
   readonly _id: string
@@ -55,8 +55,8 @@ export function mongodbBackend(
   const commands = new Commands(db, location, clock)
   const warnings = new StoreWarnings()
   const guard = new CollectionGuard(commands, db.databaseName, collection, clock)
+  const index = new TtlIndex(commands, db.databaseName, collection, location, warnings.warn)
   let seen: { readonly time: Timestamp; readonly proof: ClusterTime | undefined } | undefined
-  let indexing: Promise<void> | undefined
   let identifying: Promise<void> | undefined
 
   async function send<Row>(...request: Parameters<Commands['send']>): Promise<Reply<Row>> {
@@ -90,23 +90,6 @@ export function mongodbBackend(
     return { nowMs: Number(now), entry: row?.found[0] }
   }
 
-  async function createIndex(signal: AbortSignal): Promise<void> {
-    try {
-      await commands.send({ createIndexes: collection, indexes: [TTL_INDEX] }, signal)
-    } catch (error) {
-      const isRefused = isPermanent(error) || CODES.indexConflict.includes(codeOf(error) as number)
-      if (!isRefused) indexing = undefined
-      if (!isRefused) return
-      const index = await findTtlIndex(commands, collection, signal).catch(() => {})
-      if (index === 'present') return
-      warnings.warn(
-        'HOLDFAST_PRUNE_FAILED',
-        `The server refused to create a TTL index for ${location}, so unused entries may accumulate. ` +
-          indexAdvice(collection, index === 'blocked'),
-      )
-    }
-  }
-
   async function identify(signal: AbortSignal): Promise<void> {
     const message = await describeOtherProduct(db, commands, commands.send({ hello: 1 }, signal), signal)
     if (message) warnings.warn('HOLDFAST_UNSUPPORTED_SERVER', `${location}: ${message}`)
@@ -123,7 +106,8 @@ export function mongodbBackend(
     },
     async write(key, version, { id, value, deleteAfterMs, holder }, signal, report) {
       // A holder may still release its lease in a collection that has become unsafe.
-      if (holder || version === undefined) await guard.assertSafe(version === undefined, signal)
+      if (holder || version === undefined)
+        await Promise.all([guard.assertSafe(version === undefined, signal), index.assertHarmless(signal)])
       const _id = keyHash(key)
       const entry = { ns: sha256(key.namespace), version: id, value, deleteAfter: new Date(deleteAfterMs) }
       const change =
@@ -137,8 +121,8 @@ export function mongodbBackend(
       const reply = await sending.catch(rejectUnlessConflict)
       if (reply?.value?.version !== id) return false
       report?.written(id, Number(reply.value.now))
-      if (version === undefined) indexing ??= commands.inBackground(INDEX.timeoutMs, createIndex)
-      if (version === undefined) identifying ??= commands.inBackground(INDEX.timeoutMs, identify)
+      if (version === undefined) index.ensure()
+      if (version === undefined) identifying ??= commands.inBackground(BACKGROUND.timeoutMs, identify)
       return true
     },
     list: (namespace, signal, filter) => listEntries(query, clock, collection, namespace, filter, signal),
@@ -146,7 +130,7 @@ export function mongodbBackend(
     onWarning: warnings.subscribe,
     async close() {
       // A short-lived process would otherwise never create the index.
-      if (indexing) await finishWithin(clock, INDEX.finishMs, Promise.all([indexing, identifying]))
+      if (index.creation) await finishWithin(clock, BACKGROUND.finishMs, Promise.all([index.creation, identifying]))
       commands.close()
     },
   }

@@ -117,6 +117,70 @@ describe('the collection', () => {
     assert.doesNotMatch(JSON.stringify((await leases.check()).findings), /no TTL index/)
   })
 
+  const BROAD = [{ deleteAfter: 1 }, { expireAfterSeconds: 0 }] as const
+  const ownDocument = (deleteAfter = new Date(0)) => ({ ns: 'shop', version: '2', value: '{"total":5}', deleteAfter })
+  const isPartial = async (name: string) =>
+    (await root.db().collection(name).indexes()).some((index) => index.partialFilterExpression)
+
+  /** An entry that is due is added after the document, so a pass that has deleted it has seen both. */
+  async function assertSparesDocuments(name: string) {
+    const collection = root.db().collection(name)
+    await until('the index is partial', () => isPartial(name))
+    const { _id, ...entry } = (await collection.findOne()) ?? assert.fail()
+    const own = await collection.insertOne(ownDocument())
+    const due = await collection.insertOne({ ...entry, deleteAfter: new Date(1) })
+    await until('the entry is deleted', async () => !(await collection.findOne({ _id: due.insertedId })))
+    assert.ok(await collection.findOne({ _id: own.insertedId }))
+  }
+
+  test("keeps the application's documents, also if a process of 0.9.5 asks for its index", async (t) => {
+    await root.db().createCollection('shared', { collation: { locale: 'en', alternate: 'shifted' } })
+    const { leases } = await open(t, url('app', '&holdfast-collection=shared'))
+    await leases.run('report', () => {})
+    await until('the index exists', () => isPartial('shared'))
+    const broad = { name: 'deleteAfter_1', key: BROAD[0], ...BROAD[1] }
+    await assert.rejects(root.db().command({ createIndexes: 'shared', indexes: [broad] }), ({ code }) =>
+      [85, 86].includes(code),
+    )
+    await assertSparesDocuments('shared')
+  })
+
+  test('has the index of 0.9.5 replaced if it covers only entries and the user may do so', async (t) => {
+    await root
+      .db()
+      .collection('upgraded')
+      .createIndex(...BROAD)
+    for (const user of ['minimal', 'app', 'root']) {
+      assert.equal(await isPartial('upgraded'), false)
+      const { leases, warnings } = await open(t, url(user, '&holdfast-collection=upgraded'))
+      await leases.run('report', () => {})
+      if (user === 'root') await assertSparesDocuments('upgraded')
+      await leases.close()
+      assert.deepEqual(warnings, [])
+    }
+  })
+
+  test('is refused while the index of 0.9.5 covers other documents, but not by a running process', async (t) => {
+    const collection = root.db().collection('mixed')
+    await collection.createIndex(...BROAD)
+    const running = await open(t, url('app', '&holdfast-collection=mixed'))
+    const lease = await running.leases.acquire('held')
+    await collection.insertOne(ownDocument(new Date(Date.now() + 3_600_000)))
+    await lease.renew()
+    await running.leases.run('other', () => {})
+    await lease.release()
+
+    const { leases } = await open(t, url('root', '&holdfast-collection=mixed'))
+    const refusal = /deleteAfter_1 of app\.mixed deletes documents that are not holdfast's/
+    await assert.rejects(leases.tryAcquire('other'), refusal)
+    await assert.rejects(leases.check(), refusal)
+    await collection.dropIndex('deleteAfter_1')
+    await collection.createIndex(BROAD[0], { ...BROAD[1], name: 'mine' })
+    await leases.run('new', () => {})
+    await until('the store has its own index', () => isPartial('mixed'))
+    assert.ok(await collection.indexExists('mine'))
+  })
+
   test('is listed completely, beyond one page', async (t) => {
     const { leases } = await open(t, url('app', '&holdfast-collection=many'))
     await using _lease = await leases.acquire('last')
@@ -189,7 +253,7 @@ describe('the collection', () => {
     assert.equal(checks, 1)
   })
 
-  test('is checked only for a new entry, and by no command twice', async (t) => {
+  test('is checked only for a new entry, apart from its indexes, and by no command twice', async (t) => {
     await root.db().createCollection('counted')
     const client = await MongoClient.connect(url('minimal'))
     t.after(() => client.close())
@@ -204,9 +268,9 @@ describe('the collection', () => {
       await leases.run('key', () => {})
       return sent
     }
-    const checks = ['listCollections', 'listCollections', 'explain']
-    assert.deepEqual((await commandsOfFirstLease()).slice(0, 5), ['aggregate', ...checks, 'findAndModify'])
-    assert.deepEqual(await commandsOfFirstLease(), ['aggregate', 'findAndModify', 'findAndModify'])
+    const checks = ['listCollections', 'listIndexes', 'listCollections', 'explain']
+    assert.deepEqual((await commandsOfFirstLease()).slice(0, 6), ['aggregate', ...checks, 'findAndModify'])
+    assert.deepEqual(await commandsOfFirstLease(), ['aggregate', 'listIndexes', 'findAndModify', 'findAndModify'])
   })
 
   test('works if its kind cannot be checked, which only the probe reports', async () => {
