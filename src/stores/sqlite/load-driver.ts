@@ -19,13 +19,16 @@ const noDriver = (): string =>
 /** Loads `node:sqlite` if Node.js has it, and otherwise an installed driver. */
 export async function loadDriver(): Promise<Driver> {
   let Connection: ConnectionClass | undefined
+  let isBuiltIn: boolean
   try {
-    Connection = loadBuiltIn() ?? loadInstalled()
+    const builtIn = loadBuiltIn()
+    isBuiltIn = builtIn !== null
+    Connection = builtIn ?? loadInstalled()
   } catch (cause) {
     throw missingDriverError(noDriver(), { cause })
   }
   if (!Connection) throw missingDriverError(noDriver())
-  return createDriver(Connection)
+  return Object.assign(createDriver(Connection), { isBuiltIn })
 }
 
 /**

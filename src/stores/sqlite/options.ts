@@ -22,8 +22,8 @@ export interface SqliteOptions {
    * The lease file. It must be on a local disk, in an existing directory. The first acquisition creates it with mode
    * 0600.
    *
-   * If the application also opens this file, pass its database object instead: two copies of SQLite in one process
-   * release each other's locks.
+   * If the application also opens this file, pass its database object instead. Two drivers in one process release
+   * each other's locks, so the store refuses a file that another driver has open.
    *
    * To share leases between several users, make the directory, the file, and its `-wal` and `-shm` files writable for
    * all of them. If you do that through a group, also set the directory's setgid bit. SQLite creates the `-wal` and

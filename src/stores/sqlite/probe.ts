@@ -1,6 +1,5 @@
 import type { Environment } from '../../runtime/environment.js'
 import type { Finding, Probe, StoreTraits } from '../../store.js'
-import { describeWindowsShare } from './file/windows-share.js'
 import type { SqliteSession } from './session.js'
 
 /** Describes the open file. A copy has the same ID and counts as the same server, which is the safe assumption. */
@@ -21,16 +20,11 @@ export function absentProbe(path: string, traits: StoreTraits, environment: Envi
   const message = `there is no lease file at ${path} yet; the first acquisition creates it`
   const id = `sqlite, no file yet: ${path}`
   const serverTimeMs = environment.clock.wall()
-  return { id, incarnation: id, serverTimeMs, traits, findings: [...shareFindings(path), { level: 'info', message }] }
-}
-
-function shareFindings(path: string): Finding[] {
-  const message = describeWindowsShare(path)
-  return message === undefined ? [] : [{ level: 'unsafe', message }]
+  return { id, incarnation: id, serverTimeMs, traits, findings: [{ level: 'info', message }] }
 }
 
 function findings({ identity, journalMode, path }: SqliteSession, environment: Environment): Finding[] {
-  const found = shareFindings(path)
+  const found: Finding[] = []
   // On Windows, Node.js reports 0666 for every writable file, whoever has access to it.
   const mode = process.platform === 'win32' ? 0 : identity.mode
   const octal = mode.toString(8).padStart(4, '0')

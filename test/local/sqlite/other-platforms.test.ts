@@ -1,6 +1,6 @@
 /** Imitates macOS and Windows. The clocks and system calls remain those of Linux. */
 import assert from 'node:assert/strict'
-import { realpathSync } from 'node:fs'
+import { existsSync, realpathSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -47,21 +47,15 @@ test('on Windows, UNC paths are shares, but the long forms of local paths are no
   )
 })
 
-test('on a drive that is mapped to a share, the store grants leases, warns once and reports that it is unsafe', (t) =>
+test('on a drive that is mapped to a share, the store is refused before it creates a file', (t) =>
   withSandbox(async (directory) => {
     pretendWindows(t)
     t.mock.method(realpathSync, 'native', (path) => `\\\\server\\share${realpathSync(path)}`)
-    const warnings = []
-    const store = sqliteStore({ path: `${directory}/leases.db` })
-    const leases = createLeases(store, { onWarning: ({ code }) => void warnings.push(code) })
-    for (const file of ['absent', 'present']) {
-      const [{ level, message }] = (await store.probe({ signal: t.signal })).findings
-      assert.match(`${level}: ${message}`, /^unsafe: .* network share/, file)
-      assert.equal(await leases.run('k', (lease) => lease.held), true)
-    }
-    await leases.close()
-    await store.close()
-    assert.deepEqual(warnings, ['HOLDFAST_NETWORK_SHARE'])
+    await using leases = createLeases(sqliteStore({ path: `${directory}/leases.db` }))
+    const refusal = { name: 'StoreUnsafeError', message: /network share.*local disk/ }
+    await assert.rejects(leases.check(), refusal)
+    await assert.rejects(leases.tryAcquire('k'), refusal)
+    assert.equal(existsSync(`${directory}/leases.db`), false)
   }))
 
 test('on Windows, the slashes before a drive letter are not part of the path', (t) => {

@@ -3,9 +3,9 @@
  * copy takes itself for the file's only user, and deletes the write-ahead log when it closes the file. Only Linux
  * shows whether there is another copy.
  */
-import { readFileSync } from 'node:fs'
 import type { Connection, Driver } from '../driver.js'
 import { type FileIdentity, idAt } from './identity.js'
+import { countMappings } from './process-files.js'
 
 export interface OpenFile {
   readonly connection: Connection
@@ -13,13 +13,6 @@ export interface OpenFile {
   /** The path with symbolic links resolved. */
   readonly real: string
   readonly identity: FileIdentity
-}
-
-/** Counts the process's memory mappings of the start of a file. See proc_pid_maps(5). */
-function countMappings(path: string): number {
-  const ending = ` ${path.replaceAll('\n', '\\012')}`
-  const lines = readFileSync('/proc/self/maps', 'utf8').split('\n')
-  return lines.filter((line) => line.endsWith(ending) && /^\S+ \S+ 0+ /.test(line)).length
 }
 
 /** Each copy that has the file open in WAL mode maps the `-shm` file once, however many connections it has. */

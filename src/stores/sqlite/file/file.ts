@@ -22,6 +22,7 @@ import { dirname } from 'node:path'
 import { StoreError, StoreUnsafeError } from '../../../errors.js'
 import { errorMessage } from '../../../util/error-message.js'
 import { isNetwork, type Mount, mountOf, typeOfMagic } from './mounts.js'
+import { describeWindowsShare } from './windows-share.js'
 
 /**
  * Validates the path before SQLite opens it, and resolves symbolic links. Returns null if the file does not exist and
@@ -29,6 +30,8 @@ import { isNetwork, type Mount, mountOf, typeOfMagic } from './mounts.js'
  */
 export function locate(path: string, create: boolean): string | null {
   try {
+    const share = describeWindowsShare(path)
+    if (share) throw new StoreUnsafeError(share)
     assertPathLength(path)
     if (!statSync(path, { throwIfNoEntry: false })) {
       assertCreatable(path)
