@@ -61,6 +61,8 @@ describe('a shortened ZooKeeper session', { concurrency: true }, () => {
     network.cutsAfterHandshake = true
     await lower()
     await rival.run('earlier', { waitMs: 60_000 }, () => assert.equal(lease.held, false))
+    Object.assign(network, { isCut: false, cutsAfterHandshake: false })
+    await lease.release().catch(() => {})
   })
 
   test('ends a later lease before a rival starts', async (t) => {
