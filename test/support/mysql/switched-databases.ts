@@ -86,53 +86,74 @@ export function switchedDatabaseTests(fixture: TableFixture): void {
     await assert.rejects(leases.check(), /MyISAM/)
   })
 
-  test('leases stay in the database that a connection listener selects', async (t) => {
-    const [configured, selected] = await createDatabases()
-    await using _held = await open(t, poolOn(selected)).leases.acquire('held')
-    const { leases, warnings } = open(t, poolOn(configured, `USE ${selected}`))
-    assert.equal((await leases.tryRun('held', () => {})).ran, false)
-    assert.equal((await leases.once('job', SLOT, () => {})).ran, true)
-    await leases.check()
-    assert.deepEqual([await tablesIn(configured), warnings], [[], []])
+  const refusal = (one: string, other: string) => ({
+    code: 'ERR_LEASE_UNSAFE',
+    message: new RegExp(`"${one}".*"${other}".* two holders.* URL`),
   })
 
-  test('leases follow a single connection that moves for good after a first lock', async (t) => {
+  test('a pool that has switched before its first lock is refused, until it is back in its database', async (t) => {
+    const [home, tenant] = await createDatabases()
+    await using _held = await open(t, poolOn(home)).leases.acquire('held')
+    const pool = poolOn(home, `USE ${tenant}`)
+    const { leases } = open(t, pool)
+    await assert.rejects(leases.tryAcquire('held'), refusal(home, tenant))
+    await assert.rejects(leases.once('job', SLOT, assert.fail), refusal(home, tenant))
+    await assert.rejects(leases.check(), refusal(home, tenant))
+    await pool.query(`USE ${home}`)
+    assert.equal(await leases.tryAcquire('held'), null)
+    assert.deepEqual(await tablesIn(tenant), [])
+  })
+
+  async function singleConnection(t: TestContext, database: string) {
+    const connection = await createConnection({ host: '127.0.0.1', port: server.port, user: 'root', database })
+    const opened = open(t, connection)
+    t.after(() => connection.end())
+    return { ...opened, client: connection }
+  }
+
+  test('a single connection can move for good before its first lock', async (t) => {
     const [first, final] = await createDatabases()
     await using _held = await open(t, poolOn(final)).leases.acquire('held')
-    const connection = await createConnection({ host: '127.0.0.1', port: server.port, user: 'root', database: first })
-    const { leases } = open(t, connection)
-    t.after(() => connection.end())
-    await leases.run('create the database', () => {})
-    await connection.query(`USE ${final}`)
+    const { leases, client } = await singleConnection(t, first)
+    await client.query(`USE ${final}`)
     assert.equal((await leases.tryRun('held', () => {})).ran, false)
   })
 
-  const UNBOUND: Record<string, (first: string, other: string) => [Pool, ((pool: Pool) => MysqlQueryable)?]> = {
-    'a pool that ran USE first': (first, other) => [poolOn(other, `USE ${first}`)],
-    'a client that hides its settings': (first) => [poolOn(first), rowsOnly],
+  const UNCONFIGURED = {
+    'a single connection': singleConnection,
+    async 'a client that hides its settings'(t: TestContext, database: string) {
+      const client = poolOn(database)
+      return { ...open(t, rowsOnly(client)), client }
+    },
+    async 'a pool without a database'(t: TestContext, database: string) {
+      const client = fixture.pool({ user: 'root', database: undefined, connectionLimit: 1 }, `USE ${database}`)
+      return { ...open(t, client), client }
+    },
   }
-  for (const [name, create] of Object.entries(UNBOUND))
-    for (const evidence of ['a missing table', 'a server check'])
-      test(`${name} warns once if ${evidence} shows a second database`, async (t) => {
+  for (const [name, create] of Object.entries(UNCONFIGURED))
+    for (const evidence of ['a grant', 'a handover', 'a server check'])
+      test(`${name} keeps its leases but gets no more, if ${evidence} shows a second database`, async (t) => {
         const [first, other] = await createDatabases()
-        const [pool, wrap] = create(first, other)
-        const { store, leases, warnings } = open(t, wrap?.(pool) ?? pool)
-        await leases.run('k', () => {})
-        if (evidence === 'a server check') await open(t, poolOn(other)).leases.run('k', () => {})
-        await pool.query(`USE ${other}`)
-        for (const _ of [1, 2]) await (evidence === 'a server check' ? store.probe(call) : leases.run('k', () => {}))
-        assert.deepEqual(
-          warnings.map(({ code }) => code),
-          ['HOLDFAST_DATABASE_CHANGED'],
-        )
-        assert.match(warnings[0].message, new RegExp(`"${first}".*"${other}".* two holders.* URL`))
+        const { store, leases, client, warnings } = await create(t, first)
+        const own = await leases.acquire('own')
+        const waiter = evidence === 'a handover' && assert.rejects(leases.acquire('own'), refusal(first, other))
+        await client.query(`USE ${other}`)
+        if (evidence === 'a grant') await assert.rejects(leases.tryAcquire('k'), refusal(first, other))
+        if (evidence === 'a server check') assert.equal((await store.probe(call)).findings[0].level, 'unsafe')
+        await own.renew()
+        assert.equal(await own.release(), 'released')
+        await waiter
+
+        await client.query(`USE ${first}`)
+        await assert.rejects(leases.tryAcquire('k'), refusal(first, other))
+        assert.deepEqual([await tablesIn(other), warnings], [[], []])
       })
 
-  test('on Vitess, statements name no database, and the name behind a keyspace causes no warning', async (t) => {
+  test('on Vitess, statements name no database, and the name behind a keyspace causes no refusal', async (t) => {
     const [home] = await createDatabases()
     await using _held = await open(t, poolOn(home)).leases.acquire('held')
     const vitess = likePlanetScale(poolOn(home))
-    const query = (text: string) => vitess.query(text.replace('DATABASE() AS', "'@primary' AS"))
+    const query = (text: string) => vitess.query(text.replace('database() AS', "'@primary' AS"))
     const { leases, warnings } = open(
       t,
       Object.assign({ query }, { config: { connectionConfig: { database: '@primary' } } }),

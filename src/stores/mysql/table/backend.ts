@@ -7,7 +7,7 @@ import { watchTables } from '../table-watch.js'
 import type { TableReply } from './client.js'
 import { DatabaseBinding } from './database.js'
 import { MysqlTableDialect, type RunningAcquisitions } from './dialect.js'
-import { isMissingTable, type KnownServer, TableExecutor } from './executor.js'
+import { type KnownServer, TableExecutor } from './executor.js'
 import { LastPoll } from './last-poll.js'
 import { isLockWait } from './lock-waits.js'
 import { LockedGaps } from './locked-gaps.js'
@@ -24,19 +24,15 @@ export function mysqlTableBackend(
   const running: RunningAcquisitions = new Set()
   const isDedicated = client.pool?.isDedicated ?? false
   const promotionWatch = new PromotionWatch(location, environment.clock)
-  const { warn, subscribe } = promotionWatch.warnings
   // Nothing changes the database of holdfast's own connections.
-  const database = isDedicated ? undefined : new DatabaseBinding(configuredDatabase, location, warn)
+  const database = isDedicated ? undefined : new DatabaseBinding(configuredDatabase, location)
   const qualify = (text: string): string => database?.qualify(text) ?? text
   const gaps = client.pool && new LockedGaps(client.pool, environment.clock, qualify)
   const lastPoll = new LastPoll(environment.clock)
   const inspector = new TableServerInspector(isDedicated, environment.clock, database)
   const waitOf = promotionWait({ trustRestart })
-  const shared = { environment, lastPoll, promotionWatch, waitOf, running, isDedicated, gaps, inspector }
-  const tables = watchTables(
-    { [LEASES]: 'leases', [PRUNED]: 'tokens' },
-    (error) => isMissingTable(error) && !database?.reportsOtherDatabase(error),
-  )
+  const shared = { environment, lastPoll, promotionWatch, waitOf, running, isDedicated, gaps, inspector, database }
+  const tables = watchTables({ [LEASES]: 'leases', [PRUNED]: 'tokens' })
   return {
     name: 'mysql-table',
     location,
@@ -60,6 +56,6 @@ export function mysqlTableBackend(
     isLockWait,
     knownLock: (key) => gaps?.knownLock(key),
     explainTimeout: () => promotionWatch.explainTimeout(),
-    onWarning: subscribe,
+    onWarning: promotionWatch.warnings.subscribe,
   }
 }

@@ -27,6 +27,7 @@ import { ERRNO, serverErrno } from '../errors.js'
 import { findTableMismatches } from '../other-clients.js'
 import { parseRecordColumn, RECORD_COLUMN, tableRecords } from '../records.js'
 import type { TableReply } from './client.js'
+import type { DatabaseBinding } from './database.js'
 import { emptyIfMissing, isMissingTable, type TableExecutor, UNSUPPORTED } from './executor.js'
 import type { LastPoll } from './last-poll.js'
 import type { Statement } from './lock-waits.js'
@@ -76,6 +77,8 @@ interface Shared {
   readonly isDedicated: boolean
   /** Present if the client lends connections. */
   readonly gaps: LockedGaps | undefined
+  /** Present if the application shares the connections. */
+  readonly database: DatabaseBinding | undefined
 }
 
 export class MysqlTableDialect implements TableDialect {
@@ -88,11 +91,12 @@ export class MysqlTableDialect implements TableDialect {
   readonly #running: RunningAcquisitions
   readonly #isDedicated: boolean
   readonly #gaps: LockedGaps | undefined
+  readonly #database: DatabaseBinding | undefined
   readonly #connection: PooledConnection<TableReply> | undefined
 
   constructor(
     executor: TableExecutor,
-    { inspector, environment, lastPoll, promotionWatch, waitOf, running, isDedicated, gaps }: Shared,
+    { inspector, environment, lastPoll, promotionWatch, waitOf, running, isDedicated, gaps, database }: Shared,
     connection?: PooledConnection<TableReply>,
   ) {
     this.#executor = executor
@@ -104,6 +108,7 @@ export class MysqlTableDialect implements TableDialect {
     this.#running = running
     this.#isDedicated = isDedicated
     this.#gaps = gaps
+    this.#database = database
     this.#connection = connection
   }
 
@@ -163,6 +168,7 @@ export class MysqlTableDialect implements TableDialect {
     const polled = this.#lastPoll.take(this.#connection?.id, ids)
     let rows = polled ?? (await this.#readWithRecords([...ids, ...batch.flatMap(turnIdsOf)], batch))
     const primary = rows.get(sql.PRIMARY_ID)
+    this.#assertOneDatabase(primary)
     let promotions = this.#promotionsIn(rows)
     if (primary && batch.every(isOnJobRecords)) promotions ??= storedPromotions(primary)
     refuseReserved(batch, rows)
@@ -192,6 +198,11 @@ export class MysqlTableDialect implements TableDialect {
       if (rounds > 0) refuseOvertaken(undecided(), seen, rows)
     }
     for (const attempt of batch) this.#checkGrant(attempt, primary, promotions ?? NO_PROMOTIONS)
+  }
+
+  #assertOneDatabase(row: sql.LeaseRow | undefined): void {
+    const refusal = this.#database?.check(row?.database)
+    if (refusal) throw refusal
   }
 
   /** Returns what remains of the wait after a promotion. A request that repeats its own grant does not wait. */
@@ -268,7 +279,7 @@ export class MysqlTableDialect implements TableDialect {
     const rows = await this.#readForGrant([id, ...turnIdsOf(claim)])
     const [row, promotions] = [rows.get(id), this.#promotionsIn(rows)]
     if (!row?.holding || row.owner !== sql.ownerHash(ref.owner) || promotions === undefined) return null
-    if (promotions.ageMs < this.#waitOf(claim)) return null
+    if (promotions.ageMs < this.#waitOf(claim) || this.#database?.check(row.database)) return null
     const refusal = reservedRefusal(claim, rows)
     if (refusal) return (await this.#releaseAll([{ ...ref, id, keepMs: 0 }])) ? refusal : null
     const [seen, version] = [{ ...withFloor(claim, promotions), id, row }, this.#newVersion()]

@@ -20,7 +20,7 @@ import { idOf } from '../server-info.js'
 import type { TableReply } from './client.js'
 import type { DatabaseBinding } from './database.js'
 import { type TableExecutor, UNSUPPORTED } from './executor.js'
-import { LEASES, NOW, PRUNED } from './statements.js'
+import { CURRENT_DATABASE, LEASES, NOW, PRUNED } from './statements.js'
 
 const named = (names: readonly string[]) => `WHERE Variable_name IN (${names.map((name) => `'${name}'`).join(', ')})`
 const SETTINGS = `SHOW GLOBAL VARIABLES ${named([...VARIABLES, ...REPLICATION_VARIABLES, 'lower_case_table_names'])}`
@@ -32,7 +32,7 @@ const STATUS = `SHOW GLOBAL STATUS ${named(['Uptime', 'Slave_running', 'Slaves_r
  */
 const OVERVIEW =
   `SELECT CONCAT(@@version) AS a, CONCAT(${NOW}) AS b, CONCAT(@@autocommit + 0) AS c, ` +
-  "MIN(CONCAT_WS(' ', table_name, engine)) AS d, DATABASE() AS e, " +
+  `MIN(CONCAT_WS(' ', table_name, engine)) AS d, ${CURRENT_DATABASE} AS e, ` +
   `CONCAT(${seesTable(LEASES)}, ${seesTable(TOKEN_TABLE)}) AS f ` +
   'FROM information_schema.tables WHERE table_schema = DATABASE() ' +
   `AND table_name IN ('${LEASES}', '${PRUNED}') AND (engine IS NULL OR LOWER(engine) <> 'innodb')`
@@ -69,7 +69,7 @@ export class TableServerInspector {
     executor.setVersion(version)
     const isVitess = /vitess/i.test(version)
     const ignoresCase = Number(facts.get('lower_case_table_names')) > 0
-    this.#database?.observe({ name: database, ignoresCase, isRouted: isVitess })
+    const switched = this.#database?.checkServer({ name: database, ignoresCase, isRouted: isVitess })
     const uncommitted = this.#isDedicated && autocommit === '1' ? null : await executor.checkAutocommit()
     this.hasNamedLocks = !distributedProduct(version)
     const sources = await this.#show(executor, REPLICATION)
@@ -78,7 +78,7 @@ export class TableServerInspector {
     this.hasOneWriter = !distributedProduct(version) && !server.isPercona
     const wrongServer = checkTopology(server, isReplica)
     const obstacle = wrongServer ?? checkEngine(otherEngine)
-    const refusal = obstacle ? new StoreUnsafeError(`${location} ${obstacle}`) : uncommitted
+    const refusal = obstacle ? new StoreUnsafeError(`${location} ${obstacle}`) : (switched ?? uncommitted)
 
     const isTidb = /tidb/i.test(version)
     const findings: Finding[] = []

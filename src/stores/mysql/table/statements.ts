@@ -32,6 +32,8 @@ const [FREE, HELD, REVOKED, KEPT] = STATES.keys()
 
 /** The start of the statement in µs since the Unix epoch. `UNIX_TIMESTAMP(NOW())` can be ambiguous when DST ends. */
 export const NOW = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(6))"
+/** The connection's database. In upper case, `DatabaseBinding` would replace it with that of the store. */
+export const CURRENT_DATABASE = 'database()'
 const IS_LIVE = `(state <> ${FREE} AND expires_at > ${NOW})`
 /** A scan, or a search by expiry, would lock the rows of other keys. */
 export const BY_ID = `${LEASES} FORCE INDEX (PRIMARY)`
@@ -73,6 +75,8 @@ export interface LeaseRow {
   readonly readAtUs: number
   /** The ID of the server that read the row, unless it is a read-only replica. Only from `readWithServerId`. */
   readonly serverId: bigint | undefined
+  /** The database of the connection that read the row. Only from `readWithServerId` and `readWithRecords`. */
+  readonly database: string | undefined
   /** The record's column, if the key was released. Only from `readWithRecords`. */
   readonly record?: string | undefined
   /** `null` if the key is free. */
@@ -80,15 +84,18 @@ export interface LeaseRow {
 }
 
 /** Numbers are selected as text, because drivers round large integers. */
-const ROWS =
+const rowsWith = (...more: string[]): string =>
   'HEX(id) AS a, HEX(version) AS b, HEX(owner) AS c, HEX(namespace) AS d, HEX(name) AS e, HEX(label) AS f, ' +
-  `CONCAT_WS(' ', state, fence, fence_floor, granted_at, expires_at, ${NOW}) AS g`
+  `CONCAT_WS(' ', state, fence, fence_floor, granted_at, expires_at, ${[NOW, ...more].join(', ')}) AS g`
+const ROWS = rowsWith()
+const ROWS_FOR_GRANT = rowsWith(`HEX(${CURRENT_DATABASE})`)
 
 export function parseRow(columns: readonly string[]): LeaseRow {
   const [id = '', version = '', owner = ''] = columns.slice(0, 3).map((hex) => hex.toLowerCase())
   const [namespace = '', key = '', label = ''] = columns.slice(3, 6).map((hex) => Buffer.from(hex, 'hex').toString())
-  const [code, token = '', floor = '', ...times] = (columns[6] ?? '').split(' ')
-  const [grantedAtUs = 0, expiresAtUs = 0, readAtUs = 0] = times.map(Number)
+  const [code, token = '', floor = '', ...rest] = (columns[6] ?? '').split(' ')
+  const [grantedAtUs = 0, expiresAtUs = 0, readAtUs = 0] = rest.map(Number)
+  const database = rest[3] && Buffer.from(rest[3], 'hex').toString()
   const state = STATES[Number(code)] ?? 'kept'
   const fence = BigInt(token)
   const heldForMs = Math.max(0, Math.floor((readAtUs - grantedAtUs) / 1_000))
@@ -100,7 +107,21 @@ export function parseRow(columns: readonly string[]): LeaseRow {
   const serverId = columns[7] ? BigInt(columns[7]) : undefined
   const record = columns[8]
   const fenceFloor = BigInt(floor)
-  return { id, version, owner, label, fence, fenceFloor, grantedAtUs, expiresAtUs, readAtUs, serverId, record, holding }
+  return {
+    id,
+    version,
+    owner,
+    label,
+    fence,
+    fenceFloor,
+    grantedAtUs,
+    expiresAtUs,
+    readAtUs,
+    serverId,
+    database,
+    record,
+    holding,
+  }
 }
 
 const rowsById = (ids: readonly string[], columns: string, lock?: Parameters<typeof select>[2]): Statement =>
@@ -117,7 +138,7 @@ const SERVER_ID = 'CONCAT(@@global.server_id)'
 const WRITER_ID = `IF(CONCAT(@@global.read_only) IN ('0', 'OFF'), ${SERVER_ID}, '')`
 
 export const readWithServerId = (ids: readonly string[], lock?: 'FOR UPDATE'): Statement =>
-  rowsById(ids, `${ROWS}, ${lock ? SERVER_ID : WRITER_ID} AS h`, lock)
+  rowsById(ids, `${ROWS_FOR_GRANT}, ${lock ? SERVER_ID : WRITER_ID} AS h`, lock)
 
 /**
  * Also reads the records of the `wanted` keys that were released. Such a record cannot change before the row's version
@@ -125,7 +146,7 @@ export const readWithServerId = (ids: readonly string[], lock?: 'FOR UPDATE'): S
  */
 export function readWithRecords(ids: readonly string[], wanted: readonly string[], column: string): Statement {
   const record = `IF(state = ${FREE} AND ${idIn(wanted)}, ${column}, '')`
-  return rowsById(ids, `${ROWS}, ${WRITER_ID} AS h, ${record} AS i`)
+  return rowsById(ids, `${ROWS_FOR_GRANT}, ${WRITER_ID} AS h, ${record} AS i`)
 }
 
 export const findUnlocked = (ids: readonly string[]): Statement => rowsById(ids, ROWS, 'FOR UPDATE SKIP LOCKED')
