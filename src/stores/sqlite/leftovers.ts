@@ -11,6 +11,8 @@ import type { LeaseRow } from './rows.js'
 /** Covers the observation of a TTL of five minutes. If more is left, a call that was told not to wait fails instead. */
 const MAX_WAIT_MS = 310_000
 const MAX_SUSPECTS = 1_000
+/** Two readings of the clock within one transaction are at most this far apart. */
+const SAME_WRITE_MS = 1_000
 
 const WHY =
   "the key's last lease dates from before a reboot, or from another clock. " +
@@ -24,6 +26,17 @@ interface Sighting {
   readonly renewedAfter: number
 }
 
+/** The observation period exceeds the term, to allow for clock drift and timer granularity. */
+export const observationMs = (term: number): number => term * 1.02 + 50
+
+/** Returns when the key would have become free without a reboot. */
+function endOnWallClock({ since, wallSince, expires, term, granted, fence }: LeaseRow): number {
+  // Without a boot ID, the holder starts the observation with each write, and so dates it.
+  const isDated = since !== null && wallSince !== null && Math.abs(since - (expires - term)) < SAME_WRITE_MS
+  // A token is the wall clock's time of the grant in microseconds, or later.
+  return isDated ? wallSince + observationMs(term) : Number(fence / 1000n) + expires - granted
+}
+
 export class Leftovers {
   readonly #clock: Clock
   /** The suspected leases by token. A suspend or a step of the wall clock can make a live one look old. */
@@ -35,9 +48,7 @@ export class Leftovers {
 
   /** Returns the refusal for a lease that is being observed, or `null` if the key should be reported as held. */
   refusal(row: LeaseRow, remainingMs: number): AcquireOutcome | null {
-    // A token is the wall clock's time of the grant in microseconds, or later.
-    const endedAt = Number(row.fence / 1000n) + row.expires - row.granted
-    if (this.#clock.wall() < endedAt || this.#isRenewed(row)) return null
+    if (this.#clock.wall() < endOnWallClock(row) || this.#isRenewed(row)) return null
     const waitOut = remainingMs <= MAX_WAIT_MS
     return { kind: 'not-ready', why: waitOut ? WHY : WHY + ADVICE, retryAfterMs: remainingMs, waitOut }
   }

@@ -15,8 +15,10 @@ function onHosts(name, body) {
     withSandbox(async (directory) => {
       const env = virtualEnvironment(1)
       const opened = []
-      const boot = (identity, wallLeadMs = 0) => {
-        const bootedAt = env.clock.now() - (opened.length === 0 ? HOUR_MS : 0)
+      let lastBootAt = 0
+      const boot = (identity, wallLeadMs = 0, isSameBoot = false) => {
+        if (!isSameBoot) lastBootAt = env.clock.now() - (opened.length === 0 ? HOUR_MS : 0)
+        const bootedAt = lastBootAt
         const { clock: virtual, random } = env
         const timer = virtual.timer.bind(virtual)
         const clock = { now: () => virtual.now(), timer, wall: () => virtual.wall() + wallLeadMs }
@@ -89,4 +91,28 @@ onHosts('a live lease that looks old delays one call until its next renewal', as
   const second = await timed(leases.tryAcquire('backup'))
   assert.deepEqual([first.result, second.result], [null, null])
   assert.ok(first.ms >= 2_900 && first.ms < 4_000 && second.ms < 500, `waited ${first.ms} and ${second.ms} ms`)
+})
+
+onHosts('without boot IDs, a lease that other processes keep renewing is held', async ({ env, boot, timed }) => {
+  const held = await hold(boot(null).store, backup(HOUR_MS))
+  for (let renewals = 0; renewals < 3; renewals++) {
+    await env.advance(HOUR_MS / 2)
+    assert.equal((await boot(null, 0, true).store.renew(held, call())).kind, 'renewed')
+  }
+  const { result, ms } = await timed(boot(null, 0, true).leases.tryAcquire('backup'))
+  assert.deepEqual([result, ms < 500], [null, true])
+})
+
+onHosts('without boot IDs, a lease is held until its observation ends', async ({ env, boot, timed }) => {
+  await hold(boot(null).store, backup(12 * HOUR_MS))
+  await env.advance(12 * HOUR_MS + 1_000)
+  assert.equal((await timed(boot(null, 0, true).leases.tryAcquire('backup'))).result, null)
+})
+
+onHosts('without boot IDs, a lease that was renewed after a suspend is held', async ({ env, boot, timed }) => {
+  const held = await hold(boot(null).store, backup(10_000))
+  await boot(null, HOUR_MS, true).store.renew(held, call())
+  await env.advance(1_000)
+  const { result, ms } = await timed(boot(null, HOUR_MS, true).leases.tryAcquire('backup'))
+  assert.deepEqual([result, ms < 500], [null, true])
 })
