@@ -315,6 +315,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
   #retryOrFail(failure: Failure): void {
     this.#setAsking(false)
     this.localKey.onFailure(failure, this.attemptedAt, this.now())
+    this.request.partOf?.onFailure(failure, this.attemptedAt, this.now())
     this.#warnings.onAttemptFailed(failure)
     if (failure.kind === 'unavailable' && !isRetryable(this, failure.error)) {
       this.localKey.failQueued(failure)
@@ -375,6 +376,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     this.#enter('done')
     this.#cleanUp()
     this.#trace?.end(this.attempts)
+    this.request.partOf?.onGrant(grant.receivedAt)
     this.#lease = new ActiveLease(this, owner, grant)
     this.#resolve(this.#lease)
     this.localKey.onGrant(this.request.label, grant.receivedAt)

@@ -86,10 +86,8 @@ export class LocalKey {
 
   onFailure(failure: Failure, sentAt: number, now: number): void {
     this.lastFailure = failure
-    if (isPrecaution(failure)) {
-      this.precaution ??= new Precaution()
-      this.precaution.extend(sentAt, now + Math.max(failure.retryAfterMs, 0) + 1)
-    } else if (failure.kind !== 'unavailable') this.precaution?.end(now)
+    if (isPrecaution(failure)) this.precaution ??= new Precaution()
+    this.precaution?.onFailure(failure, sentAt, now)
     this.#failFollowers(failure)
   }
 

@@ -3,6 +3,7 @@
  * default and the check of every member, and a member without a row does not compile. `resolve-options.ts` applies the
  * tables.
  */
+
 import type { AsyncResource } from 'node:async_hooks'
 import { hostname } from 'node:os'
 import { type Environment, systemEnvironment } from '../runtime/environment.js'
@@ -14,6 +15,7 @@ import type { Warn } from '../util/warnings.js'
 import type { Observe, Observers } from './events.js'
 import type { SplitTtl } from './long-ttl.js'
 import { adviseOnGuess, isStoreOption } from './option-hints.js'
+import type { Denial } from './precaution.js'
 
 /** The longest delay of a Node.js timer. Longer timers fire immediately. */
 export const MAX_MS = 2 ** 31 - 1
@@ -305,6 +307,11 @@ export interface AcquireRequest {
   readonly onHeld?: () => void
   /** Called whenever the wait goes on because a holder, or a waiter of this instance, is ahead. */
   readonly onBehind?: () => void
+  /** The wait of which this acquisition is a part. It is told of the store's answers. */
+  readonly partOf?: {
+    onFailure(failure: Denial, sentAt: number, now: number): void
+    onGrant(now: number): void
+  }
 }
 
 /** Rejects unknown options of a `Leases` method, and says where an option of the instance or the store belongs. */

@@ -1,7 +1,10 @@
-import type { Failure } from './attempt.js'
+import type { AcquireOutcome } from '../store.js'
+
+/** What matters here of a failed attempt. */
+export type Denial = Extract<AcquireOutcome, { kind: 'not-ready' }> | { readonly kind: 'held' | 'unavailable' }
 
 /** Whether the store pauses only as a precaution, for which no call may fail. */
-export const isPrecaution = (failure: Failure): failure is Failure & { kind: 'not-ready'; waitOut: true } =>
+export const isPrecaution = (failure: Denial): failure is Denial & { kind: 'not-ready'; waitOut: true } =>
   failure.kind === 'not-ready' && failure.waitOut === true
 
 /**
@@ -14,15 +17,20 @@ export class Precaution {
   /** The length of all precautions until `endsAt`. */
   totalMs = 0
 
-  /** The store has refused a request that was sent at `sentAt`, and expects to be ready at `endsAt`. */
-  extend(sentAt: number, endsAt: number): void {
+  /** Notes the failure of a request that was sent at `sentAt`. */
+  onFailure(failure: Denial, sentAt: number, now: number): void {
+    if (isPrecaution(failure)) this.#extend(sentAt, now + Math.max(failure.retryAfterMs, 0) + 1)
+    else if (failure.kind !== 'unavailable') this.end(now)
+  }
+
+  #extend(sentAt: number, endsAt: number): void {
     this.totalMs += endsAt - Math.max(sentAt, this.endsAt)
     this.endsAt = endsAt
   }
 
   /** The store has given another answer, perhaps sooner than it expected. */
   end(now: number): void {
-    if (now < this.endsAt) this.extend(now, now)
+    if (now < this.endsAt) this.#extend(now, now)
   }
 
   /** Returns the part of `totalMs` that has passed. */

@@ -10,6 +10,7 @@ import { AcquireTimeoutError } from '../errors.js'
 import { unlessAborted } from '../util/cancellation.js'
 import { formatMs } from '../util/message-style.js'
 import { CompositeLease, type CompositeOrigin, type Parts } from './composite-lease.js'
+import { WaitTime } from './wait-time.js'
 
 export type CompositeResult = CompositeLease | Refusal
 
@@ -55,6 +56,7 @@ export class CompositeCall implements CompositeOrigin, Waiter {
   readonly request: AcquireRequest
   /** The request for a part of the lease. */
   readonly partRequest: AcquireRequest
+  readonly waitTime: WaitTime
   /** Set once a step has failed, or the call has joined a queue. */
   isWaiting = false
   readonly #cancelled = new AbortController()
@@ -76,7 +78,8 @@ export class CompositeCall implements CompositeOrigin, Waiter {
     this.keepAlive = keepAlive
     this.request = request
     this.#waitMs = request.waitMs
-    this.partRequest = partRequest({ ...request, signal: this.signal }, this.observers)
+    this.waitTime = new WaitTime(host, key)
+    this.partRequest = partRequest({ ...request, signal: this.signal, partOf: this.waitTime }, this.observers)
     this.#attemptedAt = this.#startedAt = this.now()
   }
 
@@ -87,12 +90,12 @@ export class CompositeCall implements CompositeOrigin, Waiter {
 
   /** What is left of `waitMs`, or of its extension. */
   get remainingMs(): number {
-    return Math.ceil(Math.max(this.#startedAt + this.#waitMs - this.now(), 0))
+    return Math.ceil(Math.max(this.#waitMs - this.waitTime.elapsedMs, 0))
   }
 
   /** Whether the caller's own `waitMs` has passed. */
   get isOverdue(): boolean {
-    return this.now() >= this.#startedAt + this.request.waitMs
+    return this.waitTime.elapsedMs >= this.request.waitMs
   }
 
   cancel(reason: unknown): void {

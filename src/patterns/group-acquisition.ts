@@ -8,6 +8,7 @@ import type { Waiter } from '../core/standby-screen.js'
 import * as check from '../util/validate.js'
 import { renewWhileWaiting } from './interim-renewal.js'
 import { extendEarlyParts } from './minimum-hold.js'
+import { WaitTime } from './wait-time.js'
 
 const MAX_KEYS = 100_000
 /** Groups up to this size are acquired one key at a time, because a batch would save little. */
@@ -44,7 +45,7 @@ export class GroupAcquisition implements Waiter {
   readonly #keys: readonly string[]
   readonly #request: AcquireRequest
   readonly #keepAlive: boolean
-  readonly #endsAt: number
+  readonly #waitTime: WaitTime
   /** The leases on the first keys, without gaps. */
   readonly #leases: ActiveLease[] = []
   readonly #cancelled = new AbortController()
@@ -58,7 +59,11 @@ export class GroupAcquisition implements Waiter {
     this.#keys = keys
     this.#request = request
     this.#keepAlive = keepAlive
-    this.#endsAt = this.#now() + request.waitMs
+    this.#waitTime = new WaitTime(host, keys[0] ?? '')
+  }
+
+  get #endsAt(): number {
+    return this.#now() + this.#request.waitMs - this.#waitTime.elapsedMs
   }
 
   /** `shared` are the group's leases that enclosing work already holds. Losing one ends the wait. */
@@ -117,7 +122,7 @@ export class GroupAcquisition implements Waiter {
     if (!refusal) return true
     await Promise.all(outOfOrder.map(releaseAfterWork))
     const now = this.#now()
-    if (!refusal.isBusy && now >= this.#endsAt) throw refusal.toError()
+    if (!refusal.isBusy && this.#waitTime.elapsedMs >= this.#request.waitMs) throw refusal.toError()
     // The holder may be a rival that has just failed on one of those keys. Giving up now would make both lose.
     if (outOfOrder.length > 0) this.#graceMs ??= RIVAL_RELEASE_MS + now - startedAt
     await this.#waitForNext(this.#graceMs ?? 0)
@@ -126,7 +131,7 @@ export class GroupAcquisition implements Waiter {
   }
 
   async #waitForNext(minWaitMs: number): Promise<void> {
-    const waitMs = Math.ceil(Math.max(this.#endsAt - this.#now(), minWaitMs, 0))
+    const waitMs = Math.ceil(Math.max(this.#request.waitMs - this.#waitTime.elapsedMs, minWaitMs, 0))
     const key = this.#keys[this.#leases.length] as string
     const result = await this.#acquire(key, waitMs)
     if (result instanceof ActiveLease) return this.#add(result)
@@ -137,7 +142,13 @@ export class GroupAcquisition implements Waiter {
   /** Never rejects, so that a batch always learns of all its grants. */
   #acquire(key: string, waitMs: number): Promise<AcquireResult> {
     return new Promise((resolve) => {
-      const request = { ...this.#request, waitMs, isInGroup: true, signal: this.#cancelled.signal }
+      const request = {
+        ...this.#request,
+        waitMs,
+        isInGroup: true,
+        partOf: this.#waitTime,
+        signal: this.#cancelled.signal,
+      }
       try {
         this.#latest = this.#host.start(key, request, this.#keepAlive, (result) => {
           if (result instanceof ActiveLease) result.reserve()

@@ -35,7 +35,8 @@ export function outwaitReaders(call: CompositeCall, find: () => Promise<Holding 
     if (waitMs > 0) await sleep(options.environment.clock, waitMs, { signal })
     while (!signal.aborted) {
       const writer = await find()
-      if (writer && !signal.aborted) return call.giveUp({ holder: writer.label })
+      const isWaitOver = !call.waitTime.isPaused && call.isOverdue
+      if (writer && isWaitOver && !signal.aborted) return call.giveUp({ holder: writer.label })
       await sleep(options.environment.clock, POLL_MS, { signal })
     }
   }

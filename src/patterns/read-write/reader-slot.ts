@@ -7,7 +7,7 @@ import type { AcquireRequest } from '../../core/options.js'
 import { releaseAfterWork } from '../../core/run.js'
 import type { Life } from '../../store.js'
 import * as check from '../../util/validate.js'
-import { acquirePart, holderOf, partRequest } from '../composite-call.js'
+import { acquirePart, type CompositeCall, holderOf, partRequest } from '../composite-call.js'
 import type { Parts } from '../composite-lease.js'
 import { SLOTS, slotKey, WRITER_SLOT } from '../shared-keys.js'
 
@@ -34,14 +34,14 @@ export class ReaderSlot {
 
   /** `hasKey` says that no writer is active, so that a slot with a writer's label is only a leftover. */
   constructor(
-    origin: { readonly host: PatternHost; readonly key: string; readonly request: AcquireRequest },
+    origin: Pick<CompositeCall, 'host' | 'key' | 'request' | 'waitTime'>,
     taken: Set<number>,
     hasKey: boolean,
     onUnused: () => void,
   ) {
     this.#host = origin.host
     this.#key = origin.key
-    this.#request = origin.request
+    this.#request = { ...origin.request, partOf: origin.waitTime }
     this.#taken = taken
     this.#onUnused = onUnused
     this.found = this.#find(hasKey)

@@ -146,7 +146,7 @@ class Readers {
   #follow(reader: Reader): Promise<Outcome | undefined> | undefined {
     const { call } = reader
     call.signal.throwIfAborted()
-    const { remainingMs, host, signal } = call
+    const { remainingMs, waitTime, signal } = call
     if (remainingMs === 0) return undefined
     this.#leader ??= call
     if (this.#leader === call) return undefined
@@ -158,7 +158,7 @@ class Readers {
         resolve(outcome)
       }
       const position = this.#followers.push({ reader, wake })
-      const timer = Number.isFinite(remainingMs) ? host.settings.environment.clock.timer(remainingMs, wake) : undefined
+      const timer = Number.isFinite(remainingMs) ? waitTime.timer(remainingMs, wake) : undefined
       const unsubscribe = onAbort(signal, wake)
     })
   }

@@ -10,6 +10,7 @@ import { sleep, type Timer } from '../../runtime/environment.js'
 import { LazyAbortController } from '../../util/cancellation.js'
 import { LinkedList } from '../../util/linked-list.js'
 import { formatMs } from '../../util/message-style.js'
+import { WaitTime } from '../wait-time.js'
 import { CollectorPrecedence, PRECEDENCE_POLL_MS } from './collector-precedence.js'
 import { PermitSearch, type PermitWaiter } from './permit-search.js'
 import { Permits } from './permits.js'
@@ -111,11 +112,12 @@ class PermitQueue {
       this.#search?.wake()
     }
     const context = new AsyncResource('HoldfastPermit')
-    const waiter: Waiter = { request, keepAlive, startedAt: clock.now(), context, attempts: 0, settle }
+    const waitTime = request.partOf instanceof WaitTime ? request.partOf : new WaitTime(this.#host, this.#permits.key)
+    const waiter: Waiter = { request, keepAlive, startedAt: clock.now(), waitTime, context, attempts: 0, settle }
     const position = this.#waiters.push(waiter)
     const cancel = (reason: unknown) => settle({ isBusy: false, toError: () => reason })
     const unsubscribe = onCancel(this.#host, signal, cancel)
-    const timer = waitMs > 0 && Number.isFinite(waitMs) ? clock.timer(waitMs, expire) : undefined
+    const timer = waitMs > 0 && Number.isFinite(waitMs) ? waitTime.timer(waitMs, expire) : undefined
     if (waitMs === 0) expire()
     if (!this.#isServing) void this.#serve()
     return new QueuedCall(this, cancel)

@@ -9,6 +9,7 @@ import { backoff } from '../../util/backoff.js'
 import { LazyAbortController } from '../../util/cancellation.js'
 import { permitKey } from '../../util/derived-keys.js'
 import type { LinkedList } from '../../util/linked-list.js'
+import type { WaitTime } from '../wait-time.js'
 import type { Permits } from './permits.js'
 
 /** How many permits a search waits for at the store. It polls the others. */
@@ -27,6 +28,7 @@ export interface PermitWaiter {
   readonly request: AcquireRequest
   readonly keepAlive: boolean
   readonly context: AsyncResource
+  readonly waitTime: WaitTime
   attempts: number
   /** Removes the waiter and delivers its result. Idempotent. */
   settle(result: AcquireResult): void
@@ -221,6 +223,7 @@ export class PermitSearch {
         signal: undefined,
         untraced: true,
         contextOf,
+        partOf: sender.waitTime,
         hasTimeLimit: () => Number.isFinite(waitMs) || Number.isFinite(this.#waiters.first?.request.waitMs),
         onHeld: this.#endFailures,
       }

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createLeases } from '../../../src/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { settling } from '../../support/core/fixture.js'
@@ -92,6 +93,81 @@ for (const waitMs of [10, 1_000]) {
     assert.ok(now() > PAUSE_MS)
   })
 }
+
+const RIVALS = {
+  groups: (leases, options, work, n) => leases.runAll([`a${n}`, 'b'], options, work),
+  'callers of a permit': (leases, options, work) => leases.semaphore('one', { limit: 1 }).run(options, work),
+  'callers of several permits': (leases, options, work) =>
+    leases.semaphore('three', { limit: 3 }).runMany(2, options, work),
+  'readers and writers': (leases, options, work, n) =>
+    leases.readWrite('k')[n % 2 ? 'write' : 'read'].run(options, work),
+  'fenced readers': (leases, options, work) => leases.readWrite('k', { fencedReads: true }).read.run(options, work),
+}
+
+for (const [name, call] of Object.entries(RIVALS)) {
+  for (const instances of [1, 4]) {
+    test(`${name} in ${instances} instances still have their waitMs for each other after the precaution`, async () => {
+      const { env, open, pause } = scene()
+      const all = Array.from({ length: instances }, open)
+      const calls = [0, 1, 2, 3].map((n) => call(all[n % instances], { waitMs: 5_000 }, () => pause(400), n))
+      const results = await env.runUntil(Promise.allSettled(calls))
+      assert.deepEqual(
+        results.flatMap(({ reason }) => reason?.message ?? []),
+        [],
+      )
+    })
+  }
+
+  test(`${name} give up once the precaution and their waitMs have passed`, async () => {
+    const { env, open, now } = scene({ startsAtMs: 1_000 })
+    const holder = open()
+    for (const key of ['b', 'k']) await env.runUntil(holder.acquire(key))
+    await env.runUntil(holder.semaphore('one', { limit: 1 }).acquire())
+    await env.runUntil(holder.semaphore('three', { limit: 3 }).acquireMany(3))
+    await env.advance(1_000 - now())
+    await assert.rejects(env.runUntil(call(open(), { waitMs: 5_000 }, assert.fail, 0)), { code: 'ERR_LEASE_HELD' })
+    assert.ok(Math.abs(now() - 6_000 - PAUSE_MS) < 500, `ended after ${now()} ms`)
+  })
+}
+
+test('fenced readers that do not wait never refuse each other after the precaution', async () => {
+  const { env, open } = scene()
+  const read = () =>
+    open()
+      .readWrite('k', { fencedReads: true })
+      .read.tryRun(() => {})
+  const results = await env.runUntil(Promise.all([read(), read(), read(), read()]))
+  assert.deepEqual(
+    results.map(({ ran }) => ran),
+    [true, true, true, true],
+  )
+})
+
+test('a drain does not wait for a job that the precaution has kept from starting', async () => {
+  const { env, open, now } = scene()
+  const leases = open()
+  schedule(leases, 'tick', { cron: '* * * * * *' }, assert.fail)
+  const call = settling(leases.once('k', { slot: 'monday' }, assert.fail))
+  await env.advance(3_000)
+  await env.runUntil(leases.close({ drainMs: 60_000 }))
+  assert.equal(call.error.code, 'ERR_LEASE_CLOSED')
+  assert.ok(now() < PAUSE_MS, `closed after ${now()} ms`)
+})
+
+test('a schedule runs the time at which it met the precaution', async () => {
+  const { env, open } = scene({ startsAtMs: 3_600_000 })
+  const [leases, runs, errors] = [open(), [], []]
+  schedule(
+    leases,
+    'job',
+    { cron: '0 * * * *', onError: (error) => errors.push(error) },
+    (_, run) => void runs.push(run),
+  )
+  await env.advance(3 * 3_600_000)
+  const gaps = runs.slice(1).map(({ plannedAt }, index) => plannedAt - runs[index].plannedAt)
+  assert.deepEqual([new Set(gaps), runs.length >= 3, errors], [new Set([3_600_000]), true, []])
+  await env.runUntil(leases.close())
+})
 
 test('only the precaution is added to a wait that began before it', async () => {
   const { env, open, now } = scene({ startsAtMs: 3_000 })
