@@ -6,7 +6,7 @@ export interface Login {
   readonly maxGapMs: number
   /** The pool's limit on the time of the login, if it has one. */
   timeoutMs(): number | undefined
-  /** `in-use` means that the application's hooks have taken over, or that the login has ended. It must not be closed. */
+  /** `in-use` means that the login has ended, or that the application has taken over. It must not be closed. */
   stage(): 'lookup' | 'login' | 'in-use'
   /**
    * Frees the login's place in the pool but leaves it open, and returns whether that was possible. If the server still
