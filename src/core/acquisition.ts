@@ -35,7 +35,10 @@ import { RetryScheduler } from './retry-scheduler.js'
 import type { WaitTrace } from './tracing.js'
 import { judge, retire, retireAndRelease } from './verdict.js'
 
-/** A call that does not wait fails after this many uncertain refusals. Its pauses double, so a winner can emerge. */
+/**
+ * A call that ends with this many uncertain refusals, and no other, reports the store as unavailable. A call that does
+ * not wait makes that many attempts. Its pauses double, so a winner can emerge.
+ */
 const MAX_UNCERTAIN_REFUSALS = 6
 /** From this attempt on, a waiter counts as being behind others even if the refusal is uncertain. */
 const BEHIND_FROM_ATTEMPT = 3
@@ -99,6 +102,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
   /** The refusal by a former primary. It is reported if the repeat fails too, whose error may have another code. */
   #staleRefusal: Failure | undefined
   #uncertainRefusals = 0
+  #hasSeenHolder = false
   #retries: RetryScheduler | undefined
   #warningsIfAny: AcquisitionWarnings | undefined
 
@@ -302,7 +306,9 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     if (refusal.queued && !this.#hasQueueEntry) this.#retries?.unsubscribe()
     this.#hasQueueEntry = refusal.queued
     let { pauseMs = 0 } = refusal
-    if (refusal.uncertain && this.request.waitMs === 0 && ++this.#uncertainRefusals < MAX_UNCERTAIN_REFUSALS)
+    if (refusal.uncertain) this.#uncertainRefusals++
+    else this.#hasSeenHolder = true
+    if (refusal.uncertain && this.request.waitMs === 0 && this.#uncertainRefusals < MAX_UNCERTAIN_REFUSALS)
       pauseMs *= 2 ** (this.#uncertainRefusals - 1)
     if (!pauseMs) return this.#retryOrFail(refusal)
     this.#enter('pausing')
@@ -322,9 +328,11 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
       return this.fail(failure)
     }
     // An uncertain refusal may be due to a rival that also gives up. Without a retry, nobody would get the key.
-    if (failure.kind === 'held' && failure.uncertain && this.request.waitMs === 0) {
-      if (this.#uncertainRefusals < MAX_UNCERTAIN_REFUSALS) return this.#startAttempt()
-      return this.fail({ kind: 'unavailable', error: undecidedError(this.attempts) })
+    if (failure.kind === 'held' && failure.uncertain) {
+      const isUndecided = this.#uncertainRefusals >= MAX_UNCERTAIN_REFUSALS && !this.#hasSeenHolder
+      if (isUndecided && (this.request.waitMs === 0 || this.now() >= this.endsAt))
+        return this.fail({ kind: 'unavailable', error: undecidedError(this.attempts) })
+      if (this.request.waitMs === 0 && !this.#hasSeenHolder) return this.#startAttempt()
     }
     if (this.now() >= this.endsAt) return this.fail(failure)
     if (failure.kind === 'unavailable') this.#warnings.onErrorRetried(failure.error)
