@@ -60,9 +60,11 @@ export class Admission {
   async #check(claim: Claim, signal: Cancellation): Promise<NotReady | undefined> {
     const settings = this.#settings
     if (this.#ignoresKeyPrefix(claim)) throw this.#mistake(describeKeyPrefix(settings.ignoredKeyPrefix as string))
+    // The question shares the round trips of connecting.
+    const selected = settings.isAdmitted ? undefined : this.#readSelected()
     const connection = this.#connections.usable ?? (await this.#connections.use(signal))
     if (!settings.isAdmitted) {
-      await unlessAborted(this.#checkSetup(connection), signal)
+      await unlessAborted(this.#checkSetup(connection, selected), signal)
       settings.isAdmitted = true
     }
     if (this.#passesLayout(claim)) return undefined
@@ -81,19 +83,23 @@ export class Admission {
 
   readonly #refresh = shareWhilePending((connection: Connection) => this.#mismatch.refresh(connection))
 
-  readonly #checkSetup = shareWhilePending(async (connection: Connection): Promise<void> => {
-    const { location, database = 0, readSelectedDatabase } = this.#client
+  readonly #readSelected = shareWhilePending(async () =>
+    this.#settings.database === undefined ? this.#client.readSelectedDatabase?.().catch(() => undefined) : undefined,
+  )
+
+  async #checkSetup(connection: Connection, early: Promise<number | undefined> | undefined): Promise<void> {
+    const { location, database = 0 } = this.#client
     const { hiddenEviction } = connection.server
     if (hiddenEviction) {
       // The next attempt inspects the server again, whose statistics may have been reset.
       connection.retireIfOutdated()
       throw new StoreUnsafeError(`${location} ${hiddenEviction}`)
     }
-    if (this.#settings.database !== undefined || !readSelectedDatabase) return
-    const { clock } = this.#settings.environment
-    const selected = (await resultWithin(clock, SELECTED_DATABASE_WAIT_MS, readSelectedDatabase())) ?? database
-    if (selected !== database) throw this.#mistake(describeSelect(selected, database))
-  })
+    // The application's client may have been connecting too.
+    const reading = Promise.resolve(early).then((selected) => selected ?? this.#readSelected())
+    const selected = await resultWithin(this.#settings.environment.clock, SELECTED_DATABASE_WAIT_MS, reading)
+    if ((selected ?? database) !== database) throw this.#mistake(describeSelect(selected as number, database))
+  }
 
   #mistake(problem: string): StoreUnsafeError {
     return markPermanent(new StoreUnsafeError(`${this.#client.location}: ${problem}`))
