@@ -26,9 +26,18 @@ export function countOpen(kind: keyof typeof POSITIONS, stores = 1): () => void 
   }
 }
 
-/** Servers are not compared, because one server can have several addresses, and a store connects only on first use. */
-export function hasSeveralLayouts(): boolean {
+/**
+ * Names the layout of the open stores, or `mixed`. `holdfast run` passes the name on, so that its command also counts
+ * the outer store. Servers are not compared: one can have several addresses, and a store connects only on first use.
+ */
+export function openLayout(): string {
   const count = (kind: keyof typeof POSITIONS) => Atomics.load(layoutCounters(), POSITIONS[kind])
   const [untagged, tagged, members] = [count('untagged'), count('tagged'), count('member')]
-  return (untagged > 0 && tagged > 0) || (members > 0 && untagged + tagged > members)
+  const outer = process.env.HOLDFAST_REDIS_LAYOUT ?? ''
+  if (untagged + tagged === 0) return outer
+  if ((untagged > 0 && tagged > 0) || (members > 0 && untagged + tagged > members)) return 'mixed'
+  const own = `${members > 0 ? 'quorum' : 'single'}${tagged > 0 ? '+hash-tag' : ''}`
+  return outer === '' || outer === own ? own : 'mixed'
 }
+
+export const hasSeveralLayouts = (): boolean => openLayout() === 'mixed'

@@ -49,6 +49,10 @@ export const CHILD_VARIABLES: readonly Variable[] = [
     meaning: 'tells a nested `holdfast` that the inherited store is the default file; otherwise empty',
   },
   {
+    name: 'HOLDFAST_REDIS_LAYOUT',
+    meaning: 'tells a nested `holdfast` how the outer one uses Redis; set it to `mixed` while you change stores',
+  },
+  {
     name: 'HOLDFAST_JOB_LEASE',
     meaning: 'jobs only: an ID with which a nested `holdfast` refuses to take the key of its own job',
   },

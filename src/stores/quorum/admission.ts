@@ -1,16 +1,19 @@
 /** Applies the `LayoutGate` to a whole quorum: one member can show a conflict, while the others form a majority. */
-import type { Claim } from '../../store.js'
+import type { AcquireOutcome, Claim } from '../../store.js'
 import { within } from '../../util/within.js'
-import type { NotReady } from '../shared/grace-advice.js'
 import { LayoutGate } from '../shared/layout-gate.js'
 import { rosterKeeperOf } from '../shared/roster.js'
 import type { QuorumContext } from './context.js'
 import type { Member } from './member.js'
 
+/** A member that hangs delays the first lease by this much, which must fit into the application's call timeout. */
+const LATE_MEMBER_WAIT_MS = 500
+
 export class Admission {
   readonly #context: QuorumContext
   readonly #redis: readonly Member[]
   readonly #layout = new LayoutGate()
+  #hasMissedMajority = false
 
   constructor(context: QuorumContext) {
     this.#context = context
@@ -26,16 +29,25 @@ export class Admission {
     return this.#redis.length === 0 || this.#layout.isOpenFor(claim)
   }
 
-  /** Follows the first round of probes, and gives a member that has missed it one more member timeout. */
-  async check(claim: Claim): Promise<NotReady | undefined> {
+  /** Follows the first round of probes. Returns the refusal, or else the outcome of `attempt`. */
+  async check(claim: Claim, attempt: () => Promise<AcquireOutcome>): Promise<AcquireOutcome> {
     const { members, environment } = this.#context
-    // The attempt reports the outage, and a later one decides.
-    if (members.all.filter(({ server }) => server).length < members.majority) return undefined
-    const probes = this.#redis.filter(needsProbe).map((member) => member.probe())
-    if (probes.length > 0)
-      await within(environment.clock, this.#context.timeoutMs(claim.ttlMs), Promise.allSettled(probes))
-    const conflicts = this.#redis.flatMap(({ server }) => (server && rosterKeeperOf(server)?.conflicts()) ?? [])
-    return this.#layout.decide(claim, conflicts, environment.clock.now())
+    const hasMajority = () => members.all.filter(({ server }) => server).length >= members.majority
+    // An attempt also admits the members that have come back since the first round, so their records are needed first.
+    const late = hasMajority() ? this.#redis.filter(needsProbe) : this.#hasMissedMajority ? members.all : []
+    if (late.length > 0) {
+      const waitMs = Math.min(this.#context.timeoutMs(claim.ttlMs), LATE_MEMBER_WAIT_MS)
+      await within(environment.clock, waitMs, Promise.allSettled(late.map((member) => member.probe())))
+    }
+    if (hasMajority()) {
+      const conflicts = this.#redis.flatMap(({ server }) => (server && rosterKeeperOf(server)?.conflicts()) ?? [])
+      return this.#layout.decide(claim, conflicts, environment.clock.now()) ?? attempt()
+    }
+    this.#hasMissedMajority = true
+    // The attempt reports the outage. If that ends meanwhile, a process that has had a lease must not be refused later.
+    const outcome = await attempt()
+    if (outcome.kind === 'granted') this.#layout.decide(claim, [], environment.clock.now())
+    return outcome
   }
 }
 

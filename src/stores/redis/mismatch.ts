@@ -53,6 +53,8 @@ export class MismatchCheck implements RosterKeeper {
   readonly #key: string
   readonly #otherCounterKey: string | null
   #reading: Reading | undefined
+  /** The latest reading with entries. A failed read must not end a conflict. */
+  #known: Reading | undefined
   #nextUpdateAt = Number.NEGATIVE_INFINITY
   #clockOffsetMs = 0
   /** The namespaces in which this client has asked for leases. */
@@ -88,6 +90,7 @@ export class MismatchCheck implements RosterKeeper {
       this.ownServer = { id: runId, location: this.#location, startedAt: startedAtMs, seenAt: Math.floor(serverTimeMs) }
     const entries = reading.entries?.filter((entry) => isCurrent(entry, now)) ?? []
     this.#reading = reading
+    if (reading.entries) this.#known = reading
     this.#clockOffsetMs = connection.clockOffsetUs / 1000
     this.rosters = entries.flatMap(({ quorum }) => quorum ?? [])
     const own = this.#ownEntry(now)
@@ -140,9 +143,9 @@ export class MismatchCheck implements RosterKeeper {
   }
 
   conflicts(): readonly LayoutConflict[] {
-    const readAt = (this.#reading?.receivedAt ?? 0) + this.#clockOffsetMs
+    const readAt = (this.#known?.receivedAt ?? 0) + this.#clockOffsetMs
     const own = this.#ownEntry(readAt)
-    return (this.#reading?.entries ?? []).flatMap((entry) => {
+    return (this.#known?.entries ?? []).flatMap((entry) => {
       const difference = entry.hashTag === own.hashTag ? describeMembership(own, entry) : describeHashTag(own)
       if (!difference) return []
       return currentNamespaces(entry, readAt).map(([namespace, writtenAt]) => ({
@@ -210,8 +213,7 @@ export class MismatchCheck implements RosterKeeper {
       hashTag: hashTag && !this.#cluster,
       hasGracePeriod: serverChecks && !trustRestart,
       ...(this.ownRoster && { quorum: this.ownRoster() }),
-      ...(this.#namespaces.size > 0 &&
-        !hasSeveralLayouts() && { namespaces: [...this.#namespaces].map((name) => [name, writtenAt] as const) }),
+      ...(!hasSeveralLayouts() && { namespaces: [...this.#namespaces].map((name) => [name, writtenAt] as const) }),
       ...(this.#mapped && { mapped: this.#mapped }),
     }
   }

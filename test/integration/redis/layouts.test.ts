@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { after, describe, type TestContext, test } from 'node:test'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
+import { cliFixture, MAIN } from '../../support/cli/fixture.js'
 import { JsonChild } from '../../support/processes/json-child.js'
 import { volatileServers } from '../../support/redis/quorum.js'
 import { until } from '../../support/waiting/until.js'
@@ -11,8 +12,10 @@ const servers = await volatileServers(3)
 const [shared] = servers
 after(() => Promise.all(servers.map((server) => server.end())))
 
+const cli = cliFixture()
 const CHILD = new URL('../../support/children/layout-user.js', import.meta.url)
 const NOT_READY = 'ERR_LEASE_NOT_READY'
+const UNAVAILABLE = 'ERR_LEASE_UNAVAILABLE'
 
 interface Answer {
   readonly result: string
@@ -132,10 +135,12 @@ describe('layouts', { concurrency: 2 }, () => {
   })
 
   test('a check of the new store passes beside the old clients, and stops none of them', async (t) => {
-    const { layouts, start, recorded } = site(t)
+    const { layouts, start, record, recorded } = site(t)
     const [old, checking] = [start([layouts.single]), start([layouts.quorum])]
     assert.equal(await checking.take('check'), 'ok')
-    assert.equal(await old.take('k'), 'ok')
+    await until('the trial is recorded', async () => (await record()).length > 0)
+    const { result, warnings } = await old.ask('k')
+    assert.deepEqual([result, warnings], ['ok', []])
     await recorded()
     assert.deepEqual([await checking.take('check'), await checking.take('k')], ['ok', NOT_READY])
   })
@@ -156,9 +161,70 @@ describe('layouts', { concurrency: 2 }, () => {
     const proxy = await tcpProxy({ port: shared.port })
     t.after(() => proxy.close())
     proxy.delay(30)
-    const next = start([[urlOf(proxy), ...layouts.quorum.slice(1)]], { quorum: { memberTimeoutMs: 5_000 } })
+    assert.equal(await start([layouts.single]).take('k'), 'ok')
+    await recorded()
+    // The wait is short, so a stall can make a process miss the server.
+    const isRefused = async () => (await start([[urlOf(proxy), ...layouts.quorum.slice(1)]]).take('k')) === NOT_READY
+    assert.ok((await isRefused()) || (await isRefused()))
+  })
+
+  test('a quorum that starts during an outage decides before its first lease', async (t) => {
+    const { layouts, urlOf, start, recorded } = site(t)
+    const proxies = await Promise.all(servers.map(({ port }) => tcpProxy({ port })))
+    t.after(() => Promise.all(proxies.map((proxy) => proxy.close())))
+    for (const proxy of proxies) proxy.refuse()
+    const next = start([proxies.map(urlOf)])
+    assert.equal(await start([layouts.single]).take('k'), 'ok')
+    await recorded()
+    assert.equal(await next.take('k'), UNAVAILABLE)
+    for (const proxy of proxies) proxy.heal()
+    let result = ''
+    await until('the servers answer', async () => {
+      result = await next.take('k')
+      return result !== UNAVAILABLE
+    })
+    assert.equal(result, NOT_READY)
+  })
+
+  test('a failure to read the record again does not end the refusal', async (t) => {
+    const { layouts, start, recorded } = site(t)
+    const user = randomUUID()
+    await shared.send('ACL', 'SETUSER', user, 'on', '>secret', '~*', '&*', '+@all')
+    const next = start([layouts['hash-tag'].replace('//', `//${user}:secret@`)])
     assert.equal(await start([layouts.single]).take('k'), 'ok')
     await recorded()
     assert.equal(await next.take('k'), NOT_READY)
+    await shared.send('ACL', 'SETUSER', user, 'resetkeys', '~*{*')
+    await until('a read has failed', async () => {
+      await next.take('k')
+      return JSON.stringify(await shared.send('ACL', 'LOG')).includes(user)
+    })
+    assert.equal(await next.take('k'), NOT_READY)
+    // A user who has never been able to read the record is not stopped.
+    assert.equal(await start([layouts['hash-tag'].replace('//', `//${user}:secret@`)]).take('other'), 'ok')
   })
+
+  for (const to of ['hash-tag', 'quorum'] as const) {
+    const run = (store: string | string[], ...command: string[]) => [
+      ...['run', '--no-wait', ...[store].flat().flatMap((url) => ['--store', url]), randomUUID(), '--'],
+      ...command,
+    ]
+
+    test(`the two deploys to ${to} work with nested runs of the CLI`, async (t) => {
+      const { layouts, age } = site(t)
+      const nested = (inner: string | string[]) => run(layouts.single, process.execPath, MAIN, ...run(inner, 'true'))
+      const succeeds = async (args: string[], env = {}) => {
+        const { code, stderr } = await cli.run(args, { env })
+        assert.equal(code, 0, stderr)
+      }
+      await succeeds(nested(layouts[to]))
+      const refused = await cli.run(run(layouts[to], 'true'))
+      assert.match(refused.stderr, /another client recently used the namespace/)
+      await age()
+      const mixed = { HOLDFAST_REDIS_LAYOUT: 'mixed' }
+      await succeeds(nested(layouts[to]), mixed)
+      await succeeds(run(layouts[to], 'true'))
+      await succeeds(nested(layouts[to]), mixed)
+    })
+  }
 })
