@@ -36,8 +36,10 @@ export function resolveTls(url: string, query: Map<string, string>): void {
     if (losesCheck || (implied === 'disable') !== (sslmode === 'disable'))
       throw contradiction('ssl', `sslmode=${sslmode}`)
   }
+  // libpq ignores the files in this mode, so a URL from a template may name some that do not exist.
+  if (sslmode === 'disable') for (const name of TLS_FILES) query.delete(name)
   const file = TLS_FILES.find((name) => query.get(name))
-  if (file && (sslmode || implied) === 'disable') throw contradiction(sslmode ? 'sslmode=disable' : 'ssl=false', file)
+  if (file && implied === 'disable') throw contradiction('ssl=false', file)
   // pg ignores `ssl` beside either of these.
   if (sslmode || file || !implied || UNDERSTOOD.includes(ssl)) return
   query.delete('ssl')

@@ -60,6 +60,7 @@ test('PostgreSQL: ssl is honoured, and a value that pg would ignore is refused',
   }
   const trusted = `sslrootcert=${certFile}`
   assert.equal(await outcomeOf('ssl=false'), 'plain')
+  assert.equal(await outcomeOf(`sslmode=disable&${trusted}&sslkey=missing.pem`), 'plain')
   assert.equal(await outcomeOf('ssl=require&uselibpqcompat=true'), 'encrypted')
   assert.equal(await outcomeOf(`ssl=true&${trusted}`), 'encrypted')
   await assert.rejects(outcomeOf('ssl=yes'), /self.signed certificate/)
