@@ -55,7 +55,10 @@ export class LateReleases {
     this.#isRunning = true
     while (this.#pending.size > 0) {
       await sleep(this.#claims.clock, RETRY.pauseMs)
-      for (const pending of this.#pending.values()) if (!(await this.#attempt(pending))) break
+      for (const pending of this.#pending.values()) {
+        if (this.#claims.clock.now() > pending.giveUpAt) this.cancel(pending.ref)
+        else if (!(await this.#attempt(pending))) break
+      }
     }
     this.#isRunning = false
   }
@@ -63,7 +66,7 @@ export class LateReleases {
   /** Returns false if the release has failed again. */
   async #attempt(pending: Pending): Promise<boolean> {
     const { clock } = this.#claims
-    const { ref, keepUntil, giveUpAt } = pending
+    const { ref, keepUntil } = pending
     const attempt = new LazyAbortController()
     pending.attempt = attempt
     const timer = clock.timer(RETRY.timeoutMs, () => attempt.abort(), { afterIo: true })
@@ -72,7 +75,7 @@ export class LateReleases {
     timer.cancel()
     if (this.#pending.get(ref.owner) !== pending) return isDone
     this.#pending.delete(ref.owner)
-    if (!isDone && clock.now() < giveUpAt) this.#pending.set(ref.owner, pending)
+    if (!isDone) this.#pending.set(ref.owner, pending)
     return isDone
   }
 }
