@@ -21,6 +21,13 @@ const BACKGROUND_MS = 30_000
 export const CATCH_UP = Symbol('catch up')
 export type LaggingBackend<V> = CasBackend<V> & { [CATCH_UP]?(key: Key, signal: AbortSignal): Promise<void> }
 
+/** Tells a built-in backend that a write grants a lease, so that it can refuse that and yet allow a renewal. */
+export const grants = new WeakSet<CasWrite>()
+
+function noteGrant(write: CasWrite, before: State, { lease }: Partial<State>): void {
+  if (lease && lease.fence !== before.lease?.fence) grants.add(write)
+}
+
 interface Task {
   readonly done: Promise<void>
   readonly controller: AbortController
@@ -125,6 +132,7 @@ export class Entries<V> {
         if (!change) return result
         this.#assertUsable(call.signal)
         const next = encode(key, { ...state, ...change }, random.id(), now, this.marginMs)
+        noteGrant(next, state, change)
         const earlier = sent
         sent = { id: next.id, result, validUntil: (guess && countsFrom) ?? Number.POSITIVE_INFINITY }
         const { isWritten, stored, refusal } = await this.#write(key, snapshot, next, call.signal, onRepeated)

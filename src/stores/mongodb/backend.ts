@@ -6,7 +6,7 @@ import * as check from '../../util/validate.js'
 import { StoreWarnings } from '../../util/warnings.js'
 import { finishWithin } from '../../util/within.js'
 import type { CasRead } from '../cas/backend.js'
-import { CATCH_UP, type LaggingBackend } from '../cas/entries.js'
+import { CATCH_UP, grants, type LaggingBackend } from '../cas/entries.js'
 import { keyHash, sha256 } from '../shared/key-hash.js'
 import { findProblems } from './checks.js'
 import { CollectionGuard } from './collection.js'
@@ -104,16 +104,20 @@ export function mongodbBackend(
       // A standalone server reports no time, and cannot lag.
       if (seen) await send({ find: collection, filter: { _id: keyHash(key) }, ...LINEARIZABLE }, signal)
     },
-    async write(key, version, { id, value, deleteAfterMs, holder }, signal, report) {
-      // A holder may still release its lease in a collection that has become unsafe.
-      if (holder || version === undefined)
-        await Promise.all([guard.assertSafe(version === undefined, signal), index.assertHarmless(signal)])
+    async write(key, version, next, signal, report) {
+      const { id, value, deleteAfterMs, holder } = next
+      const isInsert = version === undefined
+      await Promise.all([
+        // A holder may still release its lease in a collection that has become unsafe.
+        (holder || isInsert) && guard.assertSafe(isInsert, signal),
+        // The first write of the standby thread, or after an adoption, is for a lease that is held already.
+        (grants.has(next) || isInsert) && index.assertHarmless(signal),
+      ])
       const _id = keyHash(key)
       const entry = { ns: sha256(key.namespace), version: id, value, deleteAfter: new Date(deleteAfterMs) }
-      const change =
-        version === undefined
-          ? { query: { _id }, update: { $setOnInsert: entry }, upsert: true }
-          : { query: { _id, version }, update: { _id, ...entry } }
+      const change = isInsert
+        ? { query: { _id }, update: { $setOnInsert: entry }, upsert: true }
+        : { query: { _id, version }, update: { _id, ...entry } }
       // Unlike insert and update, this command can return the server's time.
       const command = { findAndModify: collection, ...change, new: true, fields: { version: 1, now: '$$NOW' } }
       // A conflict also waits for the write concern, so the next read sees the write that won.
@@ -121,8 +125,8 @@ export function mongodbBackend(
       const reply = await sending.catch(rejectUnlessConflict)
       if (reply?.value?.version !== id) return false
       report?.written(id, Number(reply.value.now))
-      if (version === undefined) index.ensure()
-      if (version === undefined) identifying ??= commands.inBackground(BACKGROUND.timeoutMs, identify)
+      if (isInsert) index.ensure()
+      if (isInsert) identifying ??= commands.inBackground(BACKGROUND.timeoutMs, identify)
       return true
     },
     list: (namespace, signal, filter) => listEntries(query, clock, collection, namespace, filter, signal),

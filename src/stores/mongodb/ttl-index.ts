@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { StoreError, StoreUnsafeError } from '../../errors.js'
 import { unlessAborted } from '../../util/cancellation.js'
+import { errorMessage } from '../../util/error-message.js'
 import { isPermanent, markPermanent } from '../../util/permanent-error.js'
 import type { Warn } from '../../util/warnings.js'
 import type { Commands } from './commands.js'
@@ -142,7 +143,9 @@ export class TtlIndex {
         this.creation = undefined
         return
       }
-      const index = await findTtlIndex(commands, collection, signal).catch(() => {})
+      // A user who may not list indexes learns of the other one only from the conflict.
+      const isQuoted = /existing index: .*deleteAfter: 1.*expireAfterSeconds/is.test(errorMessage(error))
+      const index = await findTtlIndex(commands, collection, signal).catch(() => isQuoted && 'present')
       if (index === 'present' || index === 'broad') return
       this.#warn(
         'HOLDFAST_PRUNE_FAILED',

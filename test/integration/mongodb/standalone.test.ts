@@ -14,6 +14,7 @@ import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { freePort } from '../../../src/verification/torture/servers/ports.js'
 import { checkSimultaneousCallers } from '../../support/checks/liveness-checks.js'
 import { cliFixture, MAIN, ONE_LINE } from '../../support/cli/fixture.js'
+import { plainClaim } from '../../support/core/claims.js'
 import { mongodbServer } from '../../support/servers/mongodb.js'
 import { until } from '../../support/waiting/until.js'
 
@@ -31,6 +32,7 @@ after(() => root.close().then(server.end))
 for (const [name, actions] of Object.entries({
   app: ['find', 'insert', 'update', 'createIndex', 'listIndexes'],
   minimal: ['find', 'insert', 'update', 'listIndexes'],
+  unlisting: ['find', 'insert', 'update', 'createIndex'],
   reader: ['find'],
 })) {
   const privileges = [{ resource: { db: 'app', collection: '' }, actions }]
@@ -158,6 +160,31 @@ describe('the collection', () => {
       await leases.close()
       assert.deepEqual(warnings, [])
     }
+  })
+
+  test('keeps the index of 0.9.5 without a warning if the user may not list indexes', async (t) => {
+    await root
+      .db()
+      .collection('unlisted')
+      .createIndex(...BROAD)
+    const { leases, warnings } = await open(t, url('unlisting', '&holdfast-collection=unlisted'))
+    await leases.run('report', () => {})
+    await leases.close()
+    assert.deepEqual(warnings, [])
+  })
+
+  test('lets another store renew and release a lease while the index of 0.9.5 covers other documents', async (t) => {
+    const collection = root.db().collection('handed')
+    await collection.createIndex(...BROAD)
+    const address = url('app', '&holdfast-collection=handed')
+    const [first, second] = [await open(t, address), await open(t, address)]
+    const claim = plainClaim('held', { ttlMs: 120_000 })
+    const grant = await first.store.acquire(claim, call())
+    assert.equal(grant.kind, 'granted')
+    await collection.insertOne(ownDocument(new Date(Date.now() + 3_600_000)))
+    assert.equal((await second.store.renew({ ...claim, fence: grant.fence }, call())).kind, 'renewed')
+    assert.equal((await second.store.release(claim, { ...call(), keepMs: 60_000 })).kind, 'released')
+    await assert.rejects(second.leases.tryAcquire('other'), /deletes documents that are not holdfast's/)
   })
 
   test('is refused while the index of 0.9.5 covers other documents, but not by a running process', async (t) => {
