@@ -130,6 +130,43 @@ for (const [driver, { node, application }] of Object.entries(SETUPS)) {
           assert.equal(count(join(cli.directory, 'app.db'), 'holdfast_leases', 'held'), 1)
         })
 
+      isolatedTest(
+        `many descriptors are not examined for each write, yet a later driver is found (${mode})`,
+        async (cli) => {
+          const { stdout, stderr } = await run(
+            cli,
+            `open('app.db', '${mode}').close()
+          for (let n = 0; n < 600; n++) fs.openSync('/dev/null')
+          leases = await start(); await lock()
+          const { readdirSync } = fs, began = performance.now()
+          let searches = 0
+          fs.readdirSync = (path, ...rest) => ((searches += path === '/proc/self/fd'), readdirSync(path, ...rest))
+          require('node:module').syncBuiltinESMExports()
+          for (let n = 0; n < 10; n++) await leases.run('k', () => {})
+          console.log(searches <= 1 + (performance.now() - began) / 1000)
+          database = open('app.db', '${mode}')
+          ${inTransaction('await lock()')}`,
+          )
+          assert.equal(stdout, 'done\ntrue\nrefused\n', stderr)
+          assertIntact(cli)
+        },
+      )
+
+      isolatedTest(`several stores share an existing file beside a driver of other files (${mode})`, async (cli) => {
+        const { stdout, stderr } = await run(
+          cli,
+          `open('app.db', '${mode}').close()
+          const stores = []
+          for (const options of [{}, {}, ${third}]) {
+            leases = await start('app.db', options); await lock(); stores.push(leases)
+          }
+          for (leases of stores) await lock()
+          for (const each of stores.slice(1)) await each.close()
+          leases = stores[0]; database = open('app.db', '${mode}'); await lock()`,
+        )
+        assert.equal(stdout, `${'done\n'.repeat(6)}refused\n`, stderr)
+      })
+
       isolatedTest(`a driver that has only other files open causes no refusal (${mode})`, async (cli) => {
         const { stdout, stderr } = await run(
           cli,

@@ -12,8 +12,8 @@ export interface StandbyData {
   readonly state: SharedArrayBuffer
   /** The memory of a `Presence`. */
   readonly presence: SharedArrayBuffer
-  /** See `layoutCounters()`. */
-  readonly layouts: Int32Array
+  /** See `sharedCounters()`. */
+  readonly counters: Int32Array
 }
 
 export type Notice =

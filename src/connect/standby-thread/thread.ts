@@ -2,7 +2,7 @@ import type { MessagePort } from 'node:worker_threads'
 import { ENGINE } from '../../runtime/engine.js'
 import type { Environment, Timer } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
-import { layoutCounters } from '../../util/open-layouts.js'
+import { sharedCounters } from '../../util/shared-counters.js'
 import type { ThreadConfig } from '../thread-common/config.js'
 import { roleData } from '../thread-common/role.js'
 import { SharedState } from '../thread-common/shared-state.js'
@@ -51,7 +51,7 @@ export class StandbyThread {
     const { port1, port2 } = new this.#threads.MessageChannel()
     this.#port = port1
     this.#state.publishClock(environment)
-    const memory = { state: this.#state.memory, presence: this.presence.memory, layouts: layoutCounters() }
+    const memory = { state: this.#state.memory, presence: this.presence.memory, counters: sharedCounters() }
     const workerData: StandbyData = { ...roleData('standby-thread'), port: port2, ...memory }
     // Preloaded agents and loaders must not run a second time.
     const { NODE_OPTIONS = '', ...env } = process.env

@@ -10,8 +10,8 @@ export interface WorkerData extends ThreadConfig {
   readonly role: string
   readonly port: MessagePort
   readonly memory: SharedArrayBuffer
-  /** See `layoutCounters()`. */
-  readonly layouts: Int32Array
+  /** See `sharedCounters()`. */
+  readonly counters: Int32Array
 }
 
 export interface KeptLease {

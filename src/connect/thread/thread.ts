@@ -3,7 +3,7 @@ import { StoreError } from '../../errors.js'
 import type { Environment, Timer } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
 import { LinkedList } from '../../util/linked-list.js'
-import { layoutCounters } from '../../util/open-layouts.js'
+import { sharedCounters } from '../../util/shared-counters.js'
 import type { ThreadConfig } from '../thread-common/config.js'
 import { roleData } from '../thread-common/role.js'
 import { pulseIntervalMs, SharedState } from '../thread-common/shared-state.js'
@@ -64,7 +64,7 @@ export class Thread {
       ...roleData('heartbeat-thread'),
       port: port2,
       memory: this.#shared.memory,
-      layouts: layoutCounters(),
+      counters: sharedCounters(),
     }
     // The application's flags, such as --input-type or a loader, may not work in this worker.
     this.#worker = new Worker(file, { workerData, transferList: [port2], execArgv: [], env: SHARE_ENV })

@@ -5,7 +5,7 @@ import { LeaseRenewer } from '../../../core/renewer.js'
 import { type Clock, systemEnvironment } from '../../../runtime/environment.js'
 import type { Store } from '../../../store.js'
 import { errorMessage } from '../../../util/error-message.js'
-import { layoutCounters } from '../../../util/open-layouts.js'
+import { sharedCounters } from '../../../util/shared-counters.js'
 import { openMembers } from '../../open.js'
 import type { ThreadConfig } from '../../thread-common/config.js'
 import type { PublishedLease } from '../slots.js'
@@ -31,9 +31,9 @@ export interface Connection {
 export async function openConnection(
   { members, quorum }: ThreadConfig,
   now: () => number,
-  layouts: Int32Array,
+  counters: Int32Array,
 ): Promise<Connection> {
-  layoutCounters(layouts)
+  sharedCounters(counters)
   const store = await openMembers(members, { trustRestart: false, onlyRenews: true }, quorum)
   const { clock } = systemEnvironment()
   return connectionTo(store, { now, wall: () => clock.wall(), timer: (...args) => clock.timer(...args) })

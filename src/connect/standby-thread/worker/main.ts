@@ -17,7 +17,7 @@ function report(each: Report): void {
 
 const watcher = new Watcher({
   report,
-  open: async (config) => (await import('./connection.js')).openConnection(config, now, data.layouts),
+  open: async (config) => (await import('./connection.js')).openConnection(config, now, data.counters),
 })
 
 function tick(): void {

@@ -4,7 +4,7 @@ import { receiveMessageOnPort, workerData } from 'node:worker_threads'
 import { nextLoopIteration, systemEnvironment } from '../../../runtime/environment.js'
 import { preloadedContextApi, suppressStoreTraces } from '../../../runtime/untraced.js'
 import type { Store } from '../../../store.js'
-import { layoutCounters } from '../../../util/open-layouts.js'
+import { sharedCounters } from '../../../util/shared-counters.js'
 import { DATA_MEMBERS, FORWARDED_METHODS } from '../../../util/store-members.js'
 import { explainTimeout } from '../../../util/timeout-error.js'
 import { openMembers } from '../../open.js'
@@ -17,8 +17,8 @@ import { Keeper } from './keeper.js'
 
 const EXPLAIN_EVERY_MS = 100
 
-const { members, quorum, maxBlockedMs, port, memory, layouts } = workerData as WorkerData
-layoutCounters(layouts)
+const { members, quorum, maxBlockedMs, port, memory, counters } = workerData as WorkerData
+sharedCounters(counters)
 const shared = new SharedState(memory)
 // This runs before the connections close, which frees session locks.
 process.on('exit', () => shared.markDead())

@@ -8,6 +8,12 @@ export function countMappings(path: string): number {
   return lines.filter((line) => line.endsWith(ending) && /^\S+ \S+ 0+ /.test(line)).length
 }
 
+const MANY_DESCRIPTORS = 500
+let listed = 0
+
+/** Whether the latest search had so many descriptors to examine that it took milliseconds. */
+export const hasManyDescriptors = (): boolean => listed > MANY_DESCRIPTORS
+
 /** Returns the descriptors, of all threads, for the file with this device and inode. */
 export function descriptorsOf(id: string | null): number[] {
   const isFile = (descriptor: number) => {
@@ -15,7 +21,10 @@ export function descriptorsOf(id: string | null): number[] {
     return stat !== undefined && `${stat.dev}:${stat.ino}` === id
   }
   const directory = process.platform === 'linux' ? '/proc/self/fd' : '/dev/fd'
-  return id === null ? [] : (attempt(() => readdirSync(directory)) ?? []).map(Number).filter(isFile)
+  if (id === null) return []
+  const all = attempt(() => readdirSync(directory)) ?? []
+  listed = all.length
+  return all.map(Number).filter(isFile)
 }
 
 /** Only Linux shows this: see proc_pid_fdinfo(5). */
