@@ -92,7 +92,19 @@ export interface Partition {
   readonly majority: number
   /** When the harness saw the new primary. */
   readonly promotedAt: number
+  /** Until then, the old primary may grant leases to the worker that reaches both sides. */
+  readonly oldGrantsUntil: number
 }
+
+/** Returns the first grant of the isolated holder's key that the old primary cannot have made. */
+export const nextByNewPrimary = (holds: readonly Hold[], cycle: Cycle, partition: Partition): Hold | undefined =>
+  nextGrant(
+    holds.filter(({ worker, from }) => {
+      if (worker === partition.isolated) return false
+      return worker === partition.majority || from < cycle.hold.until || from > partition.oldGrantsUntil
+    }),
+    cycle,
+  )
 
 export const hitHolder = ({ hold, worker, from }: Cycle): boolean =>
   (worker === null || worker === hold.worker) && hold.from <= from && from <= hold.until

@@ -57,7 +57,7 @@ test('a waiver covers only its own checks and period', () => {
 test('an overlap after a promotion is waived only up to its limit, and is measured either way', () => {
   const withOldLeaseUntil = (until: number) => {
     const old = hold(1n, 0, until, { state: 'lost' })
-    const partition = { isolated: 0, majority: 1, promotedAt: 20 }
+    const partition = { isolated: 0, majority: 1, promotedAt: 20, oldGrantsUntil: 22 }
     return judged({
       holds: [old, hold(2n, 25, 90, { worker: 1 })],
       cycles: [{ fault: 'isolate-primary', hold: old, worker: null, from: 5, healedAt: 100, partition }],
@@ -72,6 +72,24 @@ test('an overlap after a promotion is waived only up to its limit, and is measur
       ...{ fault: 'isolate-primary', workload: 'lease', newPrimaryMs: 15, newHolderMs: 20 },
       ...{ oldLeaseMs: 36, keptLease: false, overlapMs: 16, healedMs: 95 },
     },
+  ])
+})
+
+test('a grant that the old primary may have made shows neither a new primary nor a new holder', () => {
+  const measured = (oldGrantsUntil: number) => {
+    const old = hold(1n, 0, 10, { state: 'lost' })
+    const partition = { isolated: 0, majority: 1, promotedAt: 20, oldGrantsUntil }
+    const [{ newPrimaryMs, newHolderMs }] = judged({
+      holds: [old, hold(2n, 15, 18, { worker: 2 }), hold(3n, 45, 50, { worker: 2 }), hold(4n, 65, 70, { worker: 1 })],
+      cycles: [{ fault: 'isolate-primary', hold: old, worker: null, from: 5, healedAt: 100, partition }],
+      endedAt: 110,
+    }).partitions
+    return [newPrimaryMs, newHolderMs]
+  }
+  assert.deepEqual([-Infinity, 22, Infinity].map(measured), [
+    [10, 10],
+    [15, 40],
+    [15, 60],
   ])
 })
 

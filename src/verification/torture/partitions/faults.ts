@@ -2,7 +2,7 @@
 import type { ServerFault } from '../deployments/deployment.js'
 import type { ReplicaGroup, Replication } from '../deployments/replication.js'
 import type { FaultContext } from '../fault-context.js'
-import { type Cycle, type Hold, type Partition, workerName } from '../history.js'
+import { type Cycle, type Hold, nextByNewPrimary, type Partition, workerName } from '../history.js'
 import type { ReplicationFaultName } from '../names.js'
 import { type Endpoint, type Peer, type Rule, UNDISTURBED } from '../servers/network.js'
 import { delay, now } from '../time.js'
@@ -74,9 +74,11 @@ async function isolatePrimary(replication: Replication, context: FaultContext): 
   context.begin(null)
   replication.network.apply(split([...minority, isolated], bridge))
   await replace()
-  const partition: Partition = { isolated, majority, promotedAt: now() }
-  const cycle = Object.assign(history.cycles.at(-1) as Cycle, { partition })
   const { overlapMs = Infinity } = replication
+  const [promotedAt, oldSideGrants] = [now(), replication.waives.includes('exclusion')]
+  const oldGrantsUntil = oldSideGrants ? promotedAt + overlapMs - deployment.ttlMs : -Infinity
+  const partition: Partition = { isolated, majority, promotedAt, oldGrantsUntil }
+  const cycle = Object.assign(history.cycles.at(-1) as Cycle, { partition })
   waiver.overlapsUntil = partition.promotedAt + overlapMs
 
   // Both holders stay until the old one has lost its lease, or has clearly kept it for too long.
@@ -87,13 +89,15 @@ async function isolatePrimary(replication: Replication, context: FaultContext): 
   coordinator.releaseTraps()
 
   // Where an old primary goes on granting without limit, a worker that still reaches it has no reason to leave.
-  const mayStay = replication.waives.includes('exclusion') && overlapMs === Infinity
+  const mayStay = oldSideGrants && overlapMs === Infinity
   const connected = mayStay ? [majority] : [majority, bridge]
   // One worker may win every slot.
   const teams = holder.hold.slot === undefined ? connected.map((worker) => [worker]) : [[majority, bridge]]
   const hasWorked = (team: readonly number[]) =>
     history.holds.some(({ worker, from }) => team.includes(worker) && from > partition.promotedAt)
-  if (hasSuccessor) await coordinator.waitFor(() => teams.every(hasWorked), timeoutMs)
+  // The successor's lease may be from the old primary.
+  const hasMoved = () => teams.every(hasWorked) && nextByNewPrimary(history.holds, cycle, partition)
+  if (hasSuccessor) await coordinator.waitFor(hasMoved, timeoutMs)
   for (const team of teams.filter((each) => !hasWorked(each)))
     coordinator.report('progress', `${team.map(workerName).join(' and ')} got no lease from the new primary`)
   await delay(releasedAt + BOTH_SIDES_MS - now())

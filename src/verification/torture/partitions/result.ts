@@ -1,19 +1,19 @@
-import { conflicts, type History, type Hold } from '../history.js'
+import { conflicts, type History, type Hold, nextByNewPrimary } from '../history.js'
 
 /** Measures each cycle that isolated a primary. Times count from the cut. */
 export function partitionsResult({ cycles, holds, endedAt }: History) {
-  return cycles.flatMap(({ fault, hold, from, healedAt, partition }, index) => {
+  return cycles.flatMap((cycle, index) => {
+    const { fault, hold, from, healedAt, partition } = cycle
     if (!partition) return []
-    const { isolated, promotedAt } = partition
     const nextFaultAt = cycles[index + 1]?.from ?? endedAt
     const affected = holds.filter((each) => each.until >= from && each.from < nextFaultAt)
-    const next = affected.find((each) => each.worker !== isolated && each.from > from && conflicts(each, hold))
+    const next = nextByNewPrimary(affected, cycle, partition)
     const since = (at: number) => Math.round(Math.min(at, endedAt) - from)
     return {
       fault,
       workload: hold.workload,
       // A worker can find the new primary before the harness does.
-      newPrimaryMs: since(Math.min(promotedAt, next?.from ?? Infinity)),
+      newPrimaryMs: since(Math.min(partition.promotedAt, next?.from ?? Infinity)),
       newHolderMs: next && next.from < healedAt ? since(next.from) : null,
       oldLeaseMs: Math.max(since(hold.until), 0),
       keptLease: hold.state !== 'lost',
