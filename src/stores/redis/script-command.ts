@@ -65,7 +65,7 @@ export function buildCommand(
   command[count++] = connection.marker
   if (checksPromotion) {
     command[count++] = connection.promotion.skipUntil(sentAt, connection.clockOffsetUs)
-    command[count] = connection.promotion.endedId
+    command[count] = connection.promotion.seen
   }
   return command
 }

@@ -3,6 +3,8 @@
  * therefore grants no free key until those leases have ended. It goes on renewing the leases that it has.
  */
 import type { Claim } from '../../store.js'
+import { HISTORY_SUFFIX, JOB_RECORD_KEY } from '../../util/reserved-names.js'
+import { skipsGrace } from '../../util/trial.js'
 import { graceAdvice, graceRefusal, type NotReady } from './grace-advice.js'
 
 /** The lost leases are unknown, so the caller's terms stand for theirs, within these limits. */
@@ -13,6 +15,14 @@ export function promotionWaitMs({ ttlMs, lockDelayMs }: Pick<Claim, 'ttlMs' | 'l
   const { minMs, maxMs, marginMs } = PROMOTION_WAIT
   return Math.min(Math.max(ttlMs + lockDelayMs, minMs), maxMs) + marginMs
 }
+
+/** The server checks every write under such a lease, and no guard sees its token. */
+export const isOnJobRecords = ({ key, label }: Claim): boolean =>
+  label === HISTORY_SUFFIX && JOB_RECORD_KEY.test(key.name)
+
+/** The wait of one claim. A lease on a job's records has none, so that a running job can record its end. */
+export const claimWaitMs = (claim: Claim): number =>
+  skipsGrace(claim) || isOnJobRecords(claim) ? 0 : Math.ceil(promotionWaitMs(claim))
 
 /**
  * If the server cannot date the promotion, the wait counts from when a client first noticed it. That may be a nightly

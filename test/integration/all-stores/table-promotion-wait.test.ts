@@ -185,6 +185,19 @@ describe('after a promotion', { concurrency: true }, () => {
     assert.ok(BigInt(highest) < 0n, 'the time is not taken for a token')
   })
 
+  test('PostgreSQL proves it by its WAL writer, so that dropped tables do not wait again', async (t) => {
+    const server = await promotedPostgres()
+    t.after(() => server.end())
+    server.stepClock(0)
+    await server.stopNow()
+    await server.start()
+    await assertWaits(postgresTableStore(openPool(server)))
+    server.stepClock(HOUR_MS)
+    await server.sql('drop schema holdfast cascade')
+    await server.sql('checkpoint')
+    await nextFence(postgresTableStore(openPool(server)))
+  })
+
   test('MariaDB proves by a grant that the promotion is older, and undoes a grant that overtook one', async (t) => {
     const server = await mariadbServer(['performance-schema=OFF'])
     const pool = server.pool()

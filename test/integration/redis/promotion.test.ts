@@ -2,9 +2,11 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
+import { createLeases } from '../../../src/index.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { BUCKET_SLOTS, bucketOf, TAGS } from '../../../src/stores/redis/cluster/slots.js'
 import { redisStore } from '../../../src/stores/redis.js'
+import { HISTORY_SUFFIX } from '../../../src/util/reserved-names.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { DURABLE_ARGS } from '../../../src/verification/torture/servers/redis.js'
 import { redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
@@ -19,6 +21,7 @@ import {
   backdate,
   CHECKED,
   call,
+  follow,
   pair,
   promotionTests,
   RECORD,
@@ -133,7 +136,39 @@ describe('a promotion', { concurrency: 4 }, () => {
     await next.server.start()
     const store = await next.store(CHECKED)
     assertWaits(await ask(store))
-    assert.equal((await ask(store, { owner: 'trial.1' })).kind, 'granted')
+    const trial = { owner: 'trial.1', skipsGrace: true }
+    assert.equal((await ask(store, trial)).kind, 'granted')
+  })
+
+  test('a running job records its end during the wait', async (t) => {
+    const { next, old, promote } = await pair(t)
+    const store = await old.store(CHECKED)
+    const leases = createLeases(store, { onWarning() {} })
+    t.after(() => leases.close())
+    await leases.once('report', { slot: 'today' }, async () => {
+      await untilSynced(next.server, old.server)
+      await promote()
+      await follow(old.server, next.server)
+      await old.server.send('REPLICAOF', 'NO', 'ONE')
+      await untilRecheck()
+      assertWaits(await ask(store))
+    })
+    const history = { key: { ...newKey(), name: `other${HISTORY_SUFFIX}` }, label: HISTORY_SUFFIX }
+    assert.equal((await ask(store, history)).kind, 'granted')
+    assertWaits(await ask(store, { ttlMs: 1_000 }))
+  })
+
+  test('FLUSHALL does not start the wait again, even for a new store', async (t) => {
+    const { next, promote } = await pair(t)
+    await promote()
+    assertWaits(await ask(await next.store(CHECKED)))
+    await backdate(next.server, 11_000)
+    for (let tests = 0; tests < 3; tests++) {
+      const store = await next.store(CHECKED)
+      assert.equal((await ask(store, { ttlMs: 1_000 })).kind, 'granted')
+      assertWaits(await ask(store), 20_000)
+      await next.server.send('FLUSHALL')
+    }
   })
 
   test('doctor names the promotion as the reason for the wait', async (t) => {

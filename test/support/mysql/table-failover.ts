@@ -2,9 +2,12 @@
 import assert from 'node:assert/strict'
 import { after, afterEach, describe, type TestContext, test } from 'node:test'
 import type { Pool, PoolOptions } from 'mysql2/promise'
+import { mysqlTableBackend } from '../../../src/stores/mysql/table/backend.js'
+import { adaptClient } from '../../../src/stores/mysql/table/client.js'
 import { idOf } from '../../../src/stores/mysql/table/statements.js'
 import { type MysqlQueryable, mysqlTableStore } from '../../../src/stores/mysql.js'
 import { dedicatedPools } from '../../../src/stores/sql-table/client.js'
+import { resolveTableOptions } from '../../../src/stores/sql-table/options.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
 import { assertIgnoresReplica } from '../checks/split-reads.js'
 import {
@@ -61,6 +64,27 @@ export function failoverTests(flavor: MysqlFlavor): void {
       await until('the replica has caught up', async () => (await follower.sql('SHOW DATABASES')).includes(marker))
       await detach(follower)
     }
+
+    for (const kind of ['shared', 'dedicated'])
+      test(`a ${kind} pool undoes a grant if the server changed just before the write`, async (t) => {
+        await primary.sql(`CREATE DATABASE overtaken_${kind}`)
+        const pool = poolOn(t, primary, { database: `overtaken_${kind}` })
+        if (kind === 'dedicated') dedicatedPools.add(pool)
+        const client = adaptClient(pool)
+        let isArmed = false
+        const backend = mysqlTableBackend(client, resolveTableOptions('test', {}))
+        const dialect = backend.dialect(async (text, values) => {
+          if (isArmed && /SET fence = GREATEST/.test(text)) await primary.sql('SET GLOBAL server_id = 99')
+          return client.query(text, values)
+        })
+        t.after(() => primary.sql('SET GLOBAL server_id = 1'))
+        await dialect.inspectServer()
+        assert.equal((await dialect.acquire([claimOf()]))[0].kind, 'granted')
+        isArmed = true
+        const claim = claimOf()
+        assert.equal((await dialect.acquire([claim]))[0].kind, 'postponed')
+        assert.deepEqual(await dialect.read([claim.key]), [null])
+      })
 
     for (const format of ['ROW', 'STATEMENT'])
       test(`the new primary's tokens are higher, also after a second promotion: ${format}`, async (t) => {

@@ -8,6 +8,7 @@ import type { Environment } from '../../../runtime/environment.js'
 import type { Adoption, Claim, ClaimRef, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../../store.js'
 import { pauseAfterConflict } from '../../shared/conflict-retry.js'
 import type { Mismatch, Usage } from '../../shared/other-clients.js'
+import { isOnJobRecords } from '../../shared/promotion-wait.js'
 import type { RecordTable } from '../../shared/record-table.js'
 import { MAX_PAGE_HOLDINGS, type Page, type PageRange } from '../../shared/record-table.js'
 import type { PooledConnection } from '../../sql-table/client.js'
@@ -22,7 +23,7 @@ import {
   type TableGrant,
   type TableServer,
 } from '../../sql-table/dialect.js'
-import { isOnJobRecords, type WaitOf, waitRefusal } from '../../sql-table/promotion-wait.js'
+import { type WaitOf, waitRefusal } from '../../sql-table/promotion-wait.js'
 import { ERRNO, serverErrno } from '../errors.js'
 import { findTableMismatches } from '../other-clients.js'
 import { parseRecordColumn, RECORD_COLUMN, tableRecords } from '../records.js'
@@ -184,11 +185,10 @@ export class MysqlTableDialect implements TableDialect {
       const version = await this.#writeGrants([...writers.values()], rows, promotions)
       if (undecided().length === 0) break
       const seen = rows
-      rows = await this.#readBack([...writers.keys()], primary)
+      const expectedId = promotions.serverId
+      rows = await this.#readBack([...writers.keys()], expectedId)
       // This read reaches the primary, so it also reveals a promotion that a replica without `read_only` has hidden.
-      const isPromoted = [...rows.values()].some(
-        ({ serverId }) => serverId !== undefined && serverId !== primary?.serverId,
-      )
+      const isPromoted = [...rows.values()].some(({ serverId }) => serverId !== undefined && serverId !== expectedId)
       if (isPromoted) {
         promotions = { ...(await this.#recordPrimary(primary)), isLate: true }
         await this.#undoEarlyGrants(writers, seen, promotions)
@@ -248,8 +248,8 @@ export class MysqlTableDialect implements TableDialect {
     return promotions.countAfterScan === undefined ? undefined : promotions
   }
 
-  #readBack(ids: readonly string[], primary: sql.LeaseRow | undefined): Promise<Map<string, sql.LeaseRow>> {
-    return this.#rowsById(knownPromotions(primary) ? sql.readWithServerId(ids, 'FOR UPDATE') : sql.readCommitted(ids))
+  #readBack(ids: readonly string[], expectedId: bigint | undefined): Promise<Map<string, sql.LeaseRow>> {
+    return this.#rowsById(expectedId === undefined ? sql.readCommitted(ids) : sql.readWithServerId(ids, 'FOR UPDATE'))
   }
 
   /** A record table that is missing, locked or forbidden is left for the holder's own read to report. */
@@ -283,7 +283,9 @@ export class MysqlTableDialect implements TableDialect {
     const refusal = reservedRefusal(claim, rows)
     if (refusal) return (await this.#releaseAll([{ ...ref, id, keepMs: 0 }])) ? refusal : null
     const [seen, version] = [{ ...withFloor(claim, promotions), id, row }, this.#newVersion()]
-    const reply = await this.#executor.write(sql.grant([seen], version, this.#isDedicated, promotions.count, 'held'))
+    // Any server that has this version of the row can hand it over, because no lost lease can have followed it.
+    const { count } = promotions
+    const reply = await this.#executor.write(sql.grant([seen], version, this.#isDedicated, { count }, 'held'))
     if (reply.affectedRows === 0) return null
     const fence =
       this.#isDedicated && reply.insertId ? sql.grantedFence(seen, reply.insertId) : await this.#fenceOf(id, version)
@@ -313,9 +315,7 @@ export class MysqlTableDialect implements TableDialect {
     const version = this.#newVersion()
     if (free.length > 0) {
       const reportsBase = this.#isDedicated && this.#executor.canCount
-      const { affectedRows, insertId } = await this.#executor.write(
-        sql.grant(free, version, reportsBase, promotions.count),
-      )
+      const { affectedRows, insertId } = await this.#executor.write(sql.grant(free, version, reportsBase, promotions))
       if (reportsBase && insertId && affectedRows === free.length)
         for (const each of free) each.attempt.result = { kind: 'granted', fence: sql.grantedFence(each, insertId) }
     }

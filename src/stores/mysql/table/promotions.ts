@@ -31,6 +31,8 @@ export interface Promotions {
   readonly floor: bigint
   /** At least this much time has passed since the latest promotion. */
   readonly ageMs: number
+  /** The server for which all this holds. Absent if it is unknown, or has yet to be recorded. */
+  readonly serverId?: bigint
   /** Present if a scan is due. `count` and `floor` do not include the latest promotion then. */
   readonly countAfterScan?: bigint
   /** Present if a step of that scan has read a page without storing its position. */
@@ -91,10 +93,11 @@ function completedSkip(row: sql.LeaseRow): Label['skip'] | undefined {
 export function knownPromotions(row: sql.LeaseRow | undefined): Promotions | undefined {
   const skip = row && completedSkip(row)
   if (!skip) return undefined
-  if (skip.count === 0n) return { ...NO_PROMOTIONS, ...skip }
+  const serverId = row.fenceFloor
+  if (skip.count === 0n) return { ...NO_PROMOTIONS, ...skip, serverId }
   const ageMs = (row.readAtUs - row.grantedAtUs) / 1_000
   // A time in the future is replaced, or a clock that was set back would prolong the wait without limit.
-  return row.owner === sql.promotionId(row) && ageMs >= 0 ? { ...skip, ageMs } : undefined
+  return row.owner === sql.promotionId(row) && ageMs >= 0 ? { ...skip, ageMs, serverId } : undefined
 }
 
 /** Returns what the row says, even if it does not yet include the latest promotion. */
@@ -136,7 +139,7 @@ export async function recordPrimary(
     const count = isCounted ? row.fence : row.fence + 1n
     if (count === 0n) {
       await executor.write(sql.updatePrimary(row, count, row.serverId, ''))
-      return NO_PROMOTIONS
+      return { ...NO_PROMOTIONS, serverId: row.serverId }
     }
     watch.onScanDue(row.fence, wasRecorded && parseLabel(row).skip.count !== count)
     firstLabel ??= row.label

@@ -261,23 +261,26 @@ type SeenClaim = Claim & { readonly id: string; readonly row: Pick<LeaseRow, 've
 /**
  * Grants each key whose row still has the version that was seen. That version existed before this statement started, so
  * the pruned fence that it reads covers every earlier row of the key.
- * With `reportsBase`, the insert ID of the reply is the part of the tokens that the client cannot know.
+ * With `reportsBase`, the insert ID of the reply is the part of the tokens that the client cannot know. Any server
+ * but `serverId` reports none, so that the client reads the rows back and notices the promotion. It writes the same
+ * values, because a replica may execute the statement again.
  */
 export function grant(
   batch: readonly SeenClaim[],
   version: string,
   reportsBase: boolean,
-  promotions: bigint,
+  { count: promotions, serverId }: { readonly count: bigint; readonly serverId?: bigint },
   from: 'free' | 'held' = 'free',
 ): Statement {
   const clock = `${NOW} + ${promotions * PROMOTION_US}`
   const pruned = `COALESCE((SELECT p.fence FROM ${PRUNED} p WHERE p.id = 0), 0)`
   const base = batch.some(({ row }) => row.fence === 0n) ? `GREATEST(${clock}, ${pruned} + 1)` : clock
+  const report = `LAST_INSERT_ID(${base})`
+  const reported = serverId === undefined ? report : `IF(@@global.server_id = ${serverId}, ${report}, ${base})`
   const floor = perRow(batch, ({ fenceFloor }) => BigInt(fenceFloor))
   return update(
     batch,
-    `fence = GREATEST(fence + 1, fence_floor + 1, ${floor}, ` +
-      `${reportsBase ? `LAST_INSERT_ID(${base})` : base}), ` +
+    `fence = GREATEST(fence + 1, fence_floor + 1, ${floor}, ${reportsBase ? reported : base}), ` +
       `version = x'${version}', state = ${HELD}, owner = ${owners(batch)}, ` +
       `label = ${perRow(batch, ({ label }) => (label ? bytes(label) : 'NULL'))}, granted_at = ${NOW}, ` +
       `expires_at = ${perRow(batch, (claim) => after(Math.max(claim.ttlMs + claim.lockDelayMs, claim.minHoldMs)))}`,

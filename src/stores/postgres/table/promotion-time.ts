@@ -31,11 +31,13 @@ export const promotedBy = (fences: string, timeline: string): string => `case wh
 
 /**
  * Times that follow the promotion. A server that has replayed nothing was a primary when it started, and only a primary
- * writes a checkpoint on its own timeline. The time of a checkpoint is in whole seconds.
+ * writes a checkpoint on its own timeline. The time of a checkpoint is in whole seconds. The WAL writer starts when
+ * recovery ends, but only a role that can read all statistics sees it.
  */
 export const LATER_TIMES = [
   'case when pg_last_wal_replay_lsn() is null then pg_postmaster_start_time() end',
   `(select checkpoint_time + interval '1 second' from pg_control_checkpoint() where timeline_id = ${TIMELINE})`,
+  "(select min(backend_start) from pg_stat_activity where backend_type = 'walwriter')",
 ]
 
 /** Stores the earliest of the present and `laterTimes`. `$1` is 2, and `setUp` is a condition that is always true. */

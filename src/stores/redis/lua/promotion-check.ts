@@ -8,8 +8,9 @@ import { PROMOTION_WAIT } from '../../shared/promotion-wait.js'
  * A master that restarts from a snapshot also has a `master_replid2`, but its statistics show that it has never been a
  * replica. A record is obeyed whatever ID it names, so that a restart does not end a wait.
  *
- * The last two arguments are the server time in µs until which the check may be skipped, and an ID whose wait is
- * known to be over. After a check, the status line is `ok <marker> <ID, or -> <1 if no caller has to wait, or 0>`.
+ * The last two arguments are the server time in µs until which the check may be skipped, and `<time>:<ID>` for
+ * each record that the client has seen. After a check, the status line is
+ * `ok <marker> <time>:<ID, or -> <1 if no caller has to wait, or 0>`.
  * Replies, for every request: `j` the key contains foreign data.
  *
  * Inputs: the last of `KEYS`, `ARGV`, `marker`, `status`, `now` (the server's time in µs), and `call`, which runs a
@@ -32,16 +33,17 @@ if now - ARGV[n + 6] > 0 then
     end
     since = tonumber(since or 0)
     if id and (id ~= recorded or since > now_ms) then
-      local was_replica = id ~= ARGV[n + 7] and (
+      local seen = tonumber(string.match(ARGV[n + 7], '(%d+):' .. id) or now_ms + 1)
+      local was_replica = seen > now_ms and (
         not string.find(tostring(call('INFO', 'stats')), 'total_net_repl_input_bytes:0%s') or
         string.find(string.gsub(tostring(call('INFO', 'commandstats')), 'slaveof', 'replicaof'), 'cmdstat_replicaof:'))
-      since = was_replica and now_ms or since <= now_ms and since or 0
+      since = was_replica and now_ms or math.max(since <= now_ms and since or 0, seen <= now_ms and seen or 0)
       local reply = call('SET', promotion_key, string.format('hf1 %.0f %s', since, id))
       if reply.err then return 'e SET ' .. reply.err end
     end
     local age = now_ms - since
     if age >= 0 and age < ${PROMOTION_WAIT.maxMs + PROMOTION_WAIT.marginMs} then promoted_ms = age end
-    status = 'ok ' .. marker .. ' ' .. (id or '-') .. (promoted_ms and ' 0\\n' or ' 1\\n')
+    status = string.format('ok %s %.0f:%s %d\\n', marker, since, id or '-', promoted_ms and 0 or 1)
   end
 end
 `
