@@ -47,7 +47,17 @@ describe('a promotion', { concurrency: 4 }, () => {
     t.after(() => Promise.allSettled([holder.close(), nightly.close()]))
     await set.stallReplication()
     const lost = await holder.acquire('k')
-    await set.sentinels[0]?.send('SENTINEL', 'FAILOVER', MASTER)
+    // After a stall, the sentinel can find its information about the replicas too old, and give up.
+    const [sentinel] = set.sentinels
+    let failovers = 0
+    await until('a replica is promoted', async () => {
+      if (failovers < sentinel.log.split('-failover-abort').length)
+        failovers += await sentinel.send('SENTINEL', 'FAILOVER', MASTER).then(
+          () => 1,
+          () => 0,
+        )
+      return sentinel.log.includes('+promoted-slave')
+    })
     await set.replaced(old)
     await old.kill()
     const from = now()
@@ -168,6 +178,8 @@ describe('a promotion', { concurrency: 4 }, () => {
       assert.equal((await ask(store, { ttlMs: 1_000 })).kind, 'granted')
       assertWaits(await ask(store), 20_000)
       await next.server.send('FLUSHALL')
+      // The server is new, so a store would otherwise observe a restart grace period.
+      await next.server.send('MSET', 'holdfast:fence', 1, 'holdfast:born', '0'.repeat(40))
     }
   })
 
