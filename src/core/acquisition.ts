@@ -29,7 +29,7 @@ import type { LocalKey, LocalWaiter, Successor } from './local-key.js'
 import { undecidedError } from './messages.js'
 import type { AcquireRequest, ResolvedAcquireOptions } from './options.js'
 import { attemptLimitMs, isRetryable, reliesOnCheck, repeatsAfterSwitchover, requestTimeoutMs } from './patience.js'
-import { isPrecaution } from './precaution.js'
+import { isPrecaution, MAX_PRECAUTION_MS } from './precaution.js'
 import type { Registry } from './registry.js'
 import { RetryScheduler } from './retry-scheduler.js'
 import type { WaitTrace } from './tracing.js'
@@ -459,7 +459,9 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
   get endsAt(): number {
     const { precaution } = this.localKey
     const endsAt = this.startedAt + this.request.waitMs
-    return precaution ? Math.max(endsAt + precaution.totalMs - this.#earlierPrecautionMs, precaution.endsAt) : endsAt
+    if (!precaution) return endsAt
+    const extended = Math.max(endsAt + precaution.totalMs - this.#earlierPrecautionMs, precaution.endsAt)
+    return Math.min(extended, endsAt + MAX_PRECAUTION_MS)
   }
 
   now(): number {

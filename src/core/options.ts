@@ -251,7 +251,7 @@ export interface AcquireOptions extends TryAcquireOptions {
    * seconds plus twelve round trips.
    *
    * A store can pause as a precaution, such as after a promotion that it cannot date. Every call then waits, and that
-   * time does not count towards `waitMs`. A `signal` still ends the wait.
+   * time, up to six minutes, does not count towards `waitMs`. A `signal` still ends the wait.
    *
    * On a store that serves waiters in order, only the first 64 calls of one `Leases` object for a key join the line.
    * The rest wait inside the process, where later callers from other processes can overtake them.

@@ -3,6 +3,12 @@ import type { AcquireOutcome } from '../store.js'
 /** What matters here of a failed attempt. */
 export type Denial = Extract<AcquireOutcome, { kind: 'not-ready' }> | { readonly kind: 'held' | 'unavailable' }
 
+/**
+ * A call waits at most this much longer than its `waitMs`. A store can announce one precaution after another, for
+ * example if two primaries share its address. The longest single one is SQLite's, of just over five minutes.
+ */
+export const MAX_PRECAUTION_MS = 360_000
+
 /** Whether the store pauses only as a precaution, for which no call may fail. */
 export const isPrecaution = (failure: Denial): failure is Denial & { kind: 'not-ready'; waitOut: true } =>
   failure.kind === 'not-ready' && failure.waitOut === true

@@ -1,5 +1,5 @@
 import type { PatternHost } from '../core/host.js'
-import { type Denial, isPrecaution, Precaution } from '../core/precaution.js'
+import { type Denial, isPrecaution, MAX_PRECAUTION_MS, Precaution } from '../core/precaution.js'
 import type { Clock, Timer } from '../runtime/environment.js'
 import { BoundedMap } from '../util/bounded-map.js'
 
@@ -37,7 +37,7 @@ export class WaitTime {
   get elapsedMs(): number {
     const now = this.#clock.now()
     const pausedMs = Math.max((this.#precaution?.elapsedMs(now) ?? 0) - this.#earlierMs, 0)
-    return Math.max(now - this.#startedAt - pausedMs, 0)
+    return Math.max(now - this.#startedAt - Math.min(pausedMs, MAX_PRECAUTION_MS), 0)
   }
 
   get isPaused(): boolean {

@@ -10,7 +10,7 @@ import { settling } from '../../support/core/fixture.js'
 const PAUSE_MS = 11_000
 
 /** The first request for a key starts the pause, as it does on a server whose promotion has no date. */
-function scene({ waitOut = true, maxWaitersPerKey = 64, startsAtMs = 0 } = {}) {
+function scene({ waitOut = true, maxWaitersPerKey = 64, startsAtMs = 0, isEndless = false } = {}) {
   const env = virtualEnvironment(1)
   const server = memoryServer({ environment: env })
   const origin = env.clock.now()
@@ -27,6 +27,7 @@ function scene({ waitOut = true, maxWaitersPerKey = 64, startsAtMs = 0 } = {}) {
         throw new Error('connection reset')
       }
       if (now() >= startsAtMs) state.endsAt ??= now() + PAUSE_MS
+      if (isEndless) state.endsAt = now() + PAUSE_MS
       const retryAfterMs = state.endsAt - now()
       if (!(retryAfterMs > 0)) return store.acquire(claim, call)
       return { kind: 'not-ready', why: 'promoted', retryAfterMs, restartGrace: true, waitOut }
@@ -60,7 +61,33 @@ for (const [name, call] of Object.entries(CALLS)) {
     assert.ok(startedAt[0] >= PAUSE_MS && startedAt[0] < PAUSE_MS + 500, `started after ${startedAt[0]} ms`)
     await env.runUntil(leases.close())
   })
+
+  test(`${name} fails in the end if the precaution keeps starting again`, async () => {
+    const { env, open, now } = scene({ isEndless: true, maxWaitersPerKey: 1 })
+    const leases = open()
+    const calls = [1, 2, 3].map(() => call(leases, () => assert.fail('it ran')))
+    const results = await env.runUntil(Promise.allSettled(calls), 800_000)
+    for (const { reason } of results) assert.equal(reason.code, 'ERR_LEASE_NOT_READY')
+    assert.ok(now() >= 360_000)
+    await env.runUntil(leases.close())
+  })
 }
+
+test("a precaution does not prolong a pattern's wait for another key, or its next wait", async () => {
+  const { env, open, now, pause } = scene({ startsAtMs: 1_000 })
+  const leases = open()
+  const full = leases.semaphore('full', { limit: 1 })
+  await env.runUntil(full.acquire())
+  await env.runUntil(pause(1_000))
+  const other = leases.semaphore('k', { limit: 1 })
+  const first = other.acquire({ waitMs: 500 })
+  for (const semaphore of [full, other]) {
+    const from = now()
+    await assert.rejects(env.runUntil(semaphore.acquire({ waitMs: 500 })), { code: 'ERR_LEASE_HELD' })
+    assert.ok(now() - from < 700, `ended after ${now() - from} ms`)
+    await env.runUntil(first)
+  }
+})
 
 test('a call that does not wait still fails in a grace period whose cause is certain', async () => {
   const { env, open, now } = scene({ waitOut: false })
