@@ -112,8 +112,11 @@ for (const schema of ['stamped', 'unstamped'])
     assert.match(await acquireWithGrace(schema), /was promoted to primary/))
 
 test("table: the first server's time of its promotion does not end the wait", async () => {
+  await standby.sql(`grant usage on schema stamped_table to app;
+    grant select, insert, update, delete on all tables in schema stamped_table to app`)
   await standby.sql('checkpoint')
-  const store = postgresTableStore(openPool(standby), { schema: 'stamped_table' })
+  // This role cannot see the WAL writer, whose start would prove that the promotion is an hour old.
+  const store = postgresTableStore(openPool(standby, { user: 'app' }), { schema: 'stamped_table' })
   assert.equal((await store.acquire(claimOf('k'), call).finally(() => store.close())).kind, 'not-ready')
 })
 
