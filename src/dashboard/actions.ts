@@ -5,9 +5,11 @@ import { mayOfferRerun, timeToRerun } from '../display/undone.js'
 import type { Leases } from '../index.js'
 import type { OperatorRequest, Repeated } from '../jobs/control/requests.js'
 import type { RerunObstacle } from '../jobs/control/rerun.js'
+import { type Endable, nameOf } from '../jobs/control/seen.js'
+import { digest } from '../jobs/slot-record.js'
 import { systemEnvironment } from '../runtime/environment.js'
-import { isRunning, type Job } from './health.js'
-import { link } from './html.js'
+import type { Job } from './health.js'
+import { link, type Query } from './html.js'
 import { operatorApiOf } from './operator-api.js'
 
 export interface Action {
@@ -15,20 +17,46 @@ export interface Action {
   /** Shown before the operator confirms. */
   readonly effect: string
   appliesTo(job: Job): boolean
+  /** What the action would end, if it is of that kind. */
+  ends?(job: Job): readonly (Endable | undefined)[]
   /** Resolves with `undefined` if it has stored the request. */
   perform(leases: Leases, request: OperatorRequest, query: URLSearchParams): Promise<Result>
 }
 
 type Result = { readonly refusal: string } | Repeated | undefined
 
-/** Each button has its own ID, which stays in the address of its confirmation, and so also survives Back. */
+/** Each confirmation has its own ID, which stays in its address, and so also survives Back. */
 export const newRequestId = (): string => systemEnvironment().random.id().slice(0, 12)
 
-export const requestIdOf = (query: URLSearchParams): string | undefined =>
-  /^[\w-]{12}$/.exec(query.get('request') ?? '')?.[0]
+/** Two operators who open the same address make two requests. */
+export function requestOf(key: string, by: string, query: URLSearchParams): OperatorRequest {
+  const id = query.get('request') ? digest(`${query.get('request')} ${by}`).slice(0, 12) : undefined
+  return { key, by, id, seen: query.get('seen') ?? undefined }
+}
+
+/** The result is never empty, because a request without names ends anything. */
+export function seenOf({ ends }: Action, job: Job): string | undefined {
+  const names = ends?.(job).map((each) => each && nameOf(each))
+  return names && (names.join('') || 'nothing')
+}
+
+export const runOf = ({ runs, retry }: Job): Endable | undefined =>
+  runs.find(({ outcome }) => outcome === 'running') ?? (retry && { slot: retry.plannedAt })
 
 /** The records do not say which request has ended a pause or a run. For a button, it is enough that it has ended. */
-const endedAlready = ({ id }: OperatorRequest, refusal: string): Result => (id ? 'repeated' : { refusal })
+const endedAlready = ({ seen }: OperatorRequest, refusal: string): Result => (seen ? 'repeated' : { refusal })
+
+const SEEN_ENDED = 'what your page showed has ended already'
+
+async function stop(leases: Leases, request: OperatorRequest, cancelTriggers: boolean): Promise<Result> {
+  const { outcome, run, triggers } = await operatorApiOf(leases).stop(request, cancelTriggers)
+  const reason = NOT_STOPPED[outcome]
+  if (!reason || (cancelTriggers && triggers?.some(({ withdrawn }) => withdrawn))) return undefined
+  if (outcome === 'unsupported') return { refusal: reason }
+  if (run && outcome === 'not-running') return { refusal: `${SEEN_ENDED}, and a later run continues` }
+  if (triggers) return { refusal: `${cancelTriggers ? SEEN_ENDED : reason}; a trigger is waiting, and will still run` }
+  return endedAlready(request, reason)
+}
 
 const NOT_STOPPED: Partial<Record<string, string>> = {
   'not-running': 'the job is not running, and no retry is pending',
@@ -77,35 +105,30 @@ export const ACTIONS = {
   },
   stop: {
     label: 'Stop run',
-    effect: 'The replica is asked to end the run that is in progress when you confirm. The run is not retried.',
-    appliesTo: (job) => isRunning(job) || job.retry !== undefined,
-    async perform(leases, request) {
-      const { outcome, triggers } = await leases.stopJob(request.key, { by: request.by })
-      const reason = NOT_STOPPED[outcome]
-      if (!reason) return undefined
-      if (triggers) return { refusal: `${reason}; a trigger is waiting, and a stop does not withdraw it` }
-      return outcome === 'unsupported' ? { refusal: reason } : endedAlready(request, reason)
-    },
+    effect: 'The replica is asked to end the run that was in progress when you pressed the button. It is not retried.',
+    appliesTo: (job) => runOf(job) !== undefined,
+    ends: (job) => [runOf(job)],
+    perform: (leases, request) => stop(leases, request, false),
   },
   withdraw: {
     label: 'Withdraw triggers',
     effect:
-      'All triggers that are waiting when you confirm are withdrawn. This also stops a run that is in progress ' +
-      'then, and cancels a pending retry.',
+      'All triggers that were waiting when you pressed the button are withdrawn. This also stops a run that was ' +
+      'in progress then or belongs to one of them, and cancels a pending retry.',
     appliesTo: (job) => countWaiting(job) > 0,
-    async perform(leases, request) {
-      const { outcome, triggers } = await leases.stopJob(request.key, { by: request.by, cancelTriggers: true })
-      if (triggers || !NOT_STOPPED[outcome]) return undefined
-      const refusal = `no trigger is waiting, and ${NOT_STOPPED[outcome]}`
-      return outcome === 'unsupported' ? { refusal } : endedAlready(request, refusal)
-    },
+    ends: (job) => [runOf(job), ...(job.triggers ?? [])],
+    perform: (leases, request) => stop(leases, request, true),
   },
   resume: {
     label: 'Resume',
     effect: 'The job runs again from its next planned time.',
     appliesTo: ({ pause }) => pause !== undefined,
-    perform: async (leases, request) =>
-      (await leases.resumeJob(request.key)) ? undefined : endedAlready(request, 'the job is not paused'),
+    ends: ({ pause }) => [pause],
+    async perform(leases, request) {
+      const result = await operatorApiOf(leases).resume(request)
+      if (typeof result === 'object') return { refusal: `the job has since been ${describePause(result)}` }
+      return result ? undefined : endedAlready(request, 'the job is not paused')
+    },
   },
   pause: {
     label: 'Pause',
@@ -131,10 +154,11 @@ const VARIANTS = [
 ] as const
 
 /** The address of a POST. */
-export function addressOf(job: string, name: string, request: string, reason?: string, time?: Date): string {
+export function addressOf(job: string, name: string, parameters: Query, time?: Date): string {
   const variant = VARIANTS.find((each) => each.name === name)
-  if (!variant) return link({ job, action: name, request, reason })
-  return link({ job, action: variant.action, request }) + `&${variant.parameter}=${time?.toJSON() ?? 'yes'}`.repeat(2)
+  if (!variant) return link({ job, action: name, ...parameters })
+  const repeated = `&${variant.parameter}=${time?.toJSON() ?? 'yes'}`.repeat(2)
+  return link({ job, action: variant.action, ...parameters }) + repeated
 }
 
 /** Returns `undefined` if a parameter has no single meaning, because `authorize()` may have judged it by another. */
@@ -146,7 +170,6 @@ export function requestedAction(key: string, query: URLSearchParams): Action | u
   const name = query.get('action')
   // Under its own name, a variant would get past `authorize()`.
   if (!isClear || query.get('job') !== key || VARIANTS.some((each) => each.name === name)) return undefined
-  if (query.has('request') && !requestIdOf(query)) return undefined
   if ((query.get('cancel-triggers') ?? 'yes') !== 'yes') return undefined
   return findAction(VARIANTS.find(({ action, parameter }) => action === name && query.has(parameter))?.name ?? name)
 }

@@ -4,7 +4,7 @@ import type { LeaseError, Leases } from '../index.js'
 import { nextLoopIteration } from '../runtime/environment.js'
 import { errorMessage } from '../util/error-message.js'
 import * as check from '../util/validate.js'
-import { requestedAction, requestIdOf } from './actions.js'
+import { newRequestId, requestedAction, requestOf } from './actions.js'
 import { serveAsset } from './assets.js'
 import { link } from './html.js'
 import { isSameOrigin, type Reply, refuseReader, reply, textReply, type Visit } from './http.js'
@@ -60,8 +60,11 @@ export class Dashboard {
     }
   }
 
-  #show(request: PageRequest): Promise<Reply> {
-    const { key, section } = request
+  async #show(request: PageRequest): Promise<Reply> {
+    const { key, section, query } = request
+    // An ID in the button itself would be shared by every press on a page that is cached or restored.
+    if (query.get('request') === 'new')
+      return reply(303, '', { location: link({ ...Object.fromEntries(query), request: newRequestId() }) })
     const { snapshots } = this
     const show = async <T extends Checked>(
       read: Promise<Snapshot<T>>,
@@ -101,7 +104,7 @@ export class Dashboard {
     if (typeof operator !== 'string' || operator.trim() === '') return refuse(403, 'you may not control this job')
     const action = requestedAction(key, query)
     if (!action) return refuse(400, 'the request must name one job and one action')
-    const asked = { key, by: operator, id: requestIdOf(query) }
+    const asked = requestOf(key, operator, query)
     const result = await action.perform(this.#leases, asked, query).finally(() => this.snapshots.expire(key))
     if (result && result !== 'repeated') return refuse(409, result.refusal)
     const done = result ? `already-${query.get('action')}` : 1

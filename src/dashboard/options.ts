@@ -29,7 +29,7 @@ export interface DashboardOptions<R = unknown> {
    * them have a button. Start any others with `holdfast trigger --planned-at`.
    *
    * While a request from Rerun or Run now is waiting for a replica, the page has a Withdraw triggers button. It cancels
-   * all of the job's waiting requests, and also stops a run that is in progress.
+   * all the waiting requests that the page shows, and also stops the run that it shows in progress.
    */
   readonly authorize?: (request: R) => string | false | null | undefined | Promise<string | false | null | undefined>
   /** Names the deployment at the top of each page. */

@@ -28,8 +28,8 @@ function update(node, fresh, inUse) {
   let next = node.firstChild
   for (const child of children) {
     // A node that is moved loses the focus and the selection, so the others move around it.
-    const stays = child === next || child.contains(inUse) || (next?.data && next.nextSibling === child)
-    if (stays) next = child.nextSibling
+    const followsText = next?.data && next !== inUse && next.nextSibling === child
+    if (child === next || child.contains(inUse) || followsText) next = child.nextSibling
     else node.insertBefore(child, next)
   }
   return node
@@ -76,10 +76,7 @@ if (document.body.dataset.refresh) {
 setInterval(showAge, 1000)
 
 if (navigator.clipboard) document.documentElement.className = 'can-copy'
-document.addEventListener('click', async (event) => {
-  const { target, detail } = event
-  // The second click on a stop could otherwise reach the next run.
-  if (detail > 1 && target.matches('[method=post] button')) event.preventDefault()
+document.addEventListener('click', async ({ target }) => {
   if (!target.matches('.copy')) return
   const written = navigator.clipboard.writeText(target.previousElementSibling.textContent)
   target.textContent = await written.then(() => 'Copied', () => 'Not allowed')

@@ -3,18 +3,19 @@ import { zoneOf } from '../../display/job-fields.js'
 import { countWaiting, excessBytesOf } from '../../display/job-reasons.js'
 import { listTimes, timeToRerun, undoneTimes } from '../../display/undone.js'
 import { fullTime } from '../../display/wall-time.js'
-import { ACTIONS, addressOf, findAction, newRequestId, plannedAtOf, requestIdOf } from '../actions.js'
+import { wasSeen } from '../../jobs/control/seen.js'
+import { ACTIONS, addressOf, findAction, newRequestId, plannedAtOf, runOf, seenOf } from '../actions.js'
 import { isRunning, type Job, type Tone } from '../health.js'
 import { type Content, html, link } from '../html.js'
 import type { ViewContext } from './layout.js'
 import { hiddenFields, notice, plural } from './parts.js'
 
-const fieldsOf = ({ key }: Job, name: string, time?: Date): Content =>
+const fieldsOf = ({ key }: Job, name: string, time?: Date, seen?: string): Content =>
   hiddenFields({
     'encoded-job': encodeURIComponent(key),
     confirm: name,
     'planned-at': time?.toJSON(),
-    request: newRequestId(),
+    ...(seen ? { seen } : { request: 'new' }),
   })
 
 /** The button in the row of a run. */
@@ -25,14 +26,15 @@ export const rerunButton = (job: Job, time: Date): Content =>
 export function buttons(job: Job, { query }: ViewContext): Content {
   const reasonField = html`<input name="reason" value="${query.get('reason')}" placeholder="Reason to pause"
     aria-label="Reason to pause">`
-  const form = (name: string, label: string, time?: Date) =>
+  const form = (name: string, label: string, time?: Date, seen?: string) =>
     html`<form class="${name === 'pause' && 'row'}">
-      ${fieldsOf(job, name, time)}
+      ${fieldsOf(job, name, time, seen)}
       ${name === 'pause' && reasonField}
       <button class="${time && 'primary'}">${withTime(label, job, time)}</button></form>`
   const forms = Object.entries(ACTIONS).map(
-    ([name, { label, appliesTo }]) =>
-      appliesTo(job) && form(name, label, name === 'rerun' ? timeToRerun(job) : undefined),
+    ([name, action]) =>
+      action.appliesTo(job) &&
+      form(name, action.label, name === 'rerun' ? timeToRerun(job) : undefined, seenOf(action, job)),
   )
   return html`<div class="row">${forms}</div>`
 }
@@ -68,6 +70,8 @@ export function confirmation(job: Job, { key, query }: ViewContext): Content {
   const undone = time || name === 'trigger' ? undoneTimes(job) : []
   const others = undone.filter(({ slot }) => +slot !== Number(time))
   const count = undone.find((each) => !others.includes(each))?.run.count ?? 1
+  const [seen, run] = [query.get('seen') ?? seenOf(action, job), runOf(job)]
+  const stopsRun = name === 'withdraw' && isRunning(job) && run && wasSeen(seen, run)
   const caution = [
     others.length > 0 &&
       html`<p>This does not redo the ${others.length > 1 ? 'runs' : 'run'} for ${listTimes(job, others)}.
@@ -77,9 +81,10 @@ export function confirmation(job: Job, { key, query }: ViewContext): Content {
       countWaiting(job) > 0 &&
       html`<p>${plural(countWaiting(job), 'waiting trigger')} will still run.
         To prevent that, use Withdraw triggers.</p>`,
-    name === 'withdraw' && isRunning(job) && html`<p><b>A run is in progress, and will be stopped.</b></p>`,
+    stopsRun && html`<p><b>A run is in progress, and will be stopped.</b></p>`,
   ]
-  const target = addressOf(key, name, requestIdOf(query) ?? newRequestId(), reason, time)
+  const request = query.get('request') ?? newRequestId()
+  const target = addressOf(key, name, seen ? { seen } : { request, reason }, time)
   // Without a plugin, Fastify refuses the default encoding of forms.
   const body = html`<p>${action.effect}</p>${caution}${reason && html`<p>Reason: ${reason}</p>`}
     <form class="row" method="post" enctype="text/plain" action="${target}">

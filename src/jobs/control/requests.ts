@@ -1,11 +1,12 @@
 /**
- * Stores a pause or a trigger once, however often and through whichever process it is requested. The request's ID
- * becomes that of the pause or trigger, so the job's own records show whether it has been stored.
+ * Acts once on a request, however often and through whichever process it is sent. A pause or a trigger gets its ID
+ * from the request, so the job's own records show whether it has been stored.
  */
 import type { Jobs } from '../jobs.js'
 import { findOlderName } from '../older-names.js'
 import { activePause, type Control, triggerSlot } from './format.js'
-import { newId, pauseJob, triggerJob } from './operations.js'
+import { newId, pauseJob, resumeJob, triggerJob } from './operations.js'
+import { wasSeen } from './seen.js'
 import { type JobPause, toJobPause } from './status.js'
 
 export interface OperatorRequest {
@@ -13,6 +14,8 @@ export interface OperatorRequest {
   readonly by: string
   /** Without it, every request is a new one. */
   readonly id?: string | undefined
+  /** The names of what it may end. */
+  readonly seen?: string | undefined
 }
 
 /** The request had been stored before, so this call has added nothing. */
@@ -67,7 +70,7 @@ export async function triggerOnce<T = never>(
 }
 
 /** Resolves with the pause that is in force if it is another one, which `pauseJob()` would have replaced. */
-export async function pauseOnce(
+export function pauseOnce(
   jobs: Jobs,
   { key, by, id = newId(jobs) }: OperatorRequest,
   reason: string | undefined,
@@ -76,11 +79,24 @@ export async function pauseOnce(
   const findObstacle = (control: Control) => {
     if (!isNew && control.pauses.some((each) => each.id === id)) return 'repeated'
     isNew = true
-    const pause = activePause(control, jobs.clock.wall())
-    return pause && pause.id !== id ? toJobPause(pause) : undefined
+    return control.pauses[0]?.id === id ? undefined : pauseIn(jobs, control)
   }
   return unless<JobPause | Repeated, undefined>(
     findObstacle,
     async (assertWanted) => void (await pauseJob(jobs, key, { by, reason }, { id, assertWanted })),
   )
+}
+
+/** Resolves with the pause that is in force if the operator has not seen it, and otherwise like `resumeJob()`. */
+export function resumeSeen(jobs: Jobs, { key, seen }: OperatorRequest): Promise<JobPause | boolean> {
+  const findUnseen = (control: Control) => {
+    const pause = pauseIn(jobs, control)
+    return pause && !wasSeen(seen, pause) ? pause : undefined
+  }
+  return unless(findUnseen, (assertWanted) => resumeJob(jobs, key, { assertWanted }))
+}
+
+function pauseIn(jobs: Jobs, control: Control): JobPause | undefined {
+  const pause = activePause(control, jobs.clock.wall())
+  return pause && toJobPause(pause)
 }

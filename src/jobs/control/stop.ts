@@ -7,6 +7,7 @@ import type { JobRun, JobStatus } from '../history/status.js'
 import type { Jobs } from '../jobs.js'
 import { readStatus } from '../queries.js'
 import { checkWait, findJob, type OperatorOptions, operatorOf, pollUntil, storedDespite } from './operations.js'
+import { wasSeen } from './seen.js'
 import type { JobTrigger } from './status.js'
 import { START_WAIT_MS, withdrawTriggers } from './withdraw.js'
 
@@ -43,7 +44,8 @@ export const STOP_OPTIONS = ['by', 'waitMs', 'cancelTriggers']
 
 const STORED = 'the request is stored and may still stop the run'
 
-export async function stopJob(jobs: Jobs, key: string, options: StopOptions): Promise<StopResult> {
+/** A run that the operator has not `seen` continues. The result is then `not-running`, and has that run. */
+export async function stopJob(jobs: Jobs, key: string, options: StopOptions, seen?: string): Promise<StopResult> {
   jobs.checkCall('stopJob()', key)
   checkCallOptions('stopJob', options, STOP_OPTIONS)
   const until = jobs.clock.now() + checkWait(options.waitMs)
@@ -51,7 +53,7 @@ export async function stopJob(jobs: Jobs, key: string, options: StopOptions): Pr
   const { cancelTriggers = false } = options
   check.boolean('cancelTriggers', cancelTriggers)
   // The triggers go first, so that none starts when the run ends, and one that has just started is stopped.
-  const withdrawn = cancelTriggers ? await withdrawTriggers(jobs, key) : []
+  const withdrawn = cancelTriggers ? await withdrawTriggers(jobs, key, seen) : []
   const status = await pollUntil(jobs, jobs.clock.now() + (cancelTriggers ? START_WAIT_MS : 0), {
     first: await readStatus(jobs, key),
     read: (signal) => readStatus(jobs, key, 'none', signal),
@@ -62,7 +64,7 @@ export async function stopJob(jobs: Jobs, key: string, options: StopOptions): Pr
   const triggers = [...withdrawn, ...others].filter(
     ({ id }) => !status?.runs.some(({ trigger, startedAt }) => trigger?.id === id && startedAt),
   )
-  return { ...(await stopRun(jobs, key, status, by, until)), ...(triggers.length > 0 && { triggers }) }
+  return { ...(await stopRun(jobs, key, status, by, until, seen)), ...(triggers.length > 0 && { triggers }) }
 }
 
 async function stopRun(
@@ -71,12 +73,13 @@ async function stopRun(
   status: JobStatus | null,
   by: string,
   until: number,
+  seen: string | undefined,
 ): Promise<StopResult> {
   const { record, damage } = await findJob(jobs, key)
   if (!record) throw damage
   const running = status?.runs.find(({ outcome }) => outcome === 'running')
   const run = running ?? status?.runs.find((each) => isAttemptAt(each, status.retry?.plannedAt))
-  if (!run) return { outcome: 'not-running' }
+  if (!run || !wasSeen(seen, run)) return { outcome: 'not-running', ...(run && { run }) }
   const entry = record.runs.find(({ startedAt, slot, trigger }) =>
     run.startedAt ? startedAt === +run.startedAt : (trigger?.plannedAt ?? slot) === Number(run.slot),
   )

@@ -67,7 +67,6 @@ async function refreshed(page) {
 }
 
 test('a double click on Confirm acts once and shows the result, across two replicas', async (t) => {
-  // The script ignores a second click, so only a page without it shows what the server does.
   const { app, page, job, posts, runs, fail } = await stage(t, '?job=report', { javaScriptEnabled: false })
   const confirmTwice = async (name: string, expected: RegExp) => {
     await until(`${name} is offered`, () => page.reload().then(() => page.isVisible(`button:text("${name}")`)))
@@ -137,6 +136,23 @@ test('the page updates around typed and selected text', async (t) => {
   assert.deepEqual(await page.locator('.key').allInnerTexts(), ['another', 'zebra', 'first', 'report'])
   assert.equal(await page.evaluate(() => String(getSelection())), 'zebra')
   await photograph(page, 'selected')
+})
+
+test('an update puts all nodes in order, whichever of them is in use', async (t) => {
+  const { page } = await stage(t, '')
+  const wrong = await page.evaluate(() => {
+    const parts = ['', 'one', '<b></b>', '<i></i>']
+    const contents = parts.flatMap((a) => parts.flatMap((b) => parts.map((c) => a + b + c)))
+    const parse = (innerHTML: string) => Object.assign(document.createElement('p'), { innerHTML })
+    const fails = (from: string, to: string, index: number) => {
+      const node = parse(from)
+      return globalThis.update(node, parse(to), node.childNodes[index] ?? null).innerHTML !== to
+    }
+    return contents.flatMap((from) =>
+      contents.filter((to) => [0, 1, 2].some((index) => fails(from, to, index))).map((to) => `${from} to ${to}`),
+    )
+  })
+  assert.deepEqual(wrong.slice(0, 3), [])
 })
 
 test('the focus stays on the third Copy button when the commands change', async (t) => {

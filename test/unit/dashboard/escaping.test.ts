@@ -112,8 +112,8 @@ async function pagesWith(input: Input): Promise<PageElement[]> {
   for (const [expected, query, data] of visitsWith(input)) {
     const { status, body } = await respond(input, query, data)
     assert.equal(status, expected, body)
-    // Each button has a random ID.
-    elements.push(...parsePage(body.replace(/(request=|name="request" value=")[\w-]{12}/g, '$1ID')))
+    // A confirmation has a random ID, or digests of what it ends.
+    elements.push(...parsePage(body.replace(/(request=|seen=|name="seen" value=")[\w-]+/g, '$1ID')))
   }
   return elements
 }

@@ -75,7 +75,16 @@ test('a visitor learns and changes nothing unless canRead returns true', async (
   const answers = [false, undefined, 'false', new Response('', { status: 401 })].map((value) => async () => value)
   const before = calls.length
   for (answer of [...answers, () => assert.fail('secret'), () => Promise.reject(new Error('secret'))])
-    for (const [query, init] of [[''], ['view=leases'], ['job=a'], ['job=b'], ['lease=a'], [PAUSE, POST]]) {
+    for (const [query, init] of [
+      [''],
+      ['view=leases'],
+      ['job=a'],
+      ['job=b'],
+      ['lease=a'],
+      ['asset=script'],
+      ['request=new'],
+      [PAUSE, POST],
+    ]) {
       const response = await send(query, init)
       assert.match(`${response.status} ${await response.text()}`, /^403 (?!.*secret)[^<]*$/s)
     }
@@ -99,7 +108,6 @@ test('a request runs once, also after its trigger has left the record and its sl
     assert.equal(await press(), '?job=a&done=already-trigger')
     await leases.triggerJob('a')
   }
-  assert.equal((await send('job=a&action=trigger&request=short', POST)).status, 400)
 })
 
 test('a POST with many parameters is not searched once for each', async (t) => {

@@ -1,0 +1,103 @@
+/** Which presses of a button count as one, and what a late confirmation may end. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { test } from 'node:test'
+import { fetchDashboard } from '../../../src/dashboard/index.js'
+import { createLeases } from '../../../src/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
+import { memoryStore } from '../../../src/stores/memory.js'
+import { RARELY } from '../../support/dashboard/incidents.js'
+import { until } from '../../support/waiting/until.js'
+
+async function setUp(t, work = (_lease): unknown => undefined, timing = RARELY) {
+  const leases = createLeases(memoryStore(), { onWarning() {} })
+  t.after(() => leases.close())
+  const job = { runs: 0 }
+  schedule(leases, 'a', timing, (lease) => ++job.runs && work(lease))
+  const reaches = (isReached) => until(String(isReached), async () => isReached((await leases.history('a')) ?? {}))
+  await reaches(({ schedule }) => schedule)
+  // Each request reaches another replica, so none is answered from old data.
+  const send = (query: string, method = 'GET', operator = 'ada') =>
+    fetchDashboard(leases, { canRead: () => true, authorize: () => operator })(
+      new Request(`http://localhost/${query}`, { method, headers: { origin: 'http://localhost' } }),
+    )
+  /** Returns the address to which a button of the present page leads. */
+  const button = async (name: string) => {
+    const form = (await (await send('?job=a')).text()).split('<form').find((each) => each.includes(`value="${name}"`))
+    const fields = [...form.matchAll(/type="hidden" name="(.*?)" value="(.*?)"/g)].map((match) => match.slice(1))
+    return `?${new URLSearchParams(fields)}`
+  }
+  /** Loads the confirmation, as Back also does, and confirms. */
+  const confirm = async (address: string, operator?: string) => {
+    const [, target] = /method="post"[^>]* action="([^"]+)"/.exec(await (await send(address)).text())
+    const response = await send(target.replaceAll('&#38;', '&'), 'POST', operator)
+    return response.headers.get('location') ?? `${response.status} ${await response.text()}`
+  }
+  const follow = async (address: string) => (await send(address)).headers.get('location') ?? address
+  return { leases, job, reaches, button, confirm, follow }
+}
+
+const untilStopped = ({ signal }) => once(signal, 'abort').then(() => signal.throwIfAborted())
+const STORED = '?job=a&done=1'
+
+test('each press on a cached page is a request, and so is each operator who confirms', async (t) => {
+  const { job, reaches, button, confirm, follow } = await setUp(t)
+  const cached = await button('trigger')
+  const [first, second] = [await follow(cached), await follow(cached)]
+  assert.deepEqual([await confirm(first), await confirm(second), await confirm(first, 'bob')], [STORED, STORED, STORED])
+  await reaches(({ triggers, state }) => !triggers && state !== 'running')
+  for (const operator of ['ada', 'bob']) assert.match(await confirm(first, operator), /already-trigger/)
+  assert.equal(job.runs, 3)
+})
+
+test('Resume leaves a pause that is newer than its page, or has been changed', async (t) => {
+  const { leases, button, confirm } = await setUp(t)
+  await leases.pauseJob('a', { by: 'ada' })
+  const resume = await button('resume')
+  assert.deepEqual([await confirm(resume), await confirm(resume)], [STORED, '?job=a&done=already-resume'])
+  await leases.pauseJob('a', { by: 'bob' })
+  assert.match(await confirm(resume), /^409 .*since been paused by bob/s)
+  const again = await button('resume')
+  const pause = await leases.pauseJob('a', { by: 'bob', reason: 'migration' })
+  assert.match(await confirm(again), /^409 .*\(migration\)/s)
+  assert.deepEqual((await leases.history('a')).pause, pause)
+})
+
+test('Stop run and Withdraw triggers leave the runs and triggers that are newer than their page', async (t) => {
+  const { leases, job, reaches, button, confirm } = await setUp(t, untilStopped)
+  const start = async () => {
+    const { id } = await leases.triggerJob('a')
+    await reaches(({ runs: [run] }) => run?.trigger.id === id && run.startedAt)
+  }
+  await start()
+  await leases.triggerJob('a')
+  const [stop, withdraw] = [await button('stop'), await button('withdraw')]
+  assert.equal(await confirm(stop), STORED)
+  // The trigger has started meanwhile, and belongs only to the withdrawal.
+  await reaches(({ runs }) => job.runs === 2 && runs[0].outcome === 'running')
+  assert.match(await confirm(stop), /^409 .*a later run continues/s)
+  assert.equal(await confirm(withdraw), STORED)
+  await reaches(({ runs }) => runs[0].stoppedBy)
+  await start()
+  await leases.triggerJob('a')
+  for (const address of [stop, withdraw]) assert.match(await confirm(address), /^409 .*a later run continues/s)
+  const { stop: asked, triggers, state } = await leases.history('a')
+  assert.deepEqual([asked, triggers.map(({ withdrawn }) => withdrawn), state], [undefined, [undefined], 'running'])
+  assert.equal(await confirm(await button('withdraw')), STORED)
+  await reaches(({ runs, triggers }) => runs[0].stoppedBy && !triggers)
+})
+
+test('Stop run cancels the retry of a run that has failed since the button was pressed', async (t) => {
+  let fail: (error: Error) => void
+  const work = () => new Promise((_resolve, reject) => (fail = reject))
+  const cron = `${new Date(Date.now() + 2_000).getUTCSeconds()} * * * * *`
+  const timing = { cron, timeZone: 'UTC', retries: 1, retryDelayMs: 20_000, onError() {} }
+  const { job, reaches, button, confirm } = await setUp(t, work, timing)
+  await reaches(({ state }) => job.runs === 1 && state === 'running')
+  const stop = await button('stop')
+  fail(new Error('failed'))
+  await reaches(({ retry, state }) => retry && state !== 'running')
+  assert.equal(await button('stop'), stop)
+  assert.equal(await confirm(stop), STORED)
+  await reaches(({ retry }) => !retry)
+})
