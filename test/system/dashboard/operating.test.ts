@@ -99,8 +99,9 @@ test('a confirmation takes the focus, and starts no second run after Back', asyn
   assert.equal(await page.getAttribute(':focus', 'aria-label'), 'Run now: report')
   await photograph(page, 'confirmation')
   await page.keyboard.press('Tab')
-  await page.keyboard.press('Enter')
-  await page.waitForSelector('text=Request stored')
+  // The first refresh removes the notice of the result, possibly before the test has seen it.
+  await Promise.all([page.waitForResponse(/done=1/), page.keyboard.press('Enter')])
+  await page.waitForSelector('button:text("Confirm")', { state: 'detached' })
   assert.equal(await runs(), 1)
   await page.goBack()
   await refreshed(page)
