@@ -5,9 +5,8 @@ import { mayOfferRerun, timeToRerun } from '../display/undone.js'
 import type { Leases } from '../index.js'
 import type { OperatorRequest, Repeated } from '../jobs/control/requests.js'
 import type { RerunObstacle } from '../jobs/control/rerun.js'
-import { type Endable, nameOf } from '../jobs/control/seen.js'
-import { digest } from '../jobs/slot-record.js'
 import { systemEnvironment } from '../runtime/environment.js'
+import { type Endable, nameOf, shortHash } from '../util/seen.js'
 import type { Job } from './health.js'
 import { link, type Query } from './html.js'
 import { operatorApiOf } from './operator-api.js'
@@ -30,7 +29,7 @@ export const newRequestId = (): string => systemEnvironment().random.id().slice(
 
 /** Two operators who open the same address make two requests. */
 export function requestOf(key: string, by: string, query: URLSearchParams): OperatorRequest {
-  const id = query.get('request') ? digest(`${query.get('request')} ${by}`).slice(0, 12) : undefined
+  const id = query.get('request') ? shortHash(`${query.get('request')} ${by}`) : undefined
   return { key, by, id, seen: query.get('seen') ?? undefined }
 }
 

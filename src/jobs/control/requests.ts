@@ -2,11 +2,12 @@
  * Acts once on a request, however often and through whichever process it is sent. A pause or a trigger gets its ID
  * from the request, so the job's own records show whether it has been stored.
  */
+
+import { wasSeen } from '../../util/seen.js'
 import type { Jobs } from '../jobs.js'
 import { findOlderName } from '../older-names.js'
 import { activePause, type Control, triggerSlot } from './format.js'
 import { newId, pauseJob, resumeJob, triggerJob } from './operations.js'
-import { wasSeen } from './seen.js'
 import { type JobPause, toJobPause } from './status.js'
 
 export interface OperatorRequest {

@@ -2,12 +2,12 @@
 
 import { checkCallOptions } from '../../core/options.js'
 import type { LeaseError } from '../../errors.js'
+import { wasSeen } from '../../util/seen.js'
 import * as check from '../../util/validate.js'
 import type { JobRun, JobStatus } from '../history/status.js'
 import type { Jobs } from '../jobs.js'
 import { readStatus } from '../queries.js'
 import { checkWait, findJob, type OperatorOptions, operatorOf, pollUntil, storedDespite } from './operations.js'
-import { wasSeen } from './seen.js'
 import type { JobTrigger } from './status.js'
 import { START_WAIT_MS, withdrawTriggers } from './withdraw.js'
 
