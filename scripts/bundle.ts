@@ -78,8 +78,8 @@ export async function bundle(root: string): Promise<Set<string>> {
       entryPoints: BUNDLED_DRIVERS.map((name) => ({ in: name, out: `drivers/${name}` })),
       // Escaped, mysql2's character tables would be twice as large.
       charset: 'utf8',
-      // The drivers work without these optional packages.
-      external: ['pg-native', 'supports-color', 'cardinal'],
+      // The drivers work without these packages. mysql2 loads the last only for a TLS profile, which no URL can name.
+      external: ['pg-native', 'supports-color', 'cardinal', 'aws-ssl-profiles'],
       // This variable is meant for the application's own pg, and would make the bundled one fail to load.
       define: { 'process.env.NODE_PG_FORCE_NATIVE': 'undefined' },
     }),

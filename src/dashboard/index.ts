@@ -21,8 +21,9 @@ export type { DashboardOptions, NodeRequest, NodeResponse }
  * import { createServer } from 'node:http'
  * import { nodeDashboard } from 'holdfast/dashboard'
  *
+ * // Only this machine can connect.
  * const dashboard = nodeDashboard(leases, { canRead: 'checked-by-server' })
- * createServer(dashboard).listen(8080, '127.0.0.1') // only this machine can connect
+ * createServer(dashboard).listen(8080, '127.0.0.1')
  * ```
  */
 export function nodeDashboard<R extends NodeRequest = NodeRequest>(
@@ -40,7 +41,7 @@ export function nodeDashboard<R extends NodeRequest = NodeRequest>(
  * import { fetchDashboard } from 'holdfast/dashboard'
  *
  * // Call it only from a route that requires a login.
- * const dashboard = fetchDashboard(leases, { canRead: 'checked-by-server', title: 'Shop' })
+ * const dashboard = fetchDashboard(leases, { canRead: 'checked-by-server' })
  * const response = await dashboard(new Request('http://localhost/admin/jobs'))
  * ```
  */

@@ -73,6 +73,7 @@ export function untilSignal(isWriting: () => boolean): Promise<number> {
 class Watcher<T> {
   readonly #source: WatchSource<T>
   readonly #intervalMs: number
+  #isClosed = false
   readonly #json: boolean
   readonly #screen: Screen | null
   readonly #clock = systemEnvironment().clock
@@ -91,7 +92,7 @@ class Watcher<T> {
 
   async run(first: T): Promise<number> {
     let result = first
-    while (await this.#show(result)) {
+    while (!this.#isClosed && (await this.#show(result))) {
       await this.#pause()
       const next = await this.#poll()
       if (next) result = next.result
@@ -100,6 +101,7 @@ class Watcher<T> {
   }
 
   close(): void {
+    this.#isClosed = true
     this.#screen?.close()
   }
 
@@ -110,6 +112,8 @@ class Watcher<T> {
       this.#outage = null
       return { result }
     } catch (error) {
+      // After a signal, the store is closed under a poll that is still running.
+      if (this.#isClosed) return null
       if (!RETRYABLE.includes(exitCodeOf(error))) throw error
       const message = errorMessage(error)
       if (!this.#outage && !this.#screen) say(`${message}; retrying every ${formatDuration(this.#intervalMs)}`)

@@ -135,8 +135,10 @@ class Cover implements RemoteHeartbeat, LeaseMonitor {
     if (ownPauseMs > slackMs(ttlMs, options.renewEveryMs, options) / 4)
       return 'The standby thread cannot help, because the whole process stood still. '
     const attempt = thread.latestAttempt(this.#id)
-    if (!attempt || attempt.at < since)
-      return pauseMs > ttlMs ? 'The standby thread obtained no renewal in time. ' : undefined
-    return attempt.failure && `The standby thread could not renew it (${attempt.failure}). `
+    if (attempt && attempt.at >= since)
+      return attempt.failure && `The standby thread could not renew it (${attempt.failure}). `
+    // With a low `maxBlockedMs`, the thread gives up before the lease is in danger.
+    const shouldHaveRenewed = pauseMs > ttlMs && this.#config.maxBlockedMs > ttlMs / 2
+    return shouldHaveRenewed ? 'The standby thread obtained no renewal in time. ' : undefined
   }
 }

@@ -83,6 +83,6 @@ export class Presence {
   }
 
   #lateByMs(now: number): number {
-    return this.hasStarted ? now - (this.#times[DUE_AT] as number) : 0
+    return this.hasStarted && !this.hasEnded ? now - (this.#times[DUE_AT] as number) : 0
   }
 }

@@ -109,7 +109,8 @@ export class Admission {
 const describeKeyPrefix = (keyPrefix: string): string =>
   `the client's keyPrefix ${JSON.stringify(keyPrefix)} does not apply to leases, so applications with other ` +
   "prefixes would share its locks and jobs. To keep the current keys, pass prefix: 'holdfast' to redisStore. " +
-  'To separate them, set the namespace option instead; a running application must follow docs/stores/changing-stores.md'
+  'To separate them, give each its own namespace instead; a running application must follow ' +
+  'docs/stores/changing-stores.md'
 
 const describeSelect = (selected: number, database: number): string =>
   `the client has selected database ${selected}, but leases are stored in database ${database}, which the client was ` +

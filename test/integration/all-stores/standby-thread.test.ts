@@ -142,6 +142,11 @@ const CASES: Record<string, (t: TestContext, stores: Stores, ttlMs: number) => P
     assertWarned(await holder.expect(/expired/, { heldForMs: maxBlockedMs }), /standby thread stops renewing/)
   },
 
+  'a maxBlockedMs below half of the TTL is named as the cause of a loss': async (t, stores, ttlMs) => {
+    const holder = await hold(t, stores, 'block', { options: { ttlMs, maxBlockedMs: 1_000 } })
+    assertWarned(await holder.expect(/expired/), /increase maxBlockedMs/)
+  },
+
   'maxHoldMs ends the renewals': async (t, stores, ttlMs) => {
     const call = { maxHoldMs: 1.5 * ttlMs }
     const holder = await hold(t, stores, 'loop without checks', { options: { ttlMs, maxBlockedMs: 600_000 }, call })

@@ -151,6 +151,14 @@ test('a new lease either keeps the thread or learns that it has ended', () => {
   assert.deepEqual([thread.takeUse(), thread.tryToEnd(), application.use()], [true, true, false])
 })
 
+test('a thread that has ended during a long block is not taken for a pause of the whole process', () => {
+  const presence = new Presence()
+  presence.recordTick(1_000, 1_500)
+  assert.equal(presence.pauseSince(0, 61_500), 60_000)
+  presence.tryToEnd()
+  assert.equal(presence.pauseSince(0, 61_500), 0)
+})
+
 test('any number of leases with any keys can be published, and slots are reused', () => {
   const random = new SeededRandom(1)
   const read = []
