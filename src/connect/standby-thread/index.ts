@@ -6,6 +6,7 @@ import { type RemoteHeartbeat, remoteHeartbeats } from '../../core/registry.js'
 import type { Renewer, RenewerArguments } from '../../core/renewer.js'
 import { type LeaseMonitor, longPauseSince, type MonitoredOptions, TtlMonitor } from '../../core/ttl-monitor.js'
 import { slackMs } from '../../core/ttl-rule.js'
+import { freeAddressSpace } from '../../runtime/address-space.js'
 import { inRootContext } from '../../runtime/async-context.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { timeSource } from '../../runtime/time-source.js'
@@ -20,6 +21,8 @@ import { StandbyThread } from './thread.js'
 
 /** A thread that has failed is replaced no sooner than this. */
 const RESTART_MS = 60_000
+/** A thread reserves about 600 MB, and V8 aborts the process if it cannot. The rest is left for the application. */
+const MIN_ADDRESS_SPACE = 2 * 1_024 ** 3
 const MOVE_WORK = 'move CPU-bound work to a worker thread'
 
 /** One thread serves every `connect()` that names the same `workerFile`, or none. */
@@ -64,8 +67,10 @@ class Launcher {
     this.#thread = this.#obstacle = undefined
     try {
       const file = this.#workerFile ?? installedWorkerFile('standby-thread')
-      if (file) this.#thread = inRootContext(() => new StandbyThread(file, systemEnvironment()))
-      else this.#obstacle = `a bundled or traced build lacks the file that it runs; ${MISSING_FILE_ADVICE}`
+      if (!file) this.#obstacle = `a bundled or traced build lacks the file that it runs; ${MISSING_FILE_ADVICE}`
+      else if (freeAddressSpace() < MIN_ADDRESS_SPACE)
+        this.#obstacle = `ulimit -v leaves less than 2 GB of address space; raise that limit, or ${MOVE_WORK}`
+      else this.#thread = inRootContext(() => new StandbyThread(file, systemEnvironment()))
     } catch (error) {
       const isDenied = (error as NodeJS.ErrnoException | undefined)?.code === 'ERR_ACCESS_DENIED'
       this.#obstacle = `it could not start (${errorMessage(error)}); ${isDenied ? 'pass --allow-worker' : MOVE_WORK}`

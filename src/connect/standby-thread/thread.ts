@@ -3,9 +3,11 @@ import { ENGINE } from '../../runtime/engine.js'
 import type { Environment, Timer } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
 import { sharedCounters } from '../../util/shared-counters.js'
+import { adapterFor } from '../store-url.js'
 import type { ThreadConfig } from '../thread-common/config.js'
 import { roleData } from '../thread-common/role.js'
 import { SharedState } from '../thread-common/shared-state.js'
+import { ExitGate } from './exit-gate.js'
 import { type Notice, Presence, PULSE_MS, type Report, type StandbyData } from './protocol.js'
 import { SlotPool } from './slots.js'
 
@@ -14,6 +16,7 @@ import { SlotPool } from './slots.js'
  * a second copy of SQLite, and the two would release each other's locks.
  */
 const STORE_FLAG = /^--(?:(?:no-)?experimental[-_]sqlite|dns-result-order=[\w-]+|tls-(?:min|max)-v1\.\d)$/
+const PRELOAD_FLAG = /(?:^|[\s"])(?:-r|--require|--import|--(?:experimental[-_])?loader)\b/
 
 /** What became of the thread's latest attempt to renew a lease of one store. */
 export interface Attempt {
@@ -38,11 +41,13 @@ export class StandbyThread {
   readonly #environment: Environment
   readonly #threads = process.getBuiltinModule('node:worker_threads')
   readonly #state = new SharedState()
+  readonly #gate = new ExitGate()
   readonly #port: MessagePort
   /** Has an entry for each store that the thread can open. */
   readonly #attempts = new Map<number, Attempt | undefined>()
   #reportsRead = 0
   #pulseTimer: Timer | undefined
+  #onExit: (() => void) | undefined
 
   /** The thread starts without the help of the event loop, so the work may block in this tick. */
   constructor(file: string, environment: Environment) {
@@ -52,9 +57,11 @@ export class StandbyThread {
     this.#port = port1
     this.#state.publishClock(environment)
     const memory = { state: this.#state.memory, presence: this.presence.memory, counters: sharedCounters() }
-    const workerData: StandbyData = { ...roleData('standby-thread'), port: port2, ...memory }
-    // Preloaded agents and loaders must not run a second time.
-    const { NODE_OPTIONS = '', ...env } = process.env
+    const workerData: StandbyData = { ...roleData('standby-thread'), port: port2, gate: this.#gate.memory, ...memory }
+    const { NODE_OPTIONS = '' } = process.env
+    // Drivers read variables such as PGPASSWORD when they connect. Only a copy keeps agents from being preloaded again.
+    const canShare = ENGINE === 'node' && !PRELOAD_FLAG.test(NODE_OPTIONS)
+    const env = canShare ? this.#threads.SHARE_ENV : { ...process.env, NODE_OPTIONS: '' }
     const execArgv = [...NODE_OPTIONS.split(/\s+/), ...process.execArgv].filter((flag) => STORE_FLAG.test(flag))
     // Otherwise Node.js opens the process's own streams, which makes a pipe non-blocking.
     const output = ENGINE === 'node' && { stdout: true, stderr: true }
@@ -74,6 +81,9 @@ export class StandbyThread {
     if (this.#attempts.has(store)) return
     this.#post({ type: 'opened', store, config })
     this.#attempts.set(store, undefined)
+    if (this.#onExit || !config.members.some((member) => adapterFor(member).usesNativeCode)) return
+    this.#onExit = () => this.#gate.close()
+    process.on('exit', this.#onExit)
   }
 
   removeStore(store: number): void {
@@ -120,6 +130,7 @@ export class StandbyThread {
   #onEnd(message: string): void {
     if (!this.presence.hasEnded) this.failure ??= { message, at: this.#environment.clock.now() }
     this.#pulseTimer?.cancel()
+    if (this.#onExit) process.off('exit', this.#onExit)
     this.poll()
     this.#port.close()
   }

@@ -348,6 +348,7 @@ for (const [title, launch] of IS_SAMPLE ? [] : Object.entries(OTHERS))
     for (const [name, run] of Object.entries(CASES))
       test(name, async (t) => {
         launched ??= launch()
-        await run(t, await launched, 10_000)
+        // Each holder's thread loads three large drivers for the compare-and-swap stores.
+        await run(t, await launched, title.includes('compare-and-swap') ? 16_000 : 10_000)
       })
   })

@@ -96,6 +96,51 @@ describe('the standby thread', { concurrency: 4 }, () => {
     assert.match(readFileSync(log, 'utf8'), /^(?:loaded )+$/)
   })
 
+  test('it sees the environment variables that were set after its start', async () => {
+    const workerFile = fileWith(
+      'reads-variable.mjs',
+      `import { parentPort } from 'node:worker_threads'
+      parentPort.once('message', () => parentPort.postMessage(process.env.PGPASSWORD))`,
+    )
+    const body = `
+      const leases = await connect(url, { ttlMs: 60000, workerFile: ${JSON.stringify(workerFile)} })
+      await leases.run('k', async () => {
+        await new Promise(setImmediate)
+        process.env.PGPASSWORD = 'rotated'
+        threads[0].postMessage('read')
+        console.log(...(await once(threads[0], 'message')))
+      })`
+    assert.equal(await outputOf(body, { PGPASSWORD: 'first', NODE_OPTIONS: '--max-old-space-size=512' }), 'rotated')
+  })
+
+  test('the exit of the process does not terminate it while it uses the SQLite driver', async () => {
+    const [entered, left] = [join(directory, 'entered'), join(directory, 'left')].map((path) => JSON.stringify(path))
+    // The loading of the driver stands for a slow native call.
+    const workerFile = fileWith(
+      'slow-driver.mjs',
+      `import { writeFileSync } from 'node:fs'
+      import { serveHeartbeatThread } from '${bundled('lib/connect.js')}'
+      const { getBuiltinModule } = process
+      process.getBuiltinModule = (name) => {
+        if (name === 'node:sqlite') {
+          writeFileSync(${entered}, '')
+          Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 200)
+          writeFileSync(${left}, '')
+        }
+        return getBuiltinModule(name)
+      }
+      serveHeartbeatThread()`,
+    )
+    const output = await outputOf(`
+      const { existsSync } = await import('node:fs')
+      const leases = await connect(url, { ttlMs: 10000, workerFile: ${JSON.stringify(workerFile)} })
+      await leases.acquire('k')
+      while (!existsSync(${entered})) block(5)
+      process.on('exit', () => console.log(existsSync(${left})))
+      process.exit()`)
+    assert.equal(output, 'true')
+  })
+
   const BLOCK = `await leases.run('k', () => block(2500)).catch((error) => console.log(error.reason))`
 
   test('if it fails, leases are renewed as usual, and the warning gives the cause', async () => {
@@ -119,6 +164,17 @@ describe('the standby thread', { concurrency: 4 }, () => {
       const leases = createLeases(sqliteStore({ path: 'own.db' }), { ttlMs: 2000, onWarning })
       ${BLOCK}`)
     assert.match(output, /No standby thread .* only connect\(url\) can open a second connection\. Use that.*\nexpired$/)
+  })
+
+  test('under ulimit -v, none starts, and the process goes on', { skip: process.platform !== 'linux' }, async () => {
+    const status = await outputOf(`
+      await (await connect(url, { heartbeat: 'event-loop' })).run('k', () => {})
+      console.log(process.getBuiltinModule('node:fs').readFileSync('/proc/self/status', 'latin1'))`)
+    const limitKb = Number(/VmSize:\s+(\d+)/.exec(status)[1]) + 300_000
+    const file = program(`const leases = await connect(url, { ttlMs: 2000, onWarning }); ${BLOCK}`)
+    const script = `ulimit -v ${limitKb}; HOLDFAST_TTL_WARNINGS=1 exec "$0" "$1"`
+    const { stdout } = await promisify(execFile)('sh', ['-c', script, process.execPath, file], { cwd: directory })
+    assert.match(stdout, /No standby thread .* ulimit -v leaves less than 2 GB.*\nexpired\n$/)
   })
 
   test('without the permission for workers, the warning names the flag', async () => {

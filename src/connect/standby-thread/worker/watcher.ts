@@ -46,8 +46,8 @@ export class Watcher {
     else this.#configs.delete(notice.store)
   }
 
-  /** Returns the time until the next tick, and whether the thread may end instead. */
-  tick(now: number, pulseAt: number, wasUsed: boolean): { waitMs: number; isIdle: boolean } {
+  /** Returns the time until the next tick, whether any store is open, and whether the thread may end instead. */
+  tick(now: number, pulseAt: number, wasUsed: boolean): { waitMs: number; isConnected: boolean; isIdle: boolean } {
     const silentMs = now - pulseAt
     for (const [slot, takeover] of this.#takeovers) {
       const isRenewedByApplication = slot.deadline > takeover.deadline
@@ -60,11 +60,12 @@ export class Watcher {
     if (silentMs >= SILENCE_MS && pulseAt === this.#previousPulseAt) this.#takeOverEndangered(now, silentMs)
     this.#previousPulseAt = pulseAt
     this.#closeUnused()
-    const isRenewing = this.#connections.size > 0
-    const isNeeded = wasUsed || isRenewing || this.#closing > 0 || this.#slots.some((slot) => isHeld(slot, now))
+    const isConnected = this.#connections.size > 0 || this.#closing > 0
+    const isNeeded = wasUsed || isConnected || this.#slots.some((slot) => isHeld(slot, now))
     if (isNeeded || Number.isNaN(this.#usedAt)) this.#usedAt = now
     return {
-      waitMs: isRenewing ? TICK_MS : Math.max(SILENCE_MS - silentMs, TICK_MS),
+      waitMs: isConnected ? TICK_MS : Math.max(SILENCE_MS - silentMs, TICK_MS),
+      isConnected,
       isIdle: now - this.#usedAt >= (this.#configs.size > 0 ? IDLE_MS : CLOSED_IDLE_MS),
     }
   }
