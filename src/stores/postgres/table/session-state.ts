@@ -22,7 +22,8 @@ export interface Client {
   query(text: string, values?: string[]): Promise<unknown>
 }
 
-const states = new WeakMap<Client, SessionState>()
+/** The key is the driver's connection, because a pool may lend a new wrapper of its client each time. */
+const states = new WeakMap<object, SessionState>()
 
 export class SessionState {
   /** The statements that any store has prepared, if they are known. */
@@ -31,20 +32,21 @@ export class SessionState {
   isDirect: boolean | undefined
   /** Set once the session has been reset or has proved to be shared, because that is likely to happen again. */
   isUnsuitable = false
-  readonly #client: Client
   #status: string | undefined
 
   static of(client: Client): SessionState {
-    const state = states.get(client) ?? new SessionState(client)
-    states.set(client, state)
+    const key = client.connection ?? client
+    const state = states.get(key) ?? new SessionState(client)
+    states.set(key, state)
     return state
   }
 
-  private constructor(client: Client) {
-    this.#client = client
-    const { connection } = client
-    // The native bindings report nothing. They have no process ID either, so they prepare only on request.
-    if (!connection?.on) this.#status = 'I'
+  private constructor({ connection }: Client) {
+    // The native bindings and some wrappers report nothing, so they prepare only on request.
+    if (!connection?.on) {
+      this.#status = 'I'
+      this.isDirect = false
+    }
     connection?.on?.('readyForQuery', ({ status }) => {
       this.#status = status
     })
@@ -56,7 +58,7 @@ export class SessionState {
   }
 
   /** Whether a message would run at once and outside a transaction. A pool's hook may have sent a reset just before. */
-  get isIdle(): boolean {
-    return this.#client.readyForQuery !== false && (this.#client.getTransactionStatus?.() ?? this.#status) === 'I'
+  isIdle(client: Client): boolean {
+    return client.readyForQuery !== false && (client.getTransactionStatus?.() ?? this.#status) === 'I'
   }
 }
