@@ -127,6 +127,19 @@ test('B172: a release is retried if its request or response is lost', async () =
   }
 })
 
+test('close() does not report a lease that had expired, even if its clean-up is still unanswered', async () => {
+  const here = fixture()
+  const lease = await here.runUntil(here.leases.acquire('k'))
+  let releases = 0
+  here.store.plan((operation) => {
+    if (operation === 'release') releases++
+    return loseRequest
+  })
+  while (releases === 0) await here.advance(50)
+  assert.equal(lease.held, false)
+  await here.runUntil(here.leases.close())
+})
+
 test('B201: close() releases the other leases if one release fails, and reports that key', async () => {
   const here = fixture()
   for (let n = 0; n < 10; n++) await here.runUntil(here.leases.acquire(`k${n}`))
