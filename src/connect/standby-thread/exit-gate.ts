@@ -2,7 +2,7 @@
  * At exit, Node.js terminates each worker wherever it is. A native addon that is interrupted in this way can abort the
  * process. The application therefore lets a worker that uses one finish its current task first.
  */
-import { blockWhileEqual } from '../../runtime/bare-thread.js'
+import { blockIfEqual, blockWhileEqual } from '../../runtime/bare-thread.js'
 
 const [IS_EXITING, IS_BUSY] = [0, 1]
 /** A worker normally stops within one tick. */
@@ -20,7 +20,7 @@ export class ExitGate {
   /** Called by the application as it exits. Returns at once unless the worker is busy. */
   close(): void {
     Atomics.store(this.#cells, IS_EXITING, 1)
-    Atomics.wait(this.#cells, IS_BUSY, 1, MAX_WAIT_MS)
+    blockIfEqual(this.#cells, IS_BUSY, 1, MAX_WAIT_MS)
   }
 
   /** The worker calls this before it uses a store, and regularly until `leave()`. Never returns after `close()`. */
