@@ -40,6 +40,8 @@ import { judge, retire, retireAndRelease } from './verdict.js'
  * not wait makes that many attempts. Its pauses double, so a winner can emerge.
  */
 const MAX_UNCERTAIN_REFUSALS = 6
+/** A winner is recognized once its lease is about this old. */
+const MAX_DOUBLED_PAUSE_MS = 1_000
 /** From this attempt on, a waiter counts as being behind others even if the refusal is uncertain. */
 const BEHIND_FROM_ATTEMPT = 3
 
@@ -309,7 +311,7 @@ export class Acquisition implements AcquisitionView, AttemptListener, LocalWaite
     if (refusal.uncertain) this.#uncertainRefusals++
     else this.#hasSeenHolder = true
     if (refusal.uncertain && this.request.waitMs === 0 && this.#uncertainRefusals < MAX_UNCERTAIN_REFUSALS)
-      pauseMs *= 2 ** (this.#uncertainRefusals - 1)
+      pauseMs = Math.max(pauseMs, Math.min(pauseMs * 2 ** (this.#uncertainRefusals - 1), MAX_DOUBLED_PAUSE_MS))
     if (!pauseMs) return this.#retryOrFail(refusal)
     this.#enter('pausing')
     const { clock } = this.options.environment

@@ -145,7 +145,7 @@ export class SplitVote {
     const isBlockedBy = (isLost: (rival: RankedRival) => boolean) =>
       refusers.length - rivals.filter(isLost).length < missing
     // Among several rivals, one may have left at the start, with a release that is still on its way.
-    if (rivals.some((one) => isBlockedBy((rival) => isSameLease(rival, one) && this.#hasPrecedence(rival))))
+    if (rivals.some((one) => isBlockedBy((rival) => isSameOwner(rival, one) && this.#hasPrecedence(rival))))
       return 'give-way'
     // Other owners can keep a majority busy with short leases, none of which lasts.
     const isBusy = refusers.length >= majority && this.#runningMs >= this.#ageMs + this.#reactionMs

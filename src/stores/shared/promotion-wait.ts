@@ -25,11 +25,11 @@ export const claimWaitMs = (claim: Claim): number =>
   skipsGrace(claim) || isOnJobRecords(claim) ? 0 : Math.ceil(promotionWaitMs(claim))
 
 /**
- * If the server cannot date the promotion, the wait counts from when a client first noticed it. That may be a nightly
+ * No server dates a promotion exactly, so the wait may count from when a client first noticed it. That can be a nightly
  * job, hours later, which must not fail for it.
  */
-export function promotionRefusal(leftMs: number, isDated: boolean): NotReady {
+export function promotionRefusal(leftMs: number): NotReady {
   const cause = 'the server was promoted from a replica, and may lack leases that are still held'
   const why = `${cause}. ${graceAdvice('docs/stores/README.md#after-a-promotion')}`
-  return { ...graceRefusal({ why, cause }, leftMs), waitOut: !isDated }
+  return { ...graceRefusal({ why, cause }, leftMs), waitOut: true }
 }

@@ -8,7 +8,7 @@ import type { Environment } from '../../../runtime/environment.js'
 import type { Adoption, Claim, ClaimRef, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../../store.js'
 import { pauseAfterConflict } from '../../shared/conflict-retry.js'
 import type { Mismatch, Usage } from '../../shared/other-clients.js'
-import { isOnJobRecords } from '../../shared/promotion-wait.js'
+import { isOnJobRecords, promotionRefusal } from '../../shared/promotion-wait.js'
 import type { RecordTable } from '../../shared/record-table.js'
 import { MAX_PAGE_HOLDINGS, type Page, type PageRange } from '../../shared/record-table.js'
 import type { PooledConnection } from '../../sql-table/client.js'
@@ -23,7 +23,7 @@ import {
   type TableGrant,
   type TableServer,
 } from '../../sql-table/dialect.js'
-import { type WaitOf, waitRefusal } from '../../sql-table/promotion-wait.js'
+import type { WaitOf } from '../../sql-table/promotion-wait.js'
 import { ERRNO, serverErrno } from '../errors.js'
 import { findTableMismatches } from '../other-clients.js'
 import { parseRecordColumn, RECORD_COLUMN, tableRecords } from '../records.js'
@@ -214,7 +214,7 @@ export class MysqlTableDialect implements TableDialect {
   #delay(attempt: Attempt, rows: Rows, promotions: Promotions): Attempt['result'] {
     if (promotions.countAfterScan !== undefined && !isOnJobRecords(attempt)) return { kind: 'postponed' }
     const leftMs = this.#waitLeftMs(attempt, rows, promotions)
-    return leftMs > 0 ? waitRefusal(leftMs) : undefined
+    return leftMs > 0 ? promotionRefusal(leftMs) : undefined
   }
 
   /** Frees the keys that were granted before a promotion came to light, and removes them from `writers`. */

@@ -3,6 +3,7 @@ import type { Adoption, ClaimRef, Finding, HeldRef, Holding, Key, LossReason, Re
 import { sha256 } from '../../shared/key-hash.js'
 import { keyId } from '../../shared/key-id.js'
 import type { Mismatch, Usage } from '../../shared/other-clients.js'
+import { promotionRefusal } from '../../shared/promotion-wait.js'
 import type { RecordTable } from '../../shared/record-table.js'
 import { MAX_PAGE_HOLDINGS, type Page, type PageRange } from '../../shared/record-table.js'
 import {
@@ -16,7 +17,7 @@ import {
   type TableGrant,
   type TableServer,
 } from '../../sql-table/dialect.js'
-import { type WaitOf, waitRefusal } from '../../sql-table/promotion-wait.js'
+import type { WaitOf } from '../../sql-table/promotion-wait.js'
 import { failoverFindings } from '../failover.js'
 import { findTableMismatches } from '../other-clients.js'
 import { PostgresRecords } from '../records.js'
@@ -65,7 +66,7 @@ const isPromoted = (rows: readonly BatchRow[]): boolean => rows.some(([kind]) =>
 function toGrant(row: AcquireRow): TableGrant {
   if (row[0] === 'granted') return { kind: 'granted', fence: BigInt(row[2]) }
   const [kind, , holder, remainingMs] = row
-  if (kind === 'early') return waitRefusal(remainingMs)
+  if (kind === 'early') return promotionRefusal(remainingMs)
   return { kind: 'held', retryAfterMs: Math.max(remainingMs, 0), ...(holder && { holder: fromHex(holder) }) }
 }
 
