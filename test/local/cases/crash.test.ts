@@ -31,8 +31,9 @@ test('B029: library code never exits the process or writes to the console', () =
   assert.ok(library.length > 20)
   // Examples in doc comments may use the console.
   const readCode = (file: string) => readFileSync(join(src, file), 'utf8').replace(/^ *\/\*\*.*?\*\//gms, '')
+  // In a worker, process.exit() ends only that thread.
   const offenders = library.filter((file) =>
-    /process\.(exit\b|abort\b|kill\(process\.pid)|console\./.test(readCode(file)),
+    /(?<!&& !isMainThread\) )process\.(exit\b|abort\b|kill\(process\.pid)|console\./.test(readCode(file)),
   )
   assert.deepEqual(offenders, [])
 })

@@ -10,7 +10,8 @@ for (const heartbeat of ['event-loop', 'thread'] as const)
     isolatedTest(`one driver causes no warning or refusal (${mode}, heartbeat: ${heartbeat})`, async (cli) => {
       const path = join(cli.directory, 'app.db')
       const database = openRaw(path)
-      database.exec(`PRAGMA journal_mode = ${mode}; CREATE TABLE orders (id INTEGER)`)
+      database.exec(`PRAGMA journal_mode = ${mode}`)
+      database.exec('CREATE TABLE orders (id INTEGER)')
       const codes: string[] = []
       const leases = await connect(`sqlite:${path}`, { heartbeat, onWarning: ({ code }) => void codes.push(code) })
       await leases.check()

@@ -1,5 +1,5 @@
 /** The entry point of the standby thread. It loads the core and a store only when a blocked application needs them. */
-import { receiveMessageOnPort, workerData } from 'node:worker_threads'
+import { isMainThread, receiveMessageOnPort, workerData } from 'node:worker_threads'
 import { bareHostClock, callAfter } from '../../../runtime/bare-thread.js'
 import { SharedState } from '../../thread-common/shared-state.js'
 import { ExitGate } from '../exit-gate.js'
@@ -30,7 +30,7 @@ function tick(): void {
   const { waitMs, isConnected, isIdle } = watcher.tick(at, state.publishedAt, presence.takeUse())
   if (!isConnected) gate.leave()
   // This ends only the thread, including whatever a `workerFile` has left running.
-  if (isIdle && presence.tryToEnd()) process.exit()
+  if (isIdle && presence.tryToEnd() && !isMainThread) process.exit()
   presence.recordTick(at, at + waitMs)
   callAfter(waitMs, tick)
 }
