@@ -64,10 +64,13 @@ export function shortenMessage(message: string, keep: 'start' | 'end', maxLength
   }
 }
 
+/** Of a very long word, such as compact JSON, this leaves what follows the last place where a password could end. */
+const CUT_WORD = /^\S{0,8192}(?:\S*@)?[^\s&"\\]*/
+
 /** Long output has been cut already, at a whole character, so its first word may be the rest of a password. */
 function redactEnd(output: string): string {
   const text = redactText(output.slice(-MAX_READ_LENGTH))
-  return Buffer.byteLength(output) < MAX_READ_LENGTH - 3 ? text : text.replace(/^\S{0,8192}(?:\S*@)?/, '…')
+  return Buffer.byteLength(output) < MAX_READ_LENGTH - 3 ? text : text.replace(CUT_WORD, '…')
 }
 
 export const shortenStack = (stack: string): string => shortenMessage(stack, 'start', MAX_STACK_LENGTH)

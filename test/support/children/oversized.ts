@@ -169,6 +169,8 @@ const CASES = {
     // Masking shortens these outputs, so that their split beginnings would be stored.
     for (const output of [texts[0], `${'Z'.repeat(1_000)} redis://user:${'Z'.repeat(15_500)}@host`])
       assert.doesNotMatch(shortenMessage(output, 'end'), /Z/)
+    assert.equal(shortenMessage(`${texts[1]}&b=1 failed`, 'end'), '…&b=1 failed')
+    assert.match(shortenMessage(JSON.stringify(many((index) => ({ id: index }), 5_000)), 'end'), /{"id":4999}]$/)
     assert.equal(warnings.length, texts.length)
     assert.doesNotMatch(warnings.join(), /[:=]Z/)
   },
