@@ -1,6 +1,6 @@
 import type { Refusal } from '../../core/acquisition.js'
 import { ActiveLease } from '../../core/active-lease.js'
-import type { PatternHost } from '../../core/host.js'
+import type { AcquireResult, PatternHost } from '../../core/host.js'
 import type { ReleaseResult } from '../../core/lease.js'
 import { unconfirmedReleaseError } from '../../core/messages.js'
 import { releaseAfterWork } from '../../core/run.js'
@@ -12,7 +12,7 @@ import { backoff } from '../../util/backoff.js'
 import { onAbort } from '../../util/cancellation.js'
 import { LinkedList } from '../../util/linked-list.js'
 import { isPermanent } from '../../util/permanent-error.js'
-import { acquirePart, type CompositeCall, type CompositeResult, failure } from '../composite-call.js'
+import { acquirePart, type CompositeCall, type CompositeResult, failure, holderOf } from '../composite-call.js'
 import type { Parts } from '../composite-lease.js'
 import { PASSING_READER, SLOTS } from '../shared-keys.js'
 import { findWriter, outwaitReaders } from './passing-readers.js'
@@ -64,6 +64,8 @@ class Readers {
   #leader: CompositeCall | undefined
   /** Whether the leader is waiting for a slot. */
   #isFull = false
+  /** The leader, while it asks for the key and has not been refused by a holder. */
+  #asking: CompositeCall | undefined
   #inspection: Promise<boolean> | undefined
   #writerSearch: Promise<Holding | null> | undefined
   #calls = 0
@@ -102,11 +104,9 @@ class Readers {
     for (let polls = 0; ; ) {
       let outcome = await call.mayWait(this.#follow(reader))
       if (!outcome) {
-        call.nextStep()
-        const request = { ...call.turnRequest, label: PASSING_READER }
-        const turn = await call.mayWait(acquirePart(call.host, call.key, request))
+        const turn = await this.#askForKey(call)
         reader.hadKey = false
-        if (!(turn instanceof ActiveLease)) return this.#onRefused(call, turn)
+        if (!(turn instanceof ActiveLease)) return this.#withoutKey(reader, turn)
         outcome = await this.#admitAll(reader, turn)
       }
       if (!('isBusy' in outcome) || outcome.isFinal) return outcome
@@ -122,6 +122,26 @@ class Readers {
     }
   }
 
+  async #askForKey(call: CompositeCall): Promise<AcquireResult> {
+    call.nextStep()
+    const stopAsking = () => {
+      if (this.#asking === call) this.#asking = undefined
+    }
+    if (this.#leader === call) this.#asking = call
+    const request = { ...call.turnRequest, label: PASSING_READER, onBehind: stopAsking }
+    const turn = await call.mayWait(acquirePart(call.host, call.key, request))
+    stopAsking()
+    return turn
+  }
+
+  /** If the writer has gone since the inspection, another reader may have won the key. That is no reason to skip. */
+  #withoutKey(reader: Reader, refusal: Refusal): Outcome | Promise<Outcome> {
+    const { call, isFenced } = reader
+    const isSingleTry = !isFenced && call.request.waitMs === 0 && !call.signal.aborted
+    const lostToReader = isSingleTry && refusal.isBusy && holderOf(refusal) === PASSING_READER
+    return lostToReader && this.#hasRoomFor(call) ? this.#takeSlot(reader, false) : this.#onRefused(call, refusal)
+  }
+
   /** Affects only fairness: a wrong answer can delay somebody, but cannot admit a reader beside a writer. */
   #isOpen({ host, key }: CompositeCall): Promise<boolean> {
     this.#inspection ??= host
@@ -135,11 +155,13 @@ class Readers {
     return this.#inspection
   }
 
-  #findWriter({ host, key }: CompositeCall): Promise<Holding | null> {
+  /** A file can show a lease from before a reboot. Only the answer to an attempt tells it from a live writer. */
+  async #findWriter({ host, key }: CompositeCall): Promise<Holding | null> {
     this.#writerSearch ??= findWriter(host, key).finally(() => {
       this.#writerSearch = undefined
     })
-    return this.#writerSearch
+    const writer = await this.#writerSearch
+    return this.#asking && host.traits.scope === 'host' ? null : writer
   }
 
   /** Resolves with nothing if the reader should try the key: as the leader, or once more because its time is up. */

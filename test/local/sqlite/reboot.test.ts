@@ -64,6 +64,39 @@ for (const [system, before, after] of [
   })
 }
 
+for (const fencedReads of [false, true]) {
+  const kind = fencedReads ? 'fenced readers' : 'readers'
+  const readTwice = (leases) => {
+    const { read } = leases.readWrite('backup', { fencedReads })
+    return Promise.all([read.tryRun(() => {}), read.tryRun(() => {})]).then((all) => all.map(({ ran }) => ran))
+  }
+
+  onHosts(`${kind} run although the host went down under a writer`, async ({ env, boot, timed }) => {
+    await hold(boot('first boot').store, backup(10_000))
+    await env.advance(24 * HOUR_MS)
+    assert.deepEqual((await timed(readTwice(boot('second boot').leases))).result, [true, true])
+  })
+
+  onHosts(`${kind} also run if the store is open, or slower to write than to read`, async ({ env, boot, timed }) => {
+    for (const delayMs of [0, 20, 300]) {
+      await hold(boot(`first boot ${delayMs}`).store, backup(10_000))
+      await env.advance(24 * HOUR_MS)
+      const { store, leases } = boot(`second boot ${delayMs}`)
+      await timed(leases.inspect('other'))
+      const acquire = store.acquire.bind(store)
+      const delay = () => new Promise((resolve) => env.clock.timer(delayMs, resolve))
+      if (delayMs > 0) store.acquire = (...args) => delay().then(() => acquire(...args))
+      assert.deepEqual((await timed(readTwice(leases))).result, [true, true], `with a delay of ${delayMs} ms`)
+    }
+  })
+
+  onHosts(`${kind} skip at once while a writer on another clock is recent`, async ({ boot, timed }) => {
+    await hold(boot('one kernel').store, backup(10_000))
+    const { result, ms } = await timed(readTwice(boot('another kernel').leases))
+    assert.deepEqual([result, ms < 500], [[false, false], true])
+  })
+}
+
 onHosts('a lease with a long TTL is named as the cause, and is not reported as held', async ({ env, boot, timed }) => {
   await hold(boot('first boot').store, backup(HOUR_MS))
   await env.advance(24 * HOUR_MS)
