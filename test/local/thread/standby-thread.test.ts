@@ -43,6 +43,24 @@ const program = (body: string): string =>
   )
 const outputOf = (body: string, env = {}) => node([program(body)], env)
 
+/** The loading of the driver stands for a slow native call. The arguments are quoted paths. */
+const slowDriver = (entered: string, left: string): string =>
+  fileWith(
+    `slow-driver-${++programs}.mjs`,
+    `import { writeFileSync } from 'node:fs'
+    import { serveHeartbeatThread } from '${bundled('lib/connect.js')}'
+    const { getBuiltinModule } = process
+    process.getBuiltinModule = (name) => {
+      if (name === 'node:sqlite') {
+        writeFileSync(${entered}, '')
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 200)
+        writeFileSync(${left}, '')
+      }
+      return getBuiltinModule(name)
+    }
+    serveHeartbeatThread()`,
+  )
+
 describe('the standby thread', { concurrency: 4 }, () => {
   test('one thread serves a connect() for each request, ends by itself, and starts again', async () => {
     const output = await outputOf(`
@@ -115,27 +133,25 @@ describe('the standby thread', { concurrency: 4 }, () => {
 
   test('the exit of the process does not terminate it while it uses the SQLite driver', async () => {
     const [entered, left] = [join(directory, 'entered'), join(directory, 'left')].map((path) => JSON.stringify(path))
-    // The loading of the driver stands for a slow native call.
-    const workerFile = fileWith(
-      'slow-driver.mjs',
-      `import { writeFileSync } from 'node:fs'
-      import { serveHeartbeatThread } from '${bundled('lib/connect.js')}'
-      const { getBuiltinModule } = process
-      process.getBuiltinModule = (name) => {
-        if (name === 'node:sqlite') {
-          writeFileSync(${entered}, '')
-          Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 200)
-          writeFileSync(${left}, '')
-        }
-        return getBuiltinModule(name)
-      }
-      serveHeartbeatThread()`,
-    )
+    const workerFile = slowDriver(entered, left)
     const output = await outputOf(`
       const { existsSync } = await import('node:fs')
       const leases = await connect(url, { ttlMs: 10000, workerFile: ${JSON.stringify(workerFile)} })
       await leases.acquire('k')
       while (!existsSync(${entered})) block(5)
+      process.on('exit', () => console.log(existsSync(${left})))
+      process.exit()`)
+    assert.equal(output, 'true')
+  })
+
+  test('nor does it terminate a heartbeat thread that uses the SQLite driver', async () => {
+    const [entered, left] = ['entered-2', 'left-2'].map((name) => JSON.stringify(join(directory, name)))
+    const workerFile = slowDriver(entered, left)
+    const output = await outputOf(`
+      const { existsSync } = await import('node:fs')
+      const leases = await connect(url, { heartbeat: 'thread', workerFile: ${JSON.stringify(workerFile)} })
+      void leases.acquire('k')
+      while (!existsSync(${entered})) await new Promise((resolve) => setTimeout(resolve, 5))
       process.on('exit', () => console.log(existsSync(${left})))
       process.exit()`)
     assert.equal(output, 'true')

@@ -1,8 +1,8 @@
 /** The entry point of the standby thread. It loads the core and a store only when a blocked application needs them. */
 import { isMainThread, receiveMessageOnPort, workerData } from 'node:worker_threads'
 import { bareHostClock, callAfter } from '../../../runtime/bare-thread.js'
+import { ExitGate } from '../../thread-common/exit-gate.js'
 import { SharedState } from '../../thread-common/shared-state.js'
-import { ExitGate } from '../exit-gate.js'
 import { type Notice, Presence, type Report, type StandbyData } from '../protocol.js'
 import { Watcher } from './watcher.js'
 

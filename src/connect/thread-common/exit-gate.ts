@@ -17,9 +17,10 @@ export class ExitGate {
     this.#cells = new Int32Array(memory)
   }
 
-  /** Called by the application as it exits. Returns at once unless the worker is busy. */
-  close(): void {
+  /** The application calls this as it exits, and waits if the worker is busy. `wake` makes the worker `enter()`. */
+  close(wake?: () => void): void {
     Atomics.store(this.#cells, IS_EXITING, 1)
+    wake?.()
     blockIfEqual(this.#cells, IS_BUSY, 1, MAX_WAIT_MS)
   }
 
