@@ -1,6 +1,8 @@
 /** Crontabs that would run wrongly on this host, and correct ones that resemble them. */
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { existsSync, writeFileSync } from 'node:fs'
+import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { isolatedLinuxTest } from '../../support/cli/fixture.js'
 
@@ -26,6 +28,33 @@ isolatedLinuxTest('a wrong crontab is refused at the start and in a dry run', as
     }
   }
   assert.ok(!existsSync(cli.db))
+})
+
+isolatedLinuxTest('a dry run refuses a TTL that the start would refuse, and does not connect', async (cli) => {
+  const directory = join(cli.directory, 'unused')
+  const dryRun = (flags: string[], env = {}) => cli.run(['cron', '--dry-run', ...flags, 'k', '@daily'], { env })
+  const server = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1')
+  let connections = 0
+  await once(server.on('connection', () => connections++).unref(), 'listening')
+  const url = `zookeeper://127.0.0.1:${(server.address() as AddressInfo).port}`
+  for (const [flags, code, pattern] of [
+    [[`--store=${url}`, '--ttl=1m'], 64, /--ttl must be between .* on zookeeper.*max-ttl/],
+    [['--ttl=5s', '--grace=1m'], 64, /--grace/],
+    [[`--store=${url}?max-ttl=90s`, '--ttl=1m'], 0, /^$/],
+    [[`--store=${url}?max-ttl=5s`], 64, /--ttl must be between/],
+    [[`--store=sqlite:${directory}/leases.db`, '--ttl=1m'], 0, /^$/],
+  ] as const) {
+    const result = await dryRun([...flags])
+    assert.equal(result.code, code, result.stderr)
+    assert.match(result.stderr, pattern)
+  }
+  // The service may have another environment.
+  const inherited = await dryRun(['--ttl=1m', '--strict'], { HOLDFAST_STORE: url })
+  assert.equal(inherited.code, 0)
+  assert.match(inherited.stderr, /would not start on the store in HOLDFAST_STORE: --ttl must be between/)
+  assert.equal((await dryRun([], { HOLDFAST_STORE: 'nonsense' })).code, 0)
+  server.close()
+  assert.deepEqual([connections, existsSync(directory)], [0, false])
 })
 
 isolatedLinuxTest('a reload refuses a wrong crontab, and the previous jobs go on', async (cli) => {
