@@ -147,13 +147,35 @@ for (const method of ['stop', 'resign'] as const) {
       const log: string[] = []
       const first = leases.elect('k', async (lease) => {
         await sleep(env.clock, 120_000)
-        log.push(`returned, held ${lease.held}`)
+        log.push(`returned, valid ${lease.remainingMs > 0}`)
       })
       await env.advance(10)
       others.elect('k', () => log.push('second'))
       void first[method]()
       await env.advance(125_000)
-      assert.deepEqual(log, ['returned, held true', 'second'])
+      assert.deepEqual(log, ['returned, valid true', 'second'])
+    },
+    ['HOLDFAST_ELECTION_DRAIN'],
+  )
+}
+
+const GOES_ON: Record<string, (lease: Lease) => boolean> = {
+  held: (lease) => lease.held,
+  'assertHeld()': (lease) => lease.assertHeld() === undefined,
+}
+for (const [name, goesOn] of Object.entries(GOES_ON)) {
+  onElection(
+    `a loop that checks only ${name} ends once it is overdue, and holds the key until then`,
+    async ({ leases, env, ownerOf }) => {
+      const election = leases.elect('k', async (lease) => {
+        while (goesOn(lease)) await sleep(env.clock, 3_000)
+      })
+      await env.advance(10)
+      await env.runUntil(election.stop())
+      await env.advance(1_000)
+      assert.notEqual(ownerOf('k'), null)
+      await env.advance(1_000)
+      assert.deepEqual([ownerOf('k'), env.clock.keptAliveBy], [null, 0])
     },
     ['HOLDFAST_ELECTION_DRAIN'],
   )
@@ -171,7 +193,7 @@ for (const [name, wait] of Object.entries(WAITS_FOR_ITSELF)) {
       const held: boolean[] = []
       const election = leases.elect('k', async (lease) => {
         await new Promise((resolve) => env.clock.timer(1, () => void wait(election).then(resolve)))
-        held.push(lease.held)
+        held.push(lease.remainingMs > 0)
       })
       await env.advance(10_100)
       assert.deepEqual([held, ownerOf('k')], [[true], null])
@@ -189,7 +211,7 @@ onElection(
       await env.advance(5_000)
       await env.runUntil(election.resign())
       await env.advance(60_000)
-      assert.ok(terms.at(-1)?.held)
+      assert.ok(terms.at(-1)?.remainingMs)
       await env.runUntil<unknown>(end())
     }
     await env.runUntil(election.stopped)
