@@ -11,6 +11,13 @@ import { quoteInput } from '../util/redact.js'
  */
 export type WorkKind = 'lock' | 'job' | 'leader'
 
+/** The state of a search through nested arrays. */
+interface Search {
+  readonly enclosing: Set<unknown>
+  /** The arrays of arrays that have nothing to wait for. A graph can have countless paths to each. */
+  finished?: Set<unknown>
+}
+
 const MAX_OUTPUT_MIB = 16
 /** Deeper arrays are data, and could overflow the stack. */
 const MAX_DEPTH = 100
@@ -31,10 +38,11 @@ export async function finishWork<T>(key: string, kind: WorkKind, returned: T | P
 }
 
 /** Like `finishWork`, but creates no promise for an ordinary result, and throws synchronously. */
-export function restOfWork<T>(key: string, kind: WorkKind, result: T, seen?: Set<unknown>): Promise<T> | undefined {
+export function restOfWork<T>(key: string, kind: WorkKind, result: T, search?: Search): Promise<T> | undefined {
   // A proxy, such as an RPC client, may claim to have every member.
   if (typeof result !== 'object' || result === null || isProxy(result)) return undefined
-  if (Array.isArray(result)) return restOfArray(key, kind, result, seen ?? new Set()) as Promise<T> | undefined
+  if (Array.isArray(result))
+    return restOfArray(key, kind, result, search ?? { enclosing: new Set() }) as Promise<T> | undefined
   if (kind === 'job' && isChildProcess(result)) return exitOf(key, result).then(() => result)
   if (isGeneratorObject(result) && (kind !== 'lock' || Symbol.asyncIterator in result))
     throw lazyError(key, 'a generator, which holdfast does not iterate', GENERATOR_ADVICE)
@@ -47,21 +55,24 @@ export function restOfWork<T>(key: string, kind: WorkKind, result: T, seen?: Set
   return undefined
 }
 
-/** Treats each item, and what it resolves with, as a result of the work. `seen` holds the enclosing arrays. */
-function restOfArray(key: string, kind: WorkKind, array: unknown[], seen: Set<unknown>): Promise<unknown> | undefined {
-  if (seen.has(array) || seen.size >= MAX_DEPTH) return undefined
-  seen.add(array)
+/** Treats each item, and what it resolves with, as a result of the work. */
+function restOfArray(key: string, kind: WorkKind, array: unknown[], search: Search): Promise<unknown> | undefined {
+  const { enclosing } = search
+  if (enclosing.has(array) || enclosing.size >= MAX_DEPTH || search.finished?.has(array)) return undefined
+  enclosing.add(array)
   const rests: Promise<unknown>[] = []
   let items = array
-  let enclosing: unknown[] | undefined
+  let path: unknown[] | undefined
+  let isNested = false
   const replace = (index: number, item: unknown) => {
     if (items === array) items = [...array]
     items[index] = item
   }
-  array.forEach((item, index) => {
+  forEachItem(array, (item, index) => {
     try {
       if (!isThenable(item)) {
-        const rest = restOfWork(key, kind, item, seen)
+        isNested ||= Array.isArray(item)
+        const rest = restOfWork(key, kind, item, search)
         if (rest) rests.push(rest.then((value) => value !== item && replace(index, value)))
         return
       }
@@ -70,10 +81,10 @@ function restOfArray(key: string, kind: WorkKind, array: unknown[], seen: Set<un
       if (isLazy && kind === 'lock') return
       const promise = Promise.resolve(item)
       if (isLazy) replace(index, promise)
-      enclosing ??= [...seen]
+      path ??= [...enclosing]
       rests.push(
         promise.then(async (value) => {
-          const rest = await restOfWork(key, kind, value, new Set(enclosing))
+          const rest = await restOfWork(key, kind, value, { enclosing: new Set(path) })
           if (rest && rest !== value) replace(index, Promise.resolve(rest))
         }),
       )
@@ -81,8 +92,18 @@ function restOfArray(key: string, kind: WorkKind, array: unknown[], seen: Set<un
       rests.push(Promise.reject(error))
     }
   })
-  seen.delete(array)
-  return rests.length > 0 ? settleAll(rests).then(() => items) : undefined
+  enclosing.delete(array)
+  if (rests.length > 0) return settleAll(rests).then(() => items)
+  if (isNested) search.finished = (search.finished ?? new Set()).add(array)
+  return undefined
+}
+
+/** `forEach()` would count through the gaps of an array whose indexes are IDs, which can take a minute. */
+function forEachItem(array: readonly unknown[], visit: (item: unknown, index: number) => void): void {
+  let next = 0
+  for (; next in array; next++) visit(array[next], next)
+  if (next >= array.length) return
+  for (const index of Object.keys(array).map(Number)) if (index > next) visit(array[index], index)
 }
 
 const lazyError = (key: string, what: string, advice: string): TypeError =>

@@ -86,6 +86,23 @@ onFixture('the items of an array count as results, at any depth', async ({ lease
   assert.equal(await leases.run('k', () => cycle), cycle)
 })
 
+onFixture('the time to search a result follows its items, not its paths or its highest index', async ({ leases }) => {
+  let reads = 0
+  const graph: unknown[][] = Array.from({ length: 8 }, () => [])
+  for (const node of graph) {
+    node.push(...graph)
+    Object.defineProperty(node, node.length, { enumerable: true, get: () => ++reads })
+  }
+  assert.equal(await leases.run('k', () => graph), graph)
+  assert.equal(reads, graph.length)
+
+  // Visiting every index would block for a minute.
+  const byId = Object.assign([], { 7: 'row', 4e9: 'row', total: 2 })
+  assert.equal(await leases.run('k', () => byId), byId)
+  const failing = () => Object.assign([1], { 4e9: Promise.reject(new Error('after a gap')) })
+  await assert.rejects(leases.run('k', failing), /after a gap/)
+})
+
 onFixture('work can return a snapshot, or a later call on its key inside an object', async ({ leases, runUntil }) => {
   assert.deepEqual([...(await leases.run('k', () => rows()))], [1])
   const { later } = await runUntil(leases.run('k', () => ({ later: leases.run('k', () => 'later') })))
