@@ -133,7 +133,8 @@ export class CallGate {
     const awaitedBy = callerNames()
     for (const key of keys)
       for (const holder of this.#holders.get(key) ?? [])
-        if (awaitedBy.includes(holder.marker.name) && (await this.#sharesLock(holder))) throw ownKeyError(key)
+        if (awaitedBy.includes(holder.marker.name) && (await this.#sharesLock(holder)))
+          throw ownKeyError(key, holder.gate !== this)
     if (this.#screen && request.isOnce && !this.#includesJob([...madeBy, ...awaitedBy])) throw this.#screen.drain.error
     return await this.#track(keys, request, begin)
   }

@@ -89,6 +89,13 @@ onFixture('the call is found behind helpers, in an array, and through a second i
     await assert.rejects(f.runUntil(f.leases.once('job', { slot: String(slot) }, work)), OWN_KEY, String(work))
 })
 
+onFixture('an instance that stands for another process is told to get a label of its own', async (f) => {
+  await using second = createLeases(f.store, { environment: f.env, label: await labelOf(f.leases) })
+  const tryIn = (leases, slot) => f.leases.once('job', { slot }, () => leases.tryRun('job', mustNotRun))
+  await assert.rejects(tryIn(second, 'a'), { code: OWN_KEY.code, message: /give it a label of its own$/ })
+  await assert.rejects(tryIn(f.leases, 'b'), { code: OWN_KEY.code, message: /another key$/ })
+})
+
 onFixture("a call from outside, from another job, or after the run's end skips or waits as usual", async (f) => {
   const { leases } = f
   const later = []
