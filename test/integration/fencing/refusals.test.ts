@@ -203,6 +203,19 @@ for (const [name, setUp] of Object.entries({
     assert.deepEqual([await count(), known.size], [2, 1])
   })
 
+test('writes with a table that lasts one transaction can share a queue that the first has started', async (t) => {
+  const { write, insert, count } = await poolOfOne(t, postgres)
+  let queue: AsyncResource | undefined
+  const work = async (client) => {
+    await client.query('CREATE TEMP TABLE staging (id INTEGER)\nON COMMIT DROP')
+    queue ??= new AsyncResource('queue')
+    await queue.runInAsyncScope(() => client.query(insert))
+  }
+  await write(work)
+  await write(work)
+  assert.equal(await count(), 2)
+})
+
 test('a write completes under fake timers', async (t) => {
   const { write, insert, count } = await poolOfOne(t, postgres)
   await write(ignore)
