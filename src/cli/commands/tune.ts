@@ -2,7 +2,8 @@ import type { Lease } from '../../core/lease.js'
 import { MIN_P99_SAMPLES } from '../../core/ttl-rule.js'
 import { createLeases } from '../../leases.js'
 import { systemEnvironment } from '../../runtime/environment.js'
-import type { WarningListener } from '../../store.js'
+import type { Store, WarningListener } from '../../store.js'
+import type { TrialClaim } from '../../util/trial.js'
 import { asUsage, EXIT, signalExitCode, usageError } from '../exit.js'
 import { detachStderr, flushMessages, print } from '../output/output.js'
 import { has, type Parsed } from '../parser/args.js'
@@ -68,10 +69,20 @@ const onWarning: WarningListener = (warning) => {
   if (warning.code !== 'HOLDFAST_SLOW_HEARTBEAT') printWarning(warning)
 }
 
+/** Otherwise, measuring one member of a Redis quorum would count as a use of another layout, and stop new clients. */
+function markAsTrial(store: Store): void {
+  const acquire = store.acquire.bind(store)
+  store.acquire = (claim, call) => {
+    const trial: TrialClaim = { ...claim, isTrial: true }
+    return acquire(trial, call)
+  }
+}
+
 async function measureStore(request: Request, signal: AbortSignal): Promise<Measurement> {
   const { target, trustRestart } = request
   assertNamespaceConfirmed(target)
   const store = await openStore(target, { trustRestart })
+  markAsTrial(store)
   const { ttlAdvice = {} } = store
   const { traits } = ttlAdvice.limit?.isSessionTimeout ? await store.probe({ signal }) : store
   const ttlMs = Math.min(TRIAL_TTL_MS, traits.ttlMaxMs)

@@ -145,6 +145,19 @@ describe('layouts', { concurrency: 2 }, () => {
     assert.deepEqual([await checking.take('check'), await checking.take('k')], ['ok', NOT_READY])
   })
 
+  test('holdfast tune measures one member of a quorum, and neither stops nor waits for its clients', async (t) => {
+    const { layouts, start, recorded } = site(t)
+    const tune = async () => {
+      const { code, stderr } = await cli.run(['tune', '--duration', '1s', '--store', layouts.single])
+      assert.equal(code, 0, stderr)
+      assert.doesNotMatch(stderr, /not ready/)
+    }
+    await tune()
+    assert.equal(await start([layouts.quorum]).take('k'), 'ok')
+    await recorded()
+    await tune()
+  })
+
   test('a process that has had a lease goes on when another layout appears', async (t) => {
     const { layouts, start, record, recorded, age } = site(t)
     const [quorum, single] = [start([layouts.quorum]), start([layouts.single])]
