@@ -121,6 +121,12 @@ describe('databases', () => {
     await assert.rejects(openLeases(t, client).leases.acquire('k'), SELECTED)
   })
 
+  test('node-redis: a database of NaN, as from a variable that is not set, is database 0', async (t) => {
+    const { leases, warnings } = openLeases(t, await openClient(t, NODE_REDIS, { also: { database: Number.NaN } }))
+    await leases.run('k', async () => assert.ok(await isStoredIn(server, 0, 'k')))
+    assert.deepEqual(warnings, [])
+  })
+
   test('node-redis: leases work while the client is blocked', async (t) => {
     const client = (await openClient(t, NODE_REDIS)) as Client & { blPop(key: string, s: number): Promise<unknown> }
     const blocked = client.blPop('list', 0)
