@@ -1,9 +1,12 @@
 /** An application's database URL, unedited, and the two kinds of locks in one database. */
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
-import { after, describe, test } from 'node:test'
+import { after, describe, type TestContext, test } from 'node:test'
 import { promisify } from 'node:util'
+import type pg from 'pg'
 import { connect } from '../../../src/connect/index.js'
+import { createLeases } from '../../../src/index.js'
+import { postgresTableStore } from '../../../src/stores/postgres.js'
 import { plainUrlChecks, sessionStoreChecks, switchChecks } from '../../support/checks/lock-kinds.js'
 import { cliFixture, MAIN } from '../../support/cli/fixture.js'
 import { edited, example } from '../../support/repository/manual.js'
@@ -100,6 +103,42 @@ test("an application's own table called fences is no token table", async (t) => 
   const db = await newDatabase(t, postgres)
   await db.sql('create table fences (id int, bucket text)')
   assert.ok(await (await db.open('holdfast-schema=public')).run('k', ({ held }) => held))
+})
+
+/** Creates a database with both kinds of tables. `open()` returns a client, and the statements that it has sent. */
+async function besideTokenTable(t: TestContext) {
+  const db = await newDatabase(t, postgres)
+  for (const query of ['locks=session', 'locks=table']) await (await db.open(query)).run('k', () => {})
+  const pool = db.pool() as pg.Pool
+  const open = () => {
+    const sent: string[] = []
+    const query = (text: string, values: string[]) => {
+      sent.push(text)
+      return pool.query(text, values)
+    }
+    return { sent, leases: db.own(createLeases(postgresTableStore({ query }), db.options)) }
+  }
+  return { db, open }
+}
+
+test("a token table adds one round trip to a store's first grant, which must fit into a short timeout", async (t) => {
+  const { db, open } = await besideTokenTable(t)
+  const countBeforeGrant = async () => {
+    const { sent, leases } = open()
+    await leases.run('k', () => {})
+    return sent.findIndex((text) => text.startsWith('with attempts'))
+  }
+  const count = await countBeforeGrant()
+  await db.sql(`drop table ${db.tokenTable}`)
+  assert.equal(count - (await countBeforeGrant()), 1)
+})
+
+test('a token table may be dropped between the check of the server and the first grant', async (t) => {
+  const { db, open } = await besideTokenTable(t)
+  const { leases } = open()
+  await leases.inspect('k')
+  await db.sql(`drop table ${db.tokenTable}`)
+  assert.ok(await leases.run('k', { waitMs: 0 }, ({ held }) => held))
 })
 
 test('only the creating role may use the tables of session locks', async (t) => {

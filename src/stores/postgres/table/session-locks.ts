@@ -1,11 +1,11 @@
 /** What the table store reads of session locks. */
 
 import type { SessionLockQueries } from '../../sql-table/dialect.js'
-import { HAS_LEASE_TABLE, HAS_SESSION_CLIENTS, HAS_TOKEN_TABLE, MAY_READ_TOKEN_TABLE } from '../lock-kinds.js'
+import { HAS_LEASE_TABLE, HAS_SESSION_CLIENTS, HAS_TOKEN_TABLE } from '../lock-kinds.js'
 import type { TableExecutor } from './executor.js'
 import type { ServerInspector } from './server-info.js'
 import type { tableStatements } from './statements.js'
-import type { Tables } from './tables.js'
+import { isTableMissing, type Tables } from './tables.js'
 
 export function sessionLockQueries(
   executor: TableExecutor,
@@ -28,13 +28,13 @@ export function sessionLockQueries(
 
     createCounterTable: () => tables.create('lease_fences'),
 
+    // This is one statement, because the first grant of every process waits for it, and has no longer timeout for that.
     async continueTokens() {
-      const [mayRead] = await select<[boolean | null]>(MAY_READ_TOKEN_TABLE)
-      if (mayRead === null) return
-      const bound = inspector.hasTimeline ? sql.sessionClock : sql.sessionClockWithoutTimeline
-      const [floor] = await tables.run<string>(mayRead ? sql.highestSessionToken : bound, [0])
-      if (!floor) return
-      const [raised] = await tables.runOrCreate<[xid: string]>(sql.raiseCounters, [floor])
+      const toClock = inspector.hasTimeline ? sql.raiseToSessionClock : sql.raiseToSessionClockWithoutTimeline
+      const [raised] = await tables
+        .runOrCreate<[xid: string]>(inspector.mayReadTokenTable ? sql.raiseToSessionTokens : toClock, [0])
+        // The token table may have been dropped since the check of the server.
+        .catch((error: unknown) => (isTableMissing(error) ? [] : Promise.reject(error)))
       if (raised) await executor.confirm(raised[0])
     },
   }

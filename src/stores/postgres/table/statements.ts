@@ -253,23 +253,23 @@ group by 1 order by 1
 on conflict (bucket) do update set fence = greatest(f.fence, excluded.fence)
 returning json_build_array(${XID}, ${DURABLE})::text as result`
 
-/** Raises all 256 counters to `$1`, in the order in which grants lock them. */
-const raiseCounters = (fences: string) => `insert into ${fences} as f (bucket, fence)
-select b, $1::text::bigint from generate_series(0, 255) b
-where ${BRIEFLY} and not exists (select from ${fences} where bucket = b and fence >= $1::text::bigint) order by b
+/**
+ * Raises all 256 counters to the token that `floor` selects, if any, in the order in which grants lock them. `$1` is 0:
+ * a pool limits table locks only with parameters.
+ */
+const raiseCounters = (fences: string, floor: string) => `with wanted(token) as materialized (${floor})
+insert into ${fences} as f (bucket, fence)
+select b, token from wanted, generate_series($1::text::int, 255) b
+where ${BRIEFLY} and not exists (select from ${fences} where bucket = b and fence >= token) order by b
 on conflict (bucket) do update set fence = greatest(f.fence, excluded.fence)
 returning json_build_array(${XID}, ${DURABLE})::text as result`
 
-/**
- * Session locks add one more step to the clock than the table does. The statements about their tokens take `$1`, which
- * is 0, because a pool limits table locks only with parameters.
- */
-const sessionClock = (timeline: string) =>
-  `select to_json((${CLOCK} + ${timeline}::bigint * ${PROMOTION_US} + $1::text::int)::text)::text as result`
+/** Session locks add one more step to the clock than the table does. */
+const sessionClock = (timeline: string) => `select ${CLOCK} + ${timeline}::bigint * ${PROMOTION_US}`
 
 /** Has no row if the clock has passed that token. */
-const highestSessionToken = (schema: string) => `select to_json(max(fence)::text)::text as result
-from only ${quoteSchema(schema)}.fences where bucket >= $1::text::int having max(fence) >= ${CLOCK}`
+const highestSessionToken = (schema: string) =>
+  `select max(fence) from only ${quoteSchema(schema)}.fences where bucket >= 0 having max(fence) >= ${CLOCK}`
 
 export function tableStatements(schema: string) {
   const leases = `${quoteSchema(schema)}.leases`
@@ -294,10 +294,9 @@ export function tableStatements(schema: string) {
     check: `select json_build_array(i, ${OUTCOME})::text as result
       from ${requests('owner', 'fence')}, ${lookUp(leases)} where ${isLive}`,
     raiseFloors: raiseFloors(leases, fences),
-    raiseCounters: raiseCounters(fences),
-    highestSessionToken: highestSessionToken(schema),
-    sessionClock: sessionClock(`(${TIMELINE})`),
-    sessionClockWithoutTimeline: sessionClock('1'),
+    raiseToSessionTokens: raiseCounters(fences, highestSessionToken(schema)),
+    raiseToSessionClock: raiseCounters(fences, sessionClock(`(${TIMELINE})`)),
+    raiseToSessionClockWithoutTimeline: raiseCounters(fences, sessionClock('1')),
     release: release(leases),
     releaseForReuse: releaseForReuse(leases),
     keep: keep(leases),
