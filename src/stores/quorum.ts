@@ -114,7 +114,7 @@ export function quorumStore(members: readonly Store[], options: AllowUndefined<Q
   const acquire = (claim: Claim, call: CallOptions): Promise<AcquireOutcome> => {
     const attempt = (now: number) => new QuorumAcquire(context, claim, call, now).run()
     if (admission.admits(claim)) return run(call, attempt, claim.ttlMs)
-    return run(call, () => admission.check(claim, () => run(call, attempt, claim.ttlMs)), claim.ttlMs)
+    return run(call, () => admission.check(claim, call, () => run(call, attempt, claim.ttlMs)), claim.ttlMs)
   }
   const memberFor = ({ memberIndex }: MemberCall) => (memberIndex === undefined ? undefined : members[memberIndex])
   // The member may be a quorum itself.

@@ -1,13 +1,13 @@
 /** Applies the `LayoutGate` to a whole quorum: one member can show a conflict, while the others form a majority. */
-import type { AcquireOutcome, Claim } from '../../store.js'
+import type { AcquireOutcome, CallOptions, Claim } from '../../store.js'
 import { within } from '../../util/within.js'
 import { LayoutGate } from '../shared/layout-gate.js'
 import { rosterKeeperOf } from '../shared/roster.js'
 import type { QuorumContext } from './context.js'
 import type { Member } from './member.js'
 
-/** A member that hangs delays the first lease by this much, which must fit into the application's call timeout. */
-const LATE_MEMBER_WAIT_MS = 500
+/** A member that hangs delays the first lease by this much. Connecting and voting must fit into the same call. */
+const LATE_MEMBER_WAIT = { maxMs: 500, perCallTimeout: 3 }
 
 export class Admission {
   readonly #context: QuorumContext
@@ -30,13 +30,14 @@ export class Admission {
   }
 
   /** Follows the first round of probes. Returns the refusal, or else the outcome of `attempt`. */
-  async check(claim: Claim, attempt: () => Promise<AcquireOutcome>): Promise<AcquireOutcome> {
+  async check(claim: Claim, call: CallOptions, attempt: () => Promise<AcquireOutcome>): Promise<AcquireOutcome> {
     const { members, environment } = this.#context
     const hasMajority = () => members.all.filter(({ server }) => server).length >= members.majority
     // An attempt also admits the members that have come back since the first round, so their records are needed first.
     const late = hasMajority() ? this.#redis.filter(needsProbe) : this.#hasMissedMajority ? members.all : []
     if (late.length > 0) {
-      const waitMs = Math.min(this.#context.timeoutMs(claim.ttlMs), LATE_MEMBER_WAIT_MS)
+      const shareMs = (call.timeoutMs ?? Number.POSITIVE_INFINITY) / LATE_MEMBER_WAIT.perCallTimeout
+      const waitMs = Math.min(this.#context.timeoutMs(claim.ttlMs), LATE_MEMBER_WAIT.maxMs, shareMs)
       await within(environment.clock, waitMs, Promise.allSettled(late.map((member) => member.probe())))
     }
     if (hasMajority()) {
