@@ -167,7 +167,8 @@ test('times that the author cannot have meant are refused, but such a stored sch
     [daily('UTC', '0 12 * * ? *'), /EventBridge.*Remove the last field/],
     [daily('UTC', '0 2 ? * * *'), /EventBridge/],
     [daily('Europe/Berlin', '@every 1d'), /would ignore the zone Europe\/Berlin.*name the zone UTC/],
-    [daily('Europe/London', '@every 2w'), /would ignore the zone/],
+    // An example of a cron expression would have another frequency than most intervals.
+    [daily('Europe/London', '@every 2w'), /would ignore the zone[^*]*$/],
     [daily(undefined, 'CRON_TZ=Asia/Kolkata @every 6h'), /would ignore the zone/],
   ]) {
     const { clock } = leasesWithWarnings(NEW_YEAR)
