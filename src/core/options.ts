@@ -45,6 +45,10 @@ export interface LeasesOptions {
    *
    * On Redis and with SQL session locks, a lease is lost after at most 30 s without renewal unless the store's
    * `maxTtlMs` is set.
+   *
+   * A lease survives an outage of about half its TTL. Reconnecting can take two seconds, so with a TTL below 10 s,
+   * count only on two thirds of the TTL minus those two seconds. A lease of 5 s then survives an outage of 1.3 s, and
+   * one of 3 s can be lost in any outage.
    */
   readonly ttlMs?: number
   /**

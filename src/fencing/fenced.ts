@@ -32,6 +32,9 @@ export interface GuardOptions {
   /**
    * The name of the protected resource, whose writers must all hold the same key. Default: the lease's key. At most
    * 1,024 bytes, without NUL.
+   *
+   * If you rename a resource during a rolling deploy, old and new processes keep separate tokens, so a stale write can
+   * succeed. Before you rename it, let pending work finish and stop every writer.
    */
   readonly resource?: string
   /**
