@@ -41,8 +41,9 @@ export type { QuorumOptions } from './quorum/options.js'
  * **Safety.** Mutual exclusion holds while a majority still has the lease. A member can drop it early if its clock
  * jumps, or if it loses its data and skips the restart grace period. See `docs/stores/quorum.md`.
  *
- * A member skips the grace period if it has `trustRestart`, or is a replica that was just promoted. In either case,
- * keep the members' clocks within milliseconds of each other, or a new holder can get a lower token than the last.
+ * A member skips the grace period if it has `trustRestart`, and a promoted replica does not always wait for as long. In
+ * either case, keep the members' clocks within milliseconds of each other, or a new holder can get a lower token than
+ * the last.
  *
  * The tokens are ahead of the clock if `fenceFloor` is above the current Unix time in microseconds, if a PostgreSQL or
  * MySQL member has ever failed over to a replica, or if a member uses PostgreSQL's session locks, whose tokens are
