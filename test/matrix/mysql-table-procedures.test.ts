@@ -82,7 +82,10 @@ for (const flavor of ['mariadb', 'mysql8', 'mysql9'] as const)
       await order(server)
       assert.ok((await confirmed()) > before, 'a replica has confirmed the write')
       await using leases = leasesOn(server)
-      assert.doesNotMatch(JSON.stringify((await leases.check()).findings), /two holders/)
+      const { findings } = await leases.check()
+      // The wait after a promotion also mentions two holders, as the risk of skipping it.
+      const others = findings.filter(({ message }) => !message.endsWith('#after-a-promotion'))
+      assert.doesNotMatch(JSON.stringify(others), /two holders/)
     }
 
     await primary.sql('CREATE TABLE orders (id INT PRIMARY KEY)')

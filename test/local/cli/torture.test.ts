@@ -40,7 +40,7 @@ test('invalid options are usage errors', () => {
     ['--launch redis --workload web', /--workload must be one of .*service/],
     ['--launch redis --workloads lease,service', /cannot be combined/],
     ['--launch redis --workload service --workloads lease', /either --workload or --workloads/],
-    ['--launch redis --heartbeat yes', /--heartbeat must be one of event-loop, thread/],
+    ['--launch redis --heartbeat yes', /--heartbeat must be one of event-loop, standby-thread, thread/],
     ['--launch postgres --replication sync', /--replication needs --faults with one of isolate-primary/],
     ['--launch postgres --faults isolate-primary --replication on', /--replication must be one of async, sync/],
     ['--launch etcd --faults isolate-primary --replication async', /always waits for a majority/],

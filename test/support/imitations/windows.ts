@@ -2,6 +2,7 @@
 import childProcess, { ChildProcess } from 'node:child_process'
 import fs from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
+import { constants } from 'node:os'
 import path from 'node:path'
 import { imitate, mapPaths, systemError, wrap } from './shared.js'
 
@@ -11,7 +12,9 @@ imitate('win32', import.meta.url)
 // A signal can only end a process, which cannot handle it.
 function translate(signal: string | number = 'SIGTERM') {
   if (signal === 0) return 0
-  if (/^SIG(?:INT|KILL|QUIT|TERM)$/.test(String(signal))) return 'SIGKILL'
+  // Node.js passes the `killSignal` of `spawn()` as a number.
+  const fatal = ['SIGINT', 'SIGKILL', 'SIGQUIT', 'SIGTERM'] as const
+  if (fatal.some((name) => signal === name || signal === constants.signals[name])) return 'SIGKILL'
   throw systemError('ENOSYS', `kill ${signal}`)
 }
 wrap(ChildProcess.prototype, 'kill', (kill, signal) => kill(translate(signal)))
