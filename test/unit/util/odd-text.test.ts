@@ -16,7 +16,8 @@ import { redactText } from '../../../src/util/redact.js'
 import { SeededRandom } from '../../../src/verification/simulation/random.js'
 import { until } from '../../support/waiting/until.js'
 
-const PASSWORD = 'Qz'.repeat(16)
+/** The tilde cannot occur in a random ID or a hash, which the output also contains. */
+const PASSWORD = 'Q~'.repeat(16)
 const URLS = [
   `postgres://app:${PASSWORD}@db/orders`,
   `redis://:${PASSWORD}@cache:6379`,
@@ -36,7 +37,7 @@ function oddText(random: SeededRandom): string {
 }
 
 function assertHarmless(where: string, text: string, isMultiline = false): void {
-  const raw = /[\p{Cc}\u2028\u202e]|^FORGED|Qz/mu.exec(isMultiline ? text.replace(/\n(?!FORGED)/g, ' ') : text)
+  const raw = /[\p{Cc}\u2028\u202e]|^FORGED|Q~|Q%7E/mu.exec(isMultiline ? text.replace(/\n(?!FORGED)/g, ' ') : text)
   if (raw) assert.fail(`${where}: ${JSON.stringify(text.slice(Math.max(0, raw.index - 100), raw.index + 40))}`)
 }
 
