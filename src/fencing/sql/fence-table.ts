@@ -27,8 +27,8 @@ export function createTable(dialect: SqlDialect, tableName: FenceTableName, { ma
   )
 }
 
-/** A PostgreSQL column that has the same value in all statements of a transaction. */
-export const TRANSACTION_START = text('CAST(now() AS TEXT) AS began')
+/** A PostgreSQL column that has the same value in all statements of a transaction, even if its time zone changes. */
+export const TRANSACTION_START = text('CAST(EXTRACT(EPOCH FROM now()) AS TEXT) AS began')
 
 /** A column that only MariaDB returns, because other servers take it for a comment. */
 const IN_TRANSACTION = text('/*M! , CAST(@@in_transaction AS CHAR) AS inside */')

@@ -127,6 +127,21 @@ describe('checkFence and rowGuard', () => {
     }
   })
 
+  test('checkFence accepts a transaction that changes the format of times during the check', async (t) => {
+    const pool = new pg.Pool({ connectionString: postgres.url() })
+    t.after(() => pool.end())
+    for (const setting of ["TIME ZONE 'Asia/Kathmandu'", "DateStyle = 'German'", 'extra_float_digits = -15']) {
+      const options = { dialect: 'postgres', resource: setting }
+      await withTransaction(pool, (run) =>
+        Promise.all([checkFence(lease(2n), { ...options, run }), run({ sql: `SET LOCAL ${setting}`, params: [] })]),
+      )
+      await assert.rejects(
+        withTransaction(pool, (run) => checkFence(lease(1n), { ...options, run })),
+        StaleFenceError,
+      )
+    }
+  })
+
   test('a client may capitalize column names, and require a real template array', async (t) => {
     const pool = new pg.Pool({ connectionString: postgres.url() })
     t.after(() => pool.end())
