@@ -1,4 +1,5 @@
 import { execFileSync } from 'node:child_process'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from '../src/connect/index.js'
 import { redisServer } from '../test/support/servers/redis.js'
 import { medianOf } from './support/median.js'
@@ -16,7 +17,7 @@ const HELD = 10_000
 
 const ROWS = {
   connectMs: 'connect() and the first run(), ms',
-  idleMb: 'Resident memory after that, MB',
+  idleMb: 'Resident memory a second later, MB',
   runMs: 'One run() at a time, median ms',
   perSecond: `run() per second, ${CALLERS} callers`,
   cpuUs: `CPU time per run(), ${CROWD} callers, µs`,
@@ -34,6 +35,8 @@ export async function measure(url: string, heartbeat: (typeof MODES)[number]): P
   const opening = connect(url, { heartbeat: heartbeat === 'standby-thread' ? undefined : heartbeat, ttlMs: 30_000 })
   const connectMs = await time(async () => (await opening).run('first', () => {}))
   await using leases = await opening
+  // The first lease does not wait for the standby thread, which is therefore still starting.
+  await sleep(1_000)
   const idleMb = megabytes()
   const cycle = async (key: string, count: number) => {
     for (let done = 0; done < count; done++) await leases.run(key, () => {})
