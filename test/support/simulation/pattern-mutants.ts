@@ -16,7 +16,13 @@ export const PATTERN_MUTANTS = [
     'this.#end = end;',
     'this.#end = end; this.#drained.resolve();',
   ),
-  mutant('once', 'a slot is recorded only after its work', 'jobs/run/slot-plan', 'retry = false,', 'retry = true,'),
+  mutant(
+    'once',
+    'a slot is recorded only after its work',
+    'jobs/run/slot-plan',
+    'acceptsFailure: options',
+    'retry: true, acceptsFailure: options',
+  ),
   mutant(
     'semaphore',
     'a semaphore has one permit too many',
