@@ -123,6 +123,10 @@ describe('a held lease', () => {
     assert.deepEqual([lease.deadline, lease.validUntil, lease.remainingMs()], [1988, 1988, 978])
   })
 
+  test('it names its namespace', () => {
+    assert.equal(hold({ namespace: 'billing' }).lease.namespace, 'billing')
+  })
+
   test('renew() extends it, and asks the store to keep the key for the lock delay and the extra TTL', async () => {
     const { lease, renewals, events, advanceTo } = hold({ lockDelayMs: 300, extraTtlMs: 500 })
     const result = outcomeOf(lease.renew())
@@ -263,8 +267,9 @@ describe('a loss', () => {
     const { lease, releases, timers, clock, advanceTo, sent } = hold({ lockDelayMs: 300, extraTtlMs: 500 })
     lease.end('revoked')
     assert.deepEqual(timers.at(-1), { ms: 1790, prompt: true })
+    assert.equal(lease.hasLapsed, false)
     await advanceTo(2800)
-    assert.deepEqual(sent('release'), [1000 + 1000 + 300 + 500])
+    assert.deepEqual([sent('release'), lease.hasLapsed], [[1000 + 1000 + 300 + 500], true])
     assert.equal('isAfterLoss' in releases[0].options, false, 'the work may still be running')
     await releases[0].reply(RELEASED)
     assert.equal(clock.pendingTimers, 0)
@@ -804,6 +809,12 @@ describe('a heartbeat on another thread', () => {
     assert.deepEqual([lease.remainingMs(), watches], [123, []])
     lease.onAtRisk(RESET, 456)
     assert.equal(events.at(-1).remainingMs, 456)
+  })
+
+  test('if the thread supplies no renewer, the lease renews itself', () => {
+    const { lease, renewals } = hold({ shared: { remoteHeartbeat: {} } })
+    void lease.renew()
+    assert.equal(renewals.length, 1)
   })
 
   test('it is told of the maximum hold, if there is one, and of the group', () => {

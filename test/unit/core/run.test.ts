@@ -1,6 +1,7 @@
 /** Covers src/core/run.ts: what `run()` reports for each outcome of the work and of the release. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { callWork, runWithLease } from '../../../src/core/run.js'
 import { LeaseLostError } from '../../../src/errors.js'
 
@@ -67,6 +68,19 @@ describe('work that succeeds', () => {
       TypeError,
     )
     assert.deepEqual(lease.steps, ['release'])
+  })
+
+  test('a synchronous generator is passed to the caller', async () => {
+    const rows = function* () {
+      yield 'row'
+    }
+    assert.deepEqual([...(await runWithLease(leaseThat(), () => rows()))], ['row'])
+  })
+
+  test('the lease is released only after the promises in an array have settled', async () => {
+    const lease = leaseThat()
+    await runWithLease(lease, () => [nextTurn().then(() => lease.steps.push('item'))])
+    assert.deepEqual(lease.steps, ['item', 'release'])
   })
 
   test("it runs in the lease's span, if there is one", async () => {

@@ -269,8 +269,9 @@ describe('the outcome of a defeat', () => {
 
   test('a restart grace period at any member is marked, and its advice is given once', () => {
     const inGrace = notReady(5, { restartGrace: true, cause: 'restarted', why: 'restarted. Any advice at all' })
-    const { restartGrace, why } = defeat([inGrace, inGrace, 'not-ready'])
+    const { restartGrace, cause, why } = defeat([inGrace, inGrace, 'not-ready'])
     assert.equal(restartGrace, true)
+    assert.equal(cause, 'too few members are ready (2 of 3 are needed): a and b and c: not ready: restarted')
     assert.ok(why.endsWith(`a and b and c: not ready: restarted. ${graceAdvice(undefined, "each member's URL")}`), why)
   })
 
@@ -278,6 +279,7 @@ describe('the outcome of a defeat', () => {
     const promoted = notReady(5, { waitOut: true })
     assert.equal(defeat([promoted, 'granted', 'failed']).waitOut, true)
     assert.equal(defeat([promoted, promoted, 'not-ready']).waitOut, true)
+    assert.equal(defeat([promoted, 'pending', 'failed']).waitOut, true)
     assert.equal(defeat([promoted, 'not-ready', 'not-ready']).waitOut, undefined)
     assert.equal(defeat(['not-ready', 'granted', 'pending']).waitOut, undefined)
   })
