@@ -32,6 +32,10 @@ test('seed 901 has the stated limit of changing an expression, and nothing else'
   assert.deepEqual(await checkJob(901), [])
 })
 
+test('a replica whose clock is hours ahead does not report a withdrawn trigger', async () => {
+  assert.deepEqual(await checkJob(303), [])
+})
+
 test('a run that a shutdown has interrupted is reported truthfully', async () => {
   for (const seed of [424, 614, 674, 677]) assert.deepEqual(await checkJob(seed), [])
 })

@@ -19,7 +19,8 @@ export interface StopOptions extends OperatorOptions {
    * Also withdraws the triggers that are waiting. Default `false`, so they run once the key is free.
    *
    * A withdrawn trigger never runs and causes no alert, unless it has `mayStillRun`. A replica had then begun to
-   * start it, so call `stopJob()` again to stop the run.
+   * start it, so call `stopJob()` again to stop the run. If a replica is already reporting the trigger as expired,
+   * that alert still arrives.
    */
   readonly cancelTriggers?: boolean | undefined
 }

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
 import { createLeases, StoreError } from '../../../src/index.js'
+import { EXPIRY_DELAY_MS } from '../../../src/jobs/control/format.js'
 import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
 import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 import { callTo, holdBack } from '../../support/simulation/held-calls.js'
@@ -53,6 +54,19 @@ test('a plain stop names the waiting triggers, which still run', async () => {
   await fleet.env.advance(MINUTE)
   assert.equal(fleet.starts.length, 1)
   assert.deepEqual(fleet.warnings, [])
+})
+
+test('a trigger causes no alert if it is withdrawn after a replica has first taken it for expired', async () => {
+  const { fleet, replica, alerts, trigger, cancel, whileHeld } = await setUp()
+  replica.clock.stepWall(10 * SECOND)
+  let expiresAt: Date
+  const release = await whileHeld(async () => ({ expiresAt } = await trigger()))
+  await fleet.env.advance(+expiresAt - 10 * SECOND + EXPIRY_DELAY_MS + SECOND - fleet.now())
+  assert.ok(fleet.warnings.includes('HOLDFAST_TRIGGER_EXPIRED'))
+  assert.deepEqual(fates(await cancel()), ['withdrawn'])
+  await release()
+  await fleet.env.advance(HOUR)
+  assert.deepEqual([fleet.starts, alerts], [[], []])
 })
 
 test('a withdrawal is final while another caller holds the key, and ends the wait for the run', async () => {

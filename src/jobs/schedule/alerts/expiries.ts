@@ -41,6 +41,12 @@ export class Expiries {
     return this.#open.delete(id)
   }
 
+  /** A trigger can still be withdrawn after `take` has returned it, especially if this host's clock is ahead. */
+  isWithdrawn(id: FailureId): boolean {
+    const { jobs, key } = this.#context
+    return jobs.controls.known(key).triggers.some((each) => each.withdrawn && triggerSlot(each) === id)
+  }
+
   /** Returns each expiry once. One from before this schedule counts only if it is among the `recent` entries. */
   async take(recent: readonly JobRun[]): Promise<[FailureId, JobAlert][]> {
     const { jobs, key, history } = this.#context
