@@ -218,14 +218,15 @@ test('writes with a table that lasts one transaction can share a queue that the 
 
 test('a statement from a shared queue on a view that is kept is refused with advice that works', async (t) => {
   const { write, insert, count } = await poolOfOne(t, postgres)
-  const [queue, first] = await write(async (client) => {
+  const [queue, first, late] = await write(async (client) => {
     await client.query('PREPARE once (int) AS SELECT $1')
-    return [new AsyncResource('queue'), client]
+    return [new AsyncResource('queue'), client, AsyncResource.bind(() => client.query(insert))]
   })
   await assert.rejects(first.query(insert), (error) => ENDED.test(error.message) && !/bind/.test(error.message))
   await write(async (client) => {
     const send = () => client.query(insert)
-    await assert.rejects(queue.runInAsyncScope(send), /wrap its function with AsyncResource\.bind\(\)/)
+    await assert.rejects(queue.runInAsyncScope(send), /call AsyncResource\.bind\(\) in the write's callback/)
+    await assert.rejects(queue.runInAsyncScope(late), ENDED)
     await queue.runInAsyncScope(AsyncResource.bind(send))
   })
   assert.equal(await count(), 1)

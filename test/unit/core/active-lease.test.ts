@@ -811,7 +811,7 @@ describe('a heartbeat on another thread', () => {
     assert.equal(events.at(-1).remainingMs, 456)
   })
 
-  test('if the thread supplies no renewer, the lease renews itself', () => {
+  test('if the thread supplies no renewer, renew() sends its own request', () => {
     const { lease, renewals } = hold({ shared: { remoteHeartbeat: {} } })
     void lease.renew()
     assert.equal(renewals.length, 1)
