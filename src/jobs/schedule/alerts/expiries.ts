@@ -41,7 +41,7 @@ export class Expiries {
     return this.#open.delete(id)
   }
 
-  /** A trigger can still be withdrawn after `take` has returned it, especially if this host's clock is ahead. */
+  /** Returns whether `id` is that of a withdrawn trigger, even one that `take` has returned as expired. */
   isWithdrawn(id: FailureId): boolean {
     const { jobs, key } = this.#context
     return jobs.controls.known(key).triggers.some((each) => each.withdrawn && triggerSlot(each) === id)
