@@ -4,6 +4,7 @@ import { type Clock, systemEnvironment } from '../../runtime/environment.js'
 import type { Holding } from '../../store.js'
 import { errorMessage, stripLocation } from '../../util/error-message.js'
 import { formatDuration } from '../../util/format-duration.js'
+import { silenceOf } from '../../util/timeout-error.js'
 import { describeHolding } from '../output/holdings.js'
 import { isLive } from '../output/live-terminal.js'
 import { flushMessages, say } from '../output/output.js'
@@ -50,7 +51,7 @@ export class Progress {
     this.#statusLine = live ? new StatusLine(key, inspect, options.waitMs, this.#clock) : null
   }
 
-  /** The error of the last renewal, or `null` if it succeeded. */
+  /** Why the last renewal failed, or `null` if it succeeded. */
   renewalError: unknown = null
 
   /** Called after each successful renewal. */
@@ -61,6 +62,7 @@ export class Progress {
     else if (event.type === 'acquired') this.#onAcquired(event.waitedMs)
     else if (event.type === 'at-risk') this.#onAtRisk(event.error, event.remainingMs)
     else if (event.type === 'renewed') this.#onRenewed()
+    else if (event.type === 'released') this.#onReleased(event.error)
   }
 
   /** Discards pending holder lookups and clears the status line before the command takes over the terminal. */
@@ -164,6 +166,11 @@ export class Progress {
     if (!this.#atRisk) return
     this.#atRisk = false
     say(`renewed the lease on ${this.#name}; it is no longer at risk`)
+  }
+
+  /** With a short TTL, the store may find out why it is not answering only after the last renewal has timed out. */
+  #onReleased(error: unknown): void {
+    if (silenceOf(this.renewalError) === 'unexplained' && silenceOf(error) === 'explained') this.renewalError = error
   }
 
   get #name(): string {
