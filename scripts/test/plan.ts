@@ -25,7 +25,7 @@ export const isSlow = matcher([
   /^package\/(?:frameworks|install|nextjs|sqlite-driver)\./,
   /^matrix\/mysql-table-/,
   /^(?:matrix\/orms|integration\/postgres\/guides)\./,
-  /^matrix\/(?:etcd|pglite|runtimes\/workers)\./,
+  /^matrix\/(?:etcd|etcd-deadlines|pglite|runtimes\/workers)\./,
   /^integration\/(?:fencing|postgres)\/procedures\./,
   /^compat\/quorum-races\./,
   /^integration\/.*\/torture-service\./,
@@ -81,7 +81,7 @@ export const hasDeadlines = matcher([
   /^integration\/(?:etcd\/stalled-leader|zookeeper\/partitioned-leader)\./,
   /^integration\/torture\/(?:partitions|swarm|swarm-control)\./,
   /^system\/cli\/(?:loss|watchdog|watchdog-faults|watchdog-notices)\./,
-  /^matrix\/runtimes\/run\./,
+  /^matrix\/(?:etcd-deadlines|runtimes\/run)\./,
   /^compat\/lost-logins\./,
 ])
 

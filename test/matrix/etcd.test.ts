@@ -1,34 +1,5 @@
-/** The etcd tests and the faults between servers, on etcd 3.5. */
-import assert from 'node:assert/strict'
-import { execFile, execFileSync } from 'node:child_process'
-import { readdirSync } from 'node:fs'
-import { delimiter, join } from 'node:path'
-import { describe, test } from 'node:test'
-import { fileURLToPath } from 'node:url'
-import { promisify } from 'node:util'
-import { REPLICATION_FAULTS } from '../../src/verification/torture/names.js'
-import { installEtcd35 } from '../support/etcd/newer-version.js'
-import { testPartition } from '../support/torture/partitions.js'
+/** The etcd tests on etcd 3.5, except those in `etcd-deadlines.test.ts`. */
+import { hasDeadlines } from '../../scripts/test/plan.js'
+import { describeOnEtcd35, testIntegrationFiles } from '../support/etcd/newer-version-suite.js'
 
-const TESTS = fileURLToPath(new URL('../integration/etcd', import.meta.url))
-
-const bin = installEtcd35()
-if (bin) process.env.PATH = `${bin}${delimiter}${process.env.PATH}`
-
-describe('etcd 3.5', { skip: !bin && "needs Debian's archive among the sources of apt", concurrency: 2 }, () => {
-  test('server version', () => assert.match(execFileSync('etcd', ['--version'], { encoding: 'utf8' }), /: 3\.5\./))
-
-  testPartition('etcd', 'sync', 'none', REPLICATION_FAULTS)
-
-  for (const file of readdirSync(TESTS).filter((name) => name.endsWith('.test.js'))) {
-    test(`integration/etcd/${file}`, async () => {
-      // With this variable, the file would report to a parent runner in a binary format.
-      const env = { ...process.env, NODE_TEST_CONTEXT: undefined }
-      const args = ['--test-reporter=tap', join(TESTS, file)]
-      const { stdout } = await promisify(execFile)(process.execPath, args, { env }).catch((error) =>
-        assert.fail(`${error.stdout}${error.stderr}`),
-      )
-      assert.match(stdout, /^# pass [1-9]/m)
-    })
-  }
-})
+describeOnEtcd35(2, () => testIntegrationFiles((path) => !hasDeadlines(path)))

@@ -221,7 +221,9 @@ describe('no member can serve', { concurrency: true }, () => {
 
   test('a long election causes no login behind a single address', TESTS_A_DEADLINE, async (t) => {
     const network = relayedNetwork(t)
-    const { cluster, members } = await startCluster(t, { network, auth: true })
+    // A follower is silent until it misses its leader. By default that takes up to 2 s, after which a client leaves it.
+    const args = ['--heartbeat-interval=50', '--election-timeout=500']
+    const { cluster, members } = await startCluster(t, { network, auth: true, args })
     const leases = openLeases(t, { ...cluster.options, endpoints: cluster.urlOf(members[0].port) }, LONG_LEASES)
     await assertStays(cluster, leases, async () => {
       network.apply(() => Infinity)

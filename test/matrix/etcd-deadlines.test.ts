@@ -1,0 +1,10 @@
+/** The etcd tests that need a core of their own, and the faults between servers, on etcd 3.5. */
+import { hasDeadlines } from '../../scripts/test/plan.js'
+import { REPLICATION_FAULTS } from '../../src/verification/torture/names.js'
+import { describeOnEtcd35, testIntegrationFiles } from '../support/etcd/newer-version-suite.js'
+import { testPartition } from '../support/torture/partitions.js'
+
+describeOnEtcd35(1, () => {
+  testPartition('etcd', 'sync', 'none', REPLICATION_FAULTS)
+  testIntegrationFiles(hasDeadlines)
+})
