@@ -115,7 +115,10 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'withdrawn but reported',
     'a withdrawn trigger counts as expired',
     ['withdraw'],
-    cron('alerts/expiries', 'if (trigger.withdrawn)', 'if (false)'),
+    [
+      cron('alerts/expiries', 'if (trigger.withdrawn)', 'if (false)'),
+      cron('alerts/monitor', 'this.#expiries.isWithdrawn(id)', 'false'),
+    ],
   ],
   [
     'withdrawn but listed',
