@@ -9,7 +9,16 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { atExit } from './test/at-exit.js'
 import { installBetterSqlite } from './test/better-sqlite.js'
-import { hasDeadlines, isLong, isPatient, isQuick, isSampled, isSlow, mustSurviveStalls } from './test/plan.js'
+import {
+  hasDeadlines,
+  isLong,
+  isPatient,
+  isQuick,
+  isSampled,
+  isSlow,
+  mustSurviveStalls,
+  needsAllCores,
+} from './test/plan.js'
 import { describeSteps, pendingSteps, SEARCH_PATH } from './test/prerequisites.js'
 import { type FileResult, runFile } from './test/run-file.js'
 import { parseArguments, selectFiles, TIERS, usageError } from './test/select.js'
@@ -135,7 +144,9 @@ await runAll(
   files.filter((file) => !hasDeadlines(file) && !isPatient(file)),
   concurrency,
 )
-await Promise.all([runAll(files.filter(hasDeadlines), cores), runAll(patient, cores - 1), background])
+const withDeadlines = files.filter((file) => hasDeadlines(file) && !needsAllCores(file))
+await Promise.all([runAll(withDeadlines, cores), runAll(patient, cores - 1), background])
+await runQueue(files.filter(needsAllCores))
 
 const failures = results.flatMap((result) => result.failures)
 // CI services often show only the end of a log, so the summary repeats the start of each error.
