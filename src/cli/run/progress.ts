@@ -168,7 +168,7 @@ export class Progress {
     say(`renewed the lease on ${this.#name}; it is no longer at risk`)
   }
 
-  /** With a short TTL, the store may find out why it is not answering only after the last renewal has timed out. */
+  /** With a short TTL, the cause of a timeout, such as a locked table, may become known only during the release. */
   #onReleased(error: unknown): void {
     if (silenceOf(this.renewalError) === 'unexplained' && silenceOf(error) === 'explained') this.renewalError = error
   }

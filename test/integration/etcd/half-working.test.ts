@@ -221,7 +221,8 @@ describe('no member can serve', { concurrency: true }, () => {
 
   test('a long election causes no login behind a single address', TESTS_A_DEADLINE, async (t) => {
     const network = relayedNetwork(t)
-    // A follower is silent until it misses its leader. By default that takes up to 2 s, after which a client leaves it.
+    // A follower that is cut off answers nothing until its election timeout, which by default takes up to 2 s.
+    // A client reconnects after 2 s of silence, so the test needs a shorter timeout.
     const args = ['--heartbeat-interval=50', '--election-timeout=500']
     const { cluster, members } = await startCluster(t, { network, auth: true, args })
     const leases = openLeases(t, { ...cluster.options, endpoints: cluster.urlOf(members[0].port) }, LONG_LEASES)
