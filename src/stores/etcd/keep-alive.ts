@@ -4,8 +4,8 @@
  */
 import { StoreError } from '../../errors.js'
 import type { Cancellation } from '../../store.js'
+import { withUnknownEffect } from '../shared/outcomes.js'
 import type { Client } from './client/client.js'
-import { withUnknownEffect } from './client/errors.js'
 import { decodeLease, decodeTerm, leaseRequest } from './client/messages.js'
 import type { ProtoMessage } from './client/protobuf.js'
 

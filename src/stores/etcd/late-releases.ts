@@ -31,13 +31,14 @@ export class LateReleases {
     this.#claims = claims
   }
 
-  /** Does nothing unless the claim is known to have an entry. */
-  add(ref: ClaimRef, keepMs: number): void {
-    if (this.#isClosed || !this.#claims.get(ref)?.entry) return
+  /** Returns whether the release will be repeated. That happens only if the claim is known to have an entry. */
+  add(ref: ClaimRef, keepMs: number): boolean {
+    if (this.#isClosed || !this.#claims.get(ref)?.entry) return false
     const now = this.#claims.clock.now()
     this.cancel(ref)
     this.#pending.set(ref.owner, { ref, keepUntil: keepMs && now + keepMs, giveUpAt: now + RETRY.forMs })
     if (!this.#isRunning) void this.#run()
+    return true
   }
 
   /** Call this before the owner token is used again, so that a late release cannot end a new grant. */

@@ -27,6 +27,7 @@ import type {
 import { deferred } from '../../util/async.js'
 import { cancellationOf, cancelledError, unlessAborted } from '../../util/cancellation.js'
 import { Handovers } from '../shared/handovers.js'
+import { withUnknownEffect } from '../shared/outcomes.js'
 import { ReadAhead } from '../shared/read-ahead.js'
 import { acquire } from './acquire.js'
 import { Admin } from './admin.js'
@@ -94,11 +95,15 @@ export class EtcdStore implements Store {
   }
 
   release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
+    const signal = cancellationOf(call)
+    // A release that is cancelled before it is made must have no effect, so it must not be repeated like a failed one.
+    if (signal.aborted) return Promise.reject(cancelledError(signal))
     this.#readAhead.forget(ref.owner)
     this.#lateReleases.cancel(ref)
-    const releasing = this.#handovers.release(ref, call)
-    releasing.catch(() => this.#lateReleases.add(ref, call.keepMs ?? 0))
-    return releasing
+    return this.#handovers.release(ref, call).catch((error: unknown) => {
+      // If the repeated release succeeds, the caller's next attempt finds no entry, and must not take that for a loss.
+      throw this.#lateReleases.add(ref, call.keepMs ?? 0) ? withUnknownEffect(error) : error
+    })
   }
 
   readRecord(held: HeldRef, call: ReadOptions): Promise<ReadRecordOutcome> {

@@ -28,7 +28,7 @@ import { formatMs, optionMs, optionName } from '../../util/message-style.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { finishWithin } from '../../util/within.js'
 import { pauseAfterConflict } from '../shared/conflict-retry.js'
-import { closedError } from '../shared/outcomes.js'
+import { closedError, withUnknownEffect } from '../shared/outcomes.js'
 import { readMatching } from '../shared/record-listing.js'
 import { Admin } from './admin.js'
 import { Client, type ZooKeeperSession } from './client/client.js'
@@ -128,9 +128,12 @@ export class ZookeeperStore implements Store {
     const entry = this.#queue.get(ref)
     if (!entry) return { kind: 'absent' }
     entry.isReleased = true
-    return this.#withSession(call, async (_session, signal) => ({
+    return this.#withSession<ReleaseOutcome>(call, async (_session, signal) => ({
       kind: (await awaitResponse(this.#queue.release(entry), signal)) ? 'released' : 'absent',
-    }))
+    })).catch((error: unknown) => {
+      // The entry will be deleted in the background, and the caller's next attempt must not take that for a loss.
+      throw withUnknownEffect(error)
+    })
   }
 
   inspect(key: Key, call: CallOptions): Promise<Holding | null> {

@@ -10,6 +10,7 @@ import { until } from '../../support/waiting/until.js'
 const fixture = await etcdFixture()
 const call = { signal: new AbortController().signal }
 const LOST = { error: [14, 'etcdserver: request timed out'] } as const
+const REFUSED = { error: [14, 'etcdserver: no leader'] } as const
 
 /** The TTL outlasts the test, so only a release can free a key. */
 async function failReleases(t: TestContext, names: readonly string[], keepMs = 0) {
@@ -45,5 +46,25 @@ describe('a failed release on etcd', { concurrency: true }, () => {
     assert.equal((await store.acquire(claims[0], call)).kind, 'granted')
     await sleep(2_000)
     assert.deepEqual(await states(), ['held'])
+  })
+
+  test('is not mistaken for a loss if the server refused it and the repeated request comes first', async (t) => {
+    const proxy = await grpcProxy(t, fixture.cluster.port)
+    const leases = fixture.leases(t, { callTimeoutMs: 2_000 }, { endpoints: proxy.endpoints })
+    const lease = await leases.acquire('refused', { ttlMs: 600_000 })
+    proxy.rules.Txn = REFUSED
+    assert.equal(await lease.release(), 'unknown')
+    proxy.rules.Txn = {}
+    await until('the key is free', async () => (await leases.inspect('refused')) === null)
+    assert.equal(await lease.release(), 'released')
+  })
+
+  test('is not repeated if it was cancelled before it was made', async (t) => {
+    const store = fixture.store(t)
+    const claim = plainClaim('cancelled', { key: { namespace: 'late', name: 'cancelled' }, ttlMs: 600_000 })
+    assert.equal((await store.acquire(claim, call)).kind, 'granted')
+    await assert.rejects(store.release(claim, { signal: AbortSignal.abort() }), { effect: 'none' })
+    await sleep(2_000)
+    assert.equal((await store.inspect(claim.key, call))?.state, 'held')
   })
 })

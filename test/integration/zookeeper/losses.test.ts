@@ -225,6 +225,21 @@ describe('ZooKeeper: losses', { concurrency: true }, () => {
     await until('the znode is deleted', async () => (await nodes()).length === 0)
   })
 
+  test('a release that found no server and succeeded in the background is not mistaken for a loss', async (t) => {
+    const { link, store, key, nodes } = await setUp(t, 'unreachable')
+    const leases = createLeases(store, { namespace: key.namespace, ttlMs: 8_000, callTimeoutMs: 500 })
+    const lease = await leases.acquire(key.name)
+    link.refuse()
+    link.cut()
+    // A request can still be written to the broken connection, and would then have an unknown effect for that reason.
+    await assert.rejects(store.inspect(key, { signal: AbortSignal.timeout(500) }))
+    assert.equal(await lease.release(), 'unknown')
+    link.heal()
+    await store.inspect(key, call())
+    await until('the znode is deleted', async () => (await nodes()).length === 0)
+    assert.equal(await lease.release(), 'released')
+  })
+
   test('fails over from a slow server, and late requests on the old connection have no effect', async (t) => {
     const { link, other, store, key, nodes } = await setUp(t, 'late')
     const used = link.open > 0 ? link : other

@@ -81,12 +81,6 @@ export const toStoreError = (location: string, error: unknown): StoreError =>
     ? error
     : new StoreError(`${location}: ${describeError(error)}`, effectOf(error), { cause: error })
 
-/** Changes an error's effect from `none` to `unknown`, because an earlier request of the same call may have written. */
-export const withUnknownEffect = (error: unknown): unknown =>
-  error instanceof StoreError && error.effect === 'none'
-    ? new StoreError(error.message, 'unknown', { cause: error.cause })
-    : error
-
 /** Codes for a connection that closed before the HTTP/2 handshake. Callers can see the values as `cause.code`. */
 export const NO_HANDSHAKE = 'UNHEARD'
 export const NO_TLS_HANDSHAKE = 'UNHEARD_TLS'
