@@ -41,5 +41,5 @@ isolatedTest('after TERM, 500 jobs keep their leases until they have cleaned up'
   const { code, stderr } = await replica.ended
   assert.deepEqual([code, slow.count('TERM'), slow.count('cleaned up')], [0, count, count])
   assert.equal(stderr.match(/keeping the lease until/g).length, count)
-  assert.doesNotMatch(stderr, /sent SIG|lost its lease|could not be renewed|terminated/)
+  assert.deepEqual(stderr.match(/^.*(?:sent SIG|lost its lease|could not be renewed|terminated).*$/gm), null)
 })
