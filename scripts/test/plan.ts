@@ -85,7 +85,7 @@ export const hasDeadlines = matcher([
   /^compat\/lost-logins\./,
 ])
 
-/** These start so many processes at once that they cannot share the machine with another file. They run alone, at the end. */
+/** These start so many processes at once that they need the whole machine. They run alone, at the end. */
 export const needsAllCores = matcher([/^integration\/.*\/(?:standby-thread|hundreds-of-commands)\./])
 
 /** No delay can fail these, so they start at once, and run at the lowest priority in the CPU time that is left. */
