@@ -4,7 +4,9 @@ import { within } from '../../util/within.js'
 import { LayoutGate } from '../shared/layout-gate.js'
 import { rosterKeeperOf } from '../shared/roster.js'
 import type { QuorumContext } from './context.js'
+import { fanOut } from './fan-out.js'
 import type { Member } from './member.js'
+import { noMajorityError } from './votes.js'
 
 /** A member that hangs delays the first lease by this much. Connecting and voting must fit into the same call. */
 const LATE_MEMBER_WAIT = { maxMs: 500, perCallTimeout: 3 }
@@ -13,7 +15,6 @@ export class Admission {
   readonly #context: QuorumContext
   readonly #redis: readonly Member[]
   readonly #layout = new LayoutGate()
-  #hasMissedMajority = false
 
   constructor(context: QuorumContext) {
     this.#context = context
@@ -32,25 +33,29 @@ export class Admission {
   /** Follows the first round of probes. Returns the refusal, or else the outcome of `attempt`. */
   async check(claim: Claim, call: CallOptions, attempt: () => Promise<AcquireOutcome>): Promise<AcquireOutcome> {
     const { members, environment } = this.#context
-    const hasMajority = () => members.all.filter(({ server }) => server).length >= members.majority
-    // An attempt also admits the members that have come back since the first round, so their records are needed first.
-    const late = hasMajority() ? this.#redis.filter(needsProbe) : this.#hasMissedMajority ? members.all : []
+    const timeoutMs = this.#context.timeoutMs(claim.ttlMs)
+    // An attempt would let members vote as they connect, before their records have been compared.
+    if (members.all.filter(({ server }) => server).length < members.majority) await this.#reachMajority(timeoutMs)
+    const late = this.#redis.filter(needsProbe)
     if (late.length > 0) {
       const shareMs = (call.timeoutMs ?? Number.POSITIVE_INFINITY) / LATE_MEMBER_WAIT.perCallTimeout
-      const waitMs = Math.min(this.#context.timeoutMs(claim.ttlMs), LATE_MEMBER_WAIT.maxMs, shareMs)
+      const waitMs = Math.min(timeoutMs, LATE_MEMBER_WAIT.maxMs, shareMs)
       await within(environment.clock, waitMs, Promise.allSettled(late.map((member) => member.probe())))
     }
-    if (hasMajority()) {
-      const conflicts = this.#redis.flatMap(({ server }) => (server && rosterKeeperOf(server)?.conflicts()) ?? [])
-      return this.#layout.decide(claim, conflicts, environment.clock.now()) ?? attempt()
-    }
-    this.#hasMissedMajority = true
-    // The attempt reports the outage. If that ends meanwhile, a process that has had a lease must not be refused later.
-    const outcome = await attempt()
-    if (outcome.kind === 'granted') this.#layout.decide(claim, [], environment.clock.now())
-    return outcome
+    const conflicts = this.#redis.flatMap(({ server }) => (server && rosterKeeperOf(server)?.conflicts()) ?? [])
+    return this.#layout.decide(claim, conflicts, environment.clock.now()) ?? attempt()
+  }
+
+  /** Waits for two member timeouts, as an attempt does, and then reports the outage. */
+  #reachMajority(timeoutMs: number): Promise<boolean> {
+    const probe = async (member: Member) => member.server ?? member.probe()
+    return fanOut(this.#context, this.#context.members.all, 2 * timeoutMs, probe, (replies) => {
+      if (replies.values.length >= replies.majority) return true
+      if (!replies.isFinal) return undefined
+      const reports = replies.reports(() => 'connected')
+      throw noMajorityError(reports, replies.majority, 'none')
+    })
   }
 }
 
-const needsProbe = ({ server, error }: Member): boolean =>
-  server ? rosterKeeperOf(server)?.hasOutdatedConflict === true : error === null
+const needsProbe = ({ server }: Member): boolean => !server || rosterKeeperOf(server)?.hasOutdatedConflict === true

@@ -190,7 +190,9 @@ describe('layouts', { concurrency: 2 }, () => {
     assert.equal(await start([layouts.single]).take('k'), 'ok')
     await recorded()
     assert.equal(await next.take('k'), UNAVAILABLE)
-    for (const proxy of proxies) proxy.heal()
+    // The client sees the servers return one by one, and a majority that lacks the shared server cannot know of the
+    // conflict. The third server therefore stays down.
+    for (const proxy of proxies.slice(0, 2)) proxy.heal()
     let result = ''
     await until('the servers answer', async () => {
       result = await next.take('k')
