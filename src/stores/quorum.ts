@@ -115,7 +115,8 @@ export function quorumStore(members: readonly Store[], options: AllowUndefined<Q
   const acquire = (claim: Claim, call: CallOptions): Promise<AcquireOutcome> => {
     const attempt = (now: number) => new QuorumAcquire(context, claim, call, now).run()
     if (admission.admits(claim)) return run(call, attempt, claim.ttlMs)
-    return run(call, () => admission.check(claim, call, () => run(call, attempt, claim.ttlMs)), claim.ttlMs)
+    const deadline = environment.clock.now() + (call.timeoutMs ?? Number.POSITIVE_INFINITY)
+    return run(call, () => admission.check(claim, deadline, () => run(call, attempt, claim.ttlMs)), claim.ttlMs)
   }
   const memberFor = ({ memberIndex }: MemberCall) => (memberIndex === undefined ? undefined : members[memberIndex])
   // The member may be a quorum itself.

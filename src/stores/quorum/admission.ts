@@ -1,5 +1,5 @@
 /** Applies the `LayoutGate` to a whole quorum: one member can show a conflict, while the others form a majority. */
-import type { AcquireOutcome, CallOptions, Claim } from '../../store.js'
+import type { AcquireOutcome, Claim } from '../../store.js'
 import { within } from '../../util/within.js'
 import { LayoutGate } from '../shared/layout-gate.js'
 import { rosterKeeperOf } from '../shared/roster.js'
@@ -8,8 +8,8 @@ import { fanOut } from './fan-out.js'
 import type { Member } from './member.js'
 import { noMajorityError } from './votes.js'
 
-/** A member that hangs delays the first lease by this much. Connecting and voting must fit into the same call. */
-const LATE_MEMBER_WAIT = { maxMs: 500, perCallTimeout: 3 }
+/** A member that hangs delays the first lease by this much. Voting must still fit into the rest of the call. */
+const LATE_MEMBER_WAIT = { maxMs: 500, perRemainingTime: 3 }
 
 export class Admission {
   readonly #context: QuorumContext
@@ -30,15 +30,18 @@ export class Admission {
     return this.#redis.length === 0 || this.#layout.isOpenFor(claim)
   }
 
-  /** Follows the first round of probes. Returns the refusal, or else the outcome of `attempt`. */
-  async check(claim: Claim, call: CallOptions, attempt: () => Promise<AcquireOutcome>): Promise<AcquireOutcome> {
+  /**
+   * Follows the first round of probes. Returns the refusal, or else the outcome of `attempt`. The call times out at
+   * `deadline`.
+   */
+  async check(claim: Claim, deadline: number, attempt: () => Promise<AcquireOutcome>): Promise<AcquireOutcome> {
     const { members, environment } = this.#context
     const timeoutMs = this.#context.timeoutMs(claim.ttlMs)
     // An attempt would let members vote as they connect, before their records have been compared.
     if (members.all.filter(({ server }) => server).length < members.majority) await this.#reachMajority(timeoutMs)
     const late = this.#redis.filter(needsProbe)
     if (late.length > 0) {
-      const shareMs = (call.timeoutMs ?? Number.POSITIVE_INFINITY) / LATE_MEMBER_WAIT.perCallTimeout
+      const shareMs = Math.max(deadline - environment.clock.now(), 0) / LATE_MEMBER_WAIT.perRemainingTime
       const waitMs = Math.min(timeoutMs, LATE_MEMBER_WAIT.maxMs, shareMs)
       await within(environment.clock, waitMs, Promise.allSettled(late.map((member) => member.probe())))
     }
@@ -46,15 +49,18 @@ export class Admission {
     return this.#layout.decide(claim, conflicts, environment.clock.now()) ?? attempt()
   }
 
-  /** Waits for two member timeouts, as an attempt does, and then reports the outage. */
-  #reachMajority(timeoutMs: number): Promise<boolean> {
+  /** Reports an outage when an attempt would: after one member timeout, or two if no majority responds in the first. */
+  async #reachMajority(timeoutMs: number, isLast = false): Promise<void> {
     const probe = async (member: Member) => member.server ?? member.probe()
-    return fanOut(this.#context, this.#context.members.all, 2 * timeoutMs, probe, (replies) => {
-      if (replies.values.length >= replies.majority) return true
+    const isReached = await fanOut(this.#context, this.#context.members.all, timeoutMs, probe, (replies) => {
+      const { values, failures, majority } = replies
+      if (values.length >= majority) return true
       if (!replies.isFinal) return undefined
+      if (!isLast && values.length + failures < majority) return false
       const reports = replies.reports(() => 'connected')
-      throw noMajorityError(reports, replies.majority, 'none')
+      throw noMajorityError(reports, majority, 'none')
     })
+    if (!isReached) await this.#reachMajority(timeoutMs, true)
   }
 }
 

@@ -1,6 +1,6 @@
 /** The check of the Redis layout before a quorum's first lease. */
 import assert from 'node:assert/strict'
-import { StoreError } from '../../../src/errors.js'
+import { StoreError, StoreUnsafeError } from '../../../src/errors.js'
 import { withRosterKeeper } from '../../../src/stores/shared/roster.js'
 import { cluster } from './cluster.js'
 import { virtualTest } from './virtual-test.js'
@@ -114,4 +114,18 @@ virtualTest('an outage before the first lease is reported for each member', asyn
     code: 'ERR_LEASE_UNAVAILABLE',
     message: /no majority \(2 of 3 are needed\): server 0: connection refused; server 1: no response; server 2: /,
   })
+})
+
+virtualTest('two unsafe members are reported within the call timeout while the third hangs', async (environment) => {
+  const connect = async (index) => (index < 2 ? Promise.reject(new StoreUnsafeError('wrong setup')) : undefined)
+  const { servers, leases } = redisQuorum(environment, { connect, options: { callTimeoutMs: 2_000 } })
+  servers[2].hang()
+  await assert.rejects(leases.tryAcquire('k'), { code: 'ERR_LEASE_UNSAFE', message: /wrong setup/ })
+})
+
+virtualTest('after a slow start, the wait for a member that hangs leaves time to vote', async (environment) => {
+  const connect = connectsAt(environment, [800, 800, 60_000])
+  const { leases } = redisQuorum(environment, { connect, options: { callTimeoutMs: 1_000 } })
+  const lease = await leases.tryAcquire('k')
+  assert.equal(await lease?.release(), 'released')
 })
