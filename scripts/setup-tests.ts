@@ -1,7 +1,6 @@
 /** Installs the missing servers and tools for `npm run test:all`, and prints the commands that it cannot run itself. */
 import { spawn } from 'node:child_process'
-import { installBetterSqlite } from './test/better-sqlite.js'
-import { describeSteps, exists, type InstallStep, pendingStepLists, pendingSteps } from './test/prerequisites.js'
+import { describeSteps, type InstallStep, pendingStepLists, pendingSteps } from './test/prerequisites.js'
 
 async function install(steps: readonly InstallStep[]): Promise<void> {
   for (const { command, obstacle } of steps) {
@@ -14,14 +13,11 @@ async function install(steps: readonly InstallStep[]): Promise<void> {
   }
 }
 
-const installations = Promise.all(pendingStepLists().map(install))
-if (!['python3', 'make', 'g++'].every(exists)) await installations
-const [hasDriver] = await Promise.all([installBetterSqlite(), installations])
+await Promise.all(pendingStepLists().map(install))
 
 const remaining = pendingSteps()
 if (remaining.length > 0) {
   console.error(`Some servers or tools are still missing. Install them with:\n${describeSteps(remaining)}`)
   process.exit(1)
 }
-if (!hasDriver) process.exit(1)
 console.log('All servers and tools for the tests are installed.')

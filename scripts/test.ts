@@ -8,7 +8,6 @@ import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { atExit } from './test/at-exit.js'
-import { installBetterSqlite } from './test/better-sqlite.js'
 import {
   hasDeadlines,
   isLong,
@@ -90,8 +89,6 @@ const files = selectFiles(tiers, filters)
 if (seeds && files.length === 0)
   usageError('The selected files test deadlines or use virtual time, so --stalls leaves them out.')
 const isExtended = tiers.some((tier) => EXTENDED.includes(tier))
-if (tiers.some((tier) => tier !== 'simulation' && EXTENDED.includes(tier)) && !(await installBetterSqlite()))
-  process.exit(1)
 
 // Node.js 20 parses these certificates at every start, and the tests start thousands of processes that only use the
 // loopback interface. Tests that run npm restore the variable.

@@ -28,7 +28,7 @@ export async function startRecorder(serverPort: number): Promise<{ port: number;
 function decode(text: string): Command[] {
   const lines = text.split('\r\n')
   const commands: Command[] = []
-  for (let at = 0; at < lines.length - 1; ) {
+  for (let at = 0; at < lines.length - 1;) {
     const length = Number(lines[at]?.slice(1))
     commands.push(Array.from({ length }, (_, index) => lines[at + 2 + 2 * index] as string))
     at += 1 + 2 * length

@@ -46,7 +46,7 @@ export class Relay {
   async #ping(): Promise<number[]> {
     const redis = await connect(this.port)
     const times: number[] = []
-    for (const until = performance.now() + PING_FOR_MS; performance.now() < until; ) {
+    for (const until = performance.now() + PING_FOR_MS; performance.now() < until;) {
       const sentAt = performance.now()
       await redis.ping()
       times.push(performance.now() - sentAt)

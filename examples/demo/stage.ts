@@ -58,7 +58,7 @@ export class Worker {
   }
 
   async waitFor(event: string): Promise<WorkerMessage> {
-    for (let isClosed = false; ; ) {
+    for (let isClosed = false; ;) {
       const found = this.#messages.find((message) => message.event === event)
       if (found) return found
       if (isClosed) throw new Error(`${this.#name} exited before it reported "${event}"`)

@@ -19,9 +19,6 @@ const DEBIAN_PACKAGES: Readonly<Record<string, readonly string[]>> = {
   git: ['git'],
   'python3-redis': ['/usr/lib/python3/dist-packages/redis'],
   'lua-check': ['luacheck'],
-  // better-sqlite3 is compiled if its binary cannot be downloaded.
-  make: ['make'],
-  'g++': ['g++'],
   // Fault injection.
   'util-linux': ['unshare', 'mount', 'setpriv', 'setsid'],
   procps: ['ps'],

@@ -44,8 +44,7 @@ export type AttemptResult =
 
 /** The reason why an attempt did not yield a lease. */
 export type Failure =
-  | Exclude<AcquireOutcome, { kind: 'granted' }>
-  | { readonly kind: 'unavailable'; readonly error: unknown }
+  Exclude<AcquireOutcome, { kind: 'granted' }> | { readonly kind: 'unavailable'; readonly error: unknown }
 
 export interface AttemptListener {
   /** Returns `undefined` for a call that does not wait. */

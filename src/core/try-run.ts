@@ -5,8 +5,7 @@ import type { Work } from './run.js'
 
 /** The result of `tryRun()`. */
 export type TryRunResult<T> =
-  | { readonly ran: true; readonly value: T }
-  | { readonly ran: false; readonly reason: 'held' }
+  { readonly ran: true; readonly value: T } | { readonly ran: false; readonly reason: 'held' }
 
 export async function tryRun<T>(
   host: PatternHost,

@@ -23,7 +23,7 @@ export function readFileUpTo(path: string, maxBytes: number): Buffer {
     if (stats.isFile() && stats.size > maxBytes) throw new FileTooLargeError(maxBytes)
     const chunk = Buffer.allocUnsafe(CHUNK_BYTES)
     const chunks: Buffer[] = []
-    for (let total = 0; total <= maxBytes; ) {
+    for (let total = 0; total <= maxBytes;) {
       const length = readSync(file, chunk, 0, chunk.length, null)
       if (length === 0) return Buffer.concat(chunks)
       chunks.push(Buffer.from(chunk.subarray(0, length)))

@@ -42,7 +42,7 @@ export class Steps {
     const left = await this.sort(items, keyOf, from, middle)
     const right = await this.sort(items, keyOf, middle, to)
     const merged: T[] = []
-    for (let l = 0, r = 0; merged.length < to - from; ) {
+    for (let l = 0, r = 0; merged.length < to - from;) {
       const isLeft = r === right.length || (l < left.length && keyOf(left[l] as T) <= keyOf(right[r] as T))
       if (merged.push((isLeft ? left[l++] : right[r++]) as T) % STEP === 0) await this.pauseIfDue()
     }

@@ -9,7 +9,6 @@ import type { Request } from '../support/children/orm-application.js'
 import type { InvoiceRequest } from '../support/children/orm-requests.js'
 import { cliFixture, MAIN } from '../support/cli/fixture.js'
 import { consumerTool, installTools, writeFiles } from '../support/host/packaging.js'
-import { toolchainBin } from '../support/host/toolchains.js'
 import { ORMS } from '../support/orms/clients.js'
 import { prismaProject } from '../support/orms/prisma-migrate.js'
 import { JsonChild } from '../support/processes/json-child.js'
@@ -105,7 +104,7 @@ for (const name of Object.keys(ORMS))
     let child: JsonChild<{ event: string; outcome?: string }>
     before(() => {
       const program = new URL('../support/children/orm-application.js', import.meta.url)
-      child = new JsonChild(program, [name], { node: join(toolchainBin('node22'), 'node') })
+      child = new JsonChild(program, [name])
     })
     after(() => child.kill())
     async function ask(request: Request): Promise<string> {
@@ -219,7 +218,7 @@ for (const name of Object.keys(ORMS))
         const columns = `total: { type: 'integer' }, ${declaredColumn(name)}`
         function start(request: Partial<InvoiceRequest>): Application {
           const program = new URL('../support/children/orm-requests.js', import.meta.url)
-          const child: Application = new JsonChild(program, [name], { node: join(toolchainBin('node22'), 'node') })
+          const child: Application = new JsonChild(program, [name])
           t.after(() => child.kill())
           child.process.stdin.write(`${JSON.stringify({ url, code, columns, ...request })}\n`)
           return child

@@ -113,7 +113,7 @@ function describeSlots(
 async function confirmForce(leases: Leases, key: string, fence: bigint | undefined): Promise<boolean> {
   if (!isatty(0) || !isatty(2))
     throw usageError('--force frees the key while its holder may still be running; pass --yes to confirm')
-  for (let confirmedFence: bigint | null = null; ; ) {
+  for (let confirmedFence: bigint | null = null; ;) {
     const holding = (await leases.inspect(key)) ?? (await inspectWithReaders(leases, key)).leftovers?.[0]
     if (!holding || holding.fence === confirmedFence) return true
     if (fence !== undefined && holding.fence !== 0n && holding.fence !== fence) return true

@@ -116,7 +116,7 @@ export async function flushMessages(withinMs: number): Promise<void> {
 
 /** Writes all bytes. Returns the error that stopped the write, or `null` on success. */
 async function writeAll(fd: number, bytes: Buffer): Promise<NodeJS.ErrnoException | null> {
-  for (let rest = bytes; rest.length > 0; ) {
+  for (let rest = bytes; rest.length > 0;) {
     const result = await writeOnce(fd, rest)
     if (typeof result === 'number') rest = rest.subarray(result)
     else if (result.code === 'EAGAIN') await sleep(systemEnvironment().clock, FULL_PIPE_PAUSE_MS, { keepAlive: true })

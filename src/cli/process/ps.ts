@@ -32,7 +32,7 @@ export class PsDescendants {
     const listed = listProcesses()
     if (!listed) return null
     const members = new Map<number, string>()
-    for (let before = -1; members.size > before; ) {
+    for (let before = -1; members.size > before;) {
       before = members.size
       for (const { pid, parent, started } of listed)
         if (pid === this.#root || this.#known.get(pid) === started || members.has(parent)) members.set(pid, started)

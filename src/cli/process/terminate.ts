@@ -57,7 +57,7 @@ export async function terminateTree(termination: Termination): Promise<readonly 
 async function killSurvivors({ clock, tree, hasCommandExited }: Termination): Promise<readonly ProcessInfo[]> {
   const until = clock.now() + UNKILLABLE_MS
   let survivors: readonly ProcessInfo[] = []
-  for (let quiet = 0; quiet < QUIET_SCANS; ) {
+  for (let quiet = 0; quiet < QUIET_SCANS;) {
     await sleep(clock, KILL_POLL_MS, { keepAlive: true })
     const { seen, isGone } = tree.scan()
     if (seen.length > 0) survivors = seen

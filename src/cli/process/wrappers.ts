@@ -9,7 +9,7 @@ const isChildOfSu = ({ parent }: ProcessInfo, members: readonly ProcessInfo[]): 
 
 /** Adds to `groups` those that wrappers have split from them. */
 export function addWrappedGroups(groups: Set<number>, sessions: Set<number>, members: readonly ProcessInfo[]): void {
-  for (let before = -1; groups.size > before; ) {
+  for (let before = -1; groups.size > before;) {
     before = groups.size
     const inside = members.filter(({ group }) => groups.has(group))
     for (const each of members) {

@@ -68,7 +68,7 @@ export async function killEverything(): Promise<void> {
   const until = clock.now() + CRASH_CLEANUP_MS
   let survivors: readonly ProcessInfo[] = []
   let isGone = false
-  for (let quiet = 0; trees.length > 0 && quiet < QUIET_SCANS && clock.now() < until; ) {
+  for (let quiet = 0; trees.length > 0 && quiet < QUIET_SCANS && clock.now() < until;) {
     await sleep(clock, CRASH_POLL_MS, { keepAlive: true })
     const scans = trees.map((tree) => tree.scan())
     survivors = scans.flatMap(({ seen }) => seen)

@@ -156,7 +156,7 @@ export class SlotPool {
 
   take(text: string): Slot {
     let size = SMALLEST_SLOT_BYTES
-    for (const needed = FIELD_BYTES + Buffer.byteLength(text); size < needed; ) size *= 2
+    for (const needed = FIELD_BYTES + Buffer.byteLength(text); size < needed;) size *= 2
     return this.#free.get(size)?.pop() ?? this.#takeFromNewPage(size)
   }
 

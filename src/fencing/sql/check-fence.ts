@@ -84,7 +84,7 @@ export async function raiseFences(
   tableName: FenceTableName,
   claims: readonly Claim[],
 ): Promise<FenceResults> {
-  for (let start = 0; ; ) {
+  for (let start = 0; ;) {
     const next = claims.slice(start, start + TOKENS_PER_STATEMENT)
     // An ended lease needs a statement of its own.
     const ended = next.findIndex(({ lease }) => hasEnded(lease))

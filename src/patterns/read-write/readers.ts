@@ -101,7 +101,7 @@ class Readers {
       const outcome = await this.#takeSlot(reader, false)
       if (!('isBusy' in outcome)) return outcome
     }
-    for (let polls = 0; ; ) {
+    for (let polls = 0; ;) {
       let outcome = await call.mayWait(this.#follow(reader))
       if (!outcome) {
         const turn = await this.#askForKey(call)

@@ -27,7 +27,7 @@ async function gatherSlots(call: CompositeCall, collection: Collection): Promise
     const request = { ...call.partRequest, signal: collection.signal, label: WRITER_SLOT, waitMs }
     return collection.add(await acquirePart(call.host, key, request))
   }
-  for (let missing = slotKeys(call.key); ; ) {
+  for (let missing = slotKeys(call.key); ;) {
     call.nextStep()
     const refusals = await Promise.all(missing.map((key) => acquire(key, 0)))
     const [next, ...others] = missing.filter((_, index) => refusals[index])

@@ -93,7 +93,7 @@ export class PermitSearch {
     const isDue = isLastChance || this.#now() >= this.#pollAt
     const candidates = isDue ? this.#permits.candidates() : this.#permits.released()
     let result: ScanResult = isDue ? 'full' : 'partial'
-    for (let budget = POLL_SIZE; !this.#isStopped; ) {
+    for (let budget = POLL_SIZE; !this.#isStopped;) {
       const isPoll = this.#wasFull && this.#waiters.first?.request.waitMs !== 0
       const width = Math.min(roundWidth(this.#waiters.size, this.#missesInRow, this.isOverdue), this.#maxWidth)
       const count = isPoll && isDue ? Math.min(width, budget) : width

@@ -44,7 +44,7 @@ export class Permits {
   /** Yields each permit that this process does not hold, continuing where the previous pass stopped. */
   *candidates(): Generator<number, void> {
     const seen = new Set<number>()
-    for (let steps = 0, next = this.#cursor; this.#held.size < this.limit; ) {
+    for (let steps = 0, next = this.#cursor; this.#held.size < this.limit;) {
       // A permit can be released at any point of a pass.
       for (const index of this.released()) {
         seen.add(index)

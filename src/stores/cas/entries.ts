@@ -119,7 +119,7 @@ export class Entries<V> {
     let sent: { readonly id: string; readonly result: T; readonly validUntil: number } | undefined
     let known = mayGuess ? this.#guesses.guess(key, call.timeoutMs) : undefined
     try {
-      for (let conflicts = 0; ; ) {
+      for (let conflicts = 0; ;) {
         const snapshot = known ?? (await this.read(key, call))
         known = undefined
         const { state, now, guess } = snapshot

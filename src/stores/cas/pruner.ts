@@ -96,7 +96,7 @@ export class Pruner<V> {
     const { signal } = pass.controller
     this.#expectReply(pass)
     try {
-      for (let isDone = false; !isDone; )
+      for (let isDone = false; !isDone;)
         isDone = await unlessAborted(this.#sweep(pruning, pass, namespace, nowMs), signal)
     } catch (error) {
       if (this.#isStopped) return
@@ -118,7 +118,7 @@ export class Pruner<V> {
   async #sweep(pruning: Pruning<V>, pass: Pass, namespace: string, nowMs: number): Promise<boolean> {
     const { clock } = this.#environment
     let read: CasListing<V>['nextPage'] = (signal) => pruning.list(namespace, nowMs, signal)
-    for (let left = 0; read && this.#mayContinue(pass); ) {
+    for (let left = 0; read && this.#mayContinue(pass);) {
       const startedAt = clock.now()
       const listing: CasListing<V> = await read(pass.controller.signal)
       const readMs = clock.now() - startedAt

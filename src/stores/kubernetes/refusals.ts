@@ -2,9 +2,7 @@
 
 /** The fields of a `Status` object, if the reply is one. */
 export type Status =
-  | { kind?: string; message?: string; details?: { kind?: string }; metadata?: { continue?: string } }
-  | null
-  | undefined
+  { kind?: string; message?: string; details?: { kind?: string }; metadata?: { continue?: string } } | null | undefined
 
 export const NO_NAMESPACE = 'create the namespace, or check its name'
 const NO_CREDENTIALS =

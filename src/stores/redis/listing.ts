@@ -22,7 +22,7 @@ export async function scanKeys(
   send: (command: readonly string[]) => Promise<unknown>,
   onKey: (key: string) => void,
 ): Promise<void> {
-  for (let cursor = ''; cursor !== '0'; ) {
+  for (let cursor = ''; cursor !== '0';) {
     const [next, keys] = replyToList(await send(['SCAN', cursor || '0', 'MATCH', pattern, 'COUNT', SCAN_COUNT]))
     call.reportProgress?.()
     cursor = replyToText(next)

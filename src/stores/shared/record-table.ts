@@ -90,7 +90,7 @@ export async function* scanTable<T>(
 ): AsyncGenerator<T> {
   let rows = PAGE_ROWS.min
   let fastestMs = Number.POSITIVE_INFINITY
-  for (let after: string | null = ''; after !== null; ) {
+  for (let after: string | null = ''; after !== null;) {
     const startedAt = clock.now()
     const page: Page<T> = await readPage({ after, rows })
     call.reportProgress?.()

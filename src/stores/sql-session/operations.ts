@@ -72,8 +72,7 @@ export interface AcquireRequest extends FenceRequest {
 }
 
 export type AcquireResult =
-  | { readonly kind: 'granted'; readonly fence: bigint }
-  | { readonly kind: 'held'; readonly holder?: string }
+  { readonly kind: 'granted'; readonly fence: bigint } | { readonly kind: 'held'; readonly holder?: string }
 
 export interface TurnRequest extends AcquireRequest, Lock {
   /** The waiter's queue entry, which a grant removes. */

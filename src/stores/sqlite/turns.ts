@@ -96,7 +96,7 @@ export class Turns {
   /** Yields the key's valid reservations in order. */
   *#reservations(rows: Rows, key: Key): Generator<Snapshot, void> {
     const prefix = prefixOf(key)
-    for (let name = prefix; ; ) {
+    for (let name = prefix; ;) {
       const [row] = rows.page({ namespace: '', name }, 1)
       if (!row?.key.name.startsWith(prefix)) return
       const snapshot = this.#observer.evaluate(row)

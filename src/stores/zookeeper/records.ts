@@ -120,7 +120,7 @@ export class Records {
     }
     try {
       const [, buckets] = await Promise.all([this.#client.send(sync(root)), this.#childPaths(root)])
-      for (let count = BUCKETS_PER_READ.first; buckets.length > 0; ) {
+      for (let count = BUCKETS_PER_READ.first; buckets.length > 0;) {
         const reads = buckets.splice(0, count).map((path) => this.#tree.children(path))
         const children = (await unlessAborted(Promise.all(reads), cancellationOf(call))).flat()
         call.reportProgress?.()

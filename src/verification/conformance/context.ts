@@ -229,7 +229,7 @@ export class CheckContext {
   /** Polls until the condition is true or `withinMs` has passed, and returns its last result. */
   async eventually(condition: () => boolean | Promise<boolean>, withinMs: number): Promise<boolean> {
     const { clock } = this.environment
-    for (let remainingMs = withinMs; ; ) {
+    for (let remainingMs = withinMs; ;) {
       const polledAt = clock.now()
       if (await condition()) return true
       if (remainingMs <= 0) return false

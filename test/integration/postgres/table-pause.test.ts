@@ -140,7 +140,7 @@ test('steady load at a distance gets its work done, and its check is repeated in
   let isChecked = false
   const loops = Array.from({ length: 8 }, async (_, i) => {
     await sleep(i * 10)
-    for (let done = 0; done < 3 || !isChecked; ) await leases.run(`key ${i}`, () => done++)
+    for (let done = 0; done < 3 || !isChecked;) await leases.run(`key ${i}`, () => done++)
   })
   await Promise.all([...loops, hasSent('check').finally(() => (isChecked = true))])
   assert.equal(seen.sent.filter((kind) => kind === 'check').length, 1)

@@ -196,7 +196,7 @@ test('a refused attempt writes and locks no row', async () => {
 
 describe('keys that are leased again and again', () => {
   async function cycle(from: Store, name: string, times: number): Promise<void> {
-    for (let fence = 0n; times-- > 0; ) {
+    for (let fence = 0n; times-- > 0;) {
       const held = await grant(from, claimOf(name))
       assert.ok(held.fence > fence)
       fence = held.fence

@@ -197,7 +197,7 @@ describe('a quorum', { concurrency: 6 }, () => {
     const quorum = await startQuorum(t, 3)
     const [holder, waiter, next] = [await quorum.leases(), await quorum.leases(), await quorum.leases()]
     // The release comes later after a grant and earlier after a timeout, so it settles where the two race.
-    for (let timeouts = 0, releaseMs = 14; timeouts < 8; ) {
+    for (let timeouts = 0, releaseMs = 14; timeouts < 8;) {
       assert.ok(releaseMs < 5_000, 'the waits never time out')
       const lease = await holder.acquire('k', { heartbeat: false })
       const waiting = waiter.acquire('k', { waitMs: 20, heartbeat: false })

@@ -22,7 +22,7 @@ export async function checkTurns(busy, waiter, pause, { holdMs, waitMs, busyWait
   })
   try {
     for (let round = 0; round < rounds; round++) {
-      for (const before = holds; holds === before; ) await pause(100)
+      for (const before = holds; holds === before;) await pause(100)
       await waiter.run('k', { waitMs }, hold)
     }
   } finally {

@@ -32,7 +32,7 @@ function* blocks(bytes: number): Generator<Buffer> {
 }
 
 function writeAll(bytes: Buffer): void {
-  for (let at = 0; at < bytes.length; ) at += writeSync(1, bytes, at)
+  for (let at = 0; at < bytes.length;) at += writeSync(1, bytes, at)
 }
 
 function write(bytes: number): void {
@@ -54,7 +54,7 @@ function check(bytes: number): void {
   const buffer = Buffer.alloc(PIPE)
   let seen = 0
   for (const block of blocks(bytes)) {
-    for (let at = 0; at < block.length; ) {
+    for (let at = 0; at < block.length;) {
       const length = readSync(0, buffer, 0, Math.min(PIPE, block.length - at), null)
       if (length === 0) throw new Error(`ended after ${seen} of ${bytes} bytes`)
       if (buffer.compare(block, at, at + length, 0, length) !== 0) throw new Error(`differs after ${seen} bytes`)

@@ -74,7 +74,7 @@ async function write(command: Command): Promise<void> {
 }
 
 async function work(command: Command): Promise<void> {
-  for (isWorking = true; isWorking; ) {
+  for (isWorking = true; isWorking;) {
     if (await take(command)) {
       if (count % 3 === 0) await sleep(2)
       await write(command)

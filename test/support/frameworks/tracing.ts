@@ -8,12 +8,12 @@ import { consumerTool } from '../host/packaging.js'
 
 const load = (name: string) => createRequire(consumerTool('.package-lock.json'))(`@opentelemetry/${name}`)
 const { context, trace } = load('api')
-const { BasicTracerProvider, InMemorySpanExporter } = load('sdk-trace-base')
+const { TracerProvider, InMemorySpanExporter } = load('sdk-trace')
 const exporter = new InMemorySpanExporter()
 const processor = { onStart() {}, onEnd: (span) => exporter.export([span], () => {}) }
 
 context.setGlobalContextManager(new (load('context-async-hooks').AsyncLocalStorageContextManager)().enable())
-trace.setGlobalTracerProvider(new BasicTracerProvider({ spanProcessors: [processor] }))
+trace.setGlobalTracerProvider(new TracerProvider({ spanProcessors: [processor] }))
 load('instrumentation').registerInstrumentations({
   instrumentations: [
     new (load('instrumentation-http').HttpInstrumentation)(),

@@ -3,8 +3,11 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 
 export const TOOLCHAINS = {
-  node22: { program: 'node', packages: ['nodejs=22'] },
+  /** Runs the releases up to 0.10.0 with the SQLite driver that they shipped. This version must refuse it. */
+  node20: { program: 'node', packages: ['nodejs=20'] },
   node24: { program: 'node', packages: ['nodejs=24'] },
+  /** The lowest version that `engines` allows. */
+  node26: { program: 'node', packages: ['nodejs=26.1'] },
   redis72: { program: 'redis-server', packages: ['redis-server=7.2.4'] },
   redis8: { program: 'redis-server', packages: ['redis-server=8'] },
   valkey9: { program: 'valkey-server', packages: ['valkey-server=9'] },

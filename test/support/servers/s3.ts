@@ -127,7 +127,7 @@ async function bodyOf(request: IncomingMessage): Promise<Buffer> {
 function contentOf(request: IncomingMessage, body: Buffer): Buffer {
   if (!`${request.headers['content-encoding']}`.includes('aws-chunked')) return body
   const parts: Buffer[] = []
-  for (let at = 0; ; ) {
+  for (let at = 0; ;) {
     const end = body.indexOf('\r\n', at)
     const length = Number.parseInt(body.subarray(at, end).toString(), 16)
     if (!(length > 0)) return Buffer.concat(parts)

@@ -22,13 +22,13 @@ interface EndedSpan extends Api.Span {
 const load = (name: string) => createRequire(import.meta.url)(consumerTool(`@opentelemetry/${name}`))
 const api: typeof Api = load('api')
 const { MeterProvider, MetricReader } = load('sdk-metrics')
-const { BasicTracerProvider } = load('sdk-trace-base')
+const { TracerProvider } = load('sdk-trace')
 api.context.setGlobalContextManager(new (load('context-async-hooks').AsyncLocalStorageContextManager)().enable())
 
 function createSdk() {
   const spans: EndedSpan[] = []
   const processor = { onStart() {}, onEnd: (span: EndedSpan) => spans.push(span) }
-  const tracers: Api.TracerProvider = new BasicTracerProvider({ spanProcessors: [processor] })
+  const tracers: Api.TracerProvider = new TracerProvider({ spanProcessors: [processor] })
   const reader = new MetricReader()
   const meters: Api.MeterProvider = new MeterProvider({ readers: [reader] })
   /** Returns the value or count of each series, by its name and attribute values. */
@@ -173,7 +173,7 @@ test('a span processor that throws does not affect the lease', async (t) => {
   await using leases = createLeases(memoryStore())
   for (const hook of ['onStart', 'onEnd']) {
     const spanProcessors = [{ onStart() {}, [hook]: () => assert.fail('broken') }]
-    openTelemetry(leases, { tracer: new BasicTracerProvider({ spanProcessors }).getTracer('app') })
+    openTelemetry(leases, { tracer: new TracerProvider({ spanProcessors }).getTracer('app') })
     assert.equal(await leases.run('k', () => 7), 7)
   }
   assert.equal(warn.mock.callCount(), 4)

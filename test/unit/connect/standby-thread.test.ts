@@ -55,7 +55,7 @@ function setUp() {
       return new BackedRenewer(keeper, 1, [registry, heldOf(owner), POLICY, grant, events, false])
     },
     async advance(ms: number, { isBlocked = true, confirms = false } = {}) {
-      for (const end = time.now + ms; time.now < end; ) {
+      for (const end = time.now + ms; time.now < end;) {
         time.now += 50
         if (!isBlocked) time.pulseAt = time.now - (time.now % PULSE_MS)
         time.isIdle = watcher.tick(time.now, time.pulseAt, false).isIdle

@@ -33,7 +33,7 @@ function setUp(start: string) {
   /** Runs another replica until it has started the work once, and has ended that run. */
   async function runElsewhere(options, work = undefined) {
     const job = fleet.replica().schedule({ ...OPTIONS, ...options }, work)
-    for (const { length } = fleet.starts; fleet.starts.length === length; ) await fleet.env.advance(100)
+    for (const { length } = fleet.starts; fleet.starts.length === length;) await fleet.env.advance(100)
     await wait(job.stop())
   }
 

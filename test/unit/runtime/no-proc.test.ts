@@ -28,7 +28,7 @@ for (const [name, paths] of [
       hidden = paths
       const meter = systemSuspendMeter(null)
       assert.ok(meter)
-      for (const first = os.uptime(); os.uptime() === first; ) meter.sample()
+      for (const first = os.uptime(); os.uptime() === first;) meter.sample()
       meter.sample()
       assert.equal(meter.suspended, 0)
       aheadS += 3_600

@@ -31,8 +31,7 @@ import { type CoreConnection, MysqlLogin } from './login.js'
  * On PlanetScale and Vitess, the store cannot detect that a client other than `mysql2` is inside a transaction.
  */
 export type MysqlQueryable =
-  | { query(text: string, values: string[]): unknown }
-  | { $queryRawUnsafe(text: string): unknown }
+  { query(text: string, values: string[]): unknown } | { $queryRawUnsafe(text: string): unknown }
 
 export interface TableReply {
   readonly rows: readonly (readonly string[])[]

@@ -3,14 +3,7 @@ import { StoreError, StoreUnsafeError } from '../../../errors.js'
 import { errorMessage } from '../../../util/error-message.js'
 
 export type Code =
-  | 'no-node'
-  | 'node-exists'
-  | 'bad-version'
-  | 'not-empty'
-  | 'denied'
-  | 'session-expired'
-  | 'session-moved'
-  | 'other'
+  'no-node' | 'node-exists' | 'bad-version' | 'not-empty' | 'denied' | 'session-expired' | 'session-moved' | 'other'
 
 const CODES: Readonly<Record<number, readonly [Code, string]>> = {
   '-6': ['other', 'the server does not support this operation; ZooKeeper 3.5.3 or later is required'],

@@ -11,7 +11,7 @@ const RETRY_INTERVAL_MS = 50
  */
 export async function measureOverlap(harness: Harness, first: Process, held: Lease, second: Process): Promise<string> {
   let other: Lease | null = null
-  for (const until = harness.now + 2 * TTL_MS; held.held && harness.now < until; ) {
+  for (const until = harness.now + 2 * TTL_MS; held.held && harness.now < until;) {
     other = await harness.runUntil(second.tryAcquire())
     if (other) break
     await harness.advance(RETRY_INTERVAL_MS)
