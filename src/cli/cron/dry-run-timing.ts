@@ -9,17 +9,18 @@ import { RUN_FLAGS } from '../specs/run.js'
 import { STORE_FLAGS } from '../specs/spec.js'
 import { maxTtlAdvice, openStore, resolveTarget } from '../stores/target.js'
 
-/** The service may have another environment, so a store in `HOLDFAST_STORE` cannot make the dry run fail. */
+/** The service may have another environment, so neither `HOLDFAST_STORE` nor its absence fails the dry run. */
 export async function checkTiming(parsed: Parsed): Promise<void> {
   const flags = readFlags(parsed, pickFlags(RUN_FLAGS, 'ttlMs', 'graceMs', 'lockDelayMs', 'minHoldMs'))
   const { ttlMs = DEFAULTS.ttlMs, graceMs, lockDelayMs = DEFAULTS.lockDelayMs, minHoldMs = 0 } = flags
   const durations = { ttlMs, graceMs, lockDelayMs, minHoldMs }
   createPlan(ttlMs, graceMs)
   if (readFlags(parsed, STORE_FLAGS).urls?.length) await checkAgainstStore(parsed, durations)
-  else if (process.env.HOLDFAST_STORE)
+  else if (process.env.HOLDFAST_STORE && process.env.HOLDFAST_STORE !== process.env.HOLDFAST_DEFAULT_FILE)
     await checkAgainstStore(parsed, durations).catch((error: unknown) =>
       say(`note: cron would not start on the store in HOLDFAST_STORE: ${errorMessage(error)}`),
     )
+  else say('note: without --dry-run, cron starts only with --store or HOLDFAST_STORE')
 }
 
 async function checkAgainstStore(parsed: Parsed, durations: Durations): Promise<void> {

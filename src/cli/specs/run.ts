@@ -229,7 +229,7 @@ export const RUN: CommandSpec = {
     'If the lease cannot be renewed, the command and its descendants receive TERM, then KILL, before another ' +
       'process can acquire the key. holdfast then exits with 76.',
     'The default lease file serves one user on one host. --once-per and --slot require --store or HOLDFAST_STORE, ' +
-      'and so does every run if CI, DATABASE_URL or REDIS_URL is set.',
+      'and so does every run if CI is set, or if DATABASE_URL or REDIS_URL names a server.',
     'Not supported on Windows. In a container, start it under an init process (docker run --init, or tini).',
   ],
   examples: [

@@ -212,6 +212,38 @@ describe('the terminal closes', { concurrency: 2 }, () => {
       needs('script', 'bash'),
     )
 
+  const PIPELINES = {
+    'nohup in a pipeline': `: | nohup ${RUN} sh slow`,
+    'a pipeline under nohup': `nohup bash -c ': | ${RUN} sh slow; :'`,
+  }
+  for (const [name, job] of Object.entries(PIPELINES))
+    isolatedTest(
+      `the work goes on: ${name}`,
+      async (cli) => {
+        const { slow, pid } = await hangUp(cli, job)
+        await delay(600)
+        slow.finish()
+        const holdfast =
+          name === 'nohup in a pipeline' ? pid : readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')
+        process.kill(Number(holdfast), 'SIGTERM')
+        await eventually('the job has ended', () => !alive(pid))
+        assert.deepEqual(slow.log(), ['started', 'TERM', 'cleaned up'])
+      },
+      needs('script', 'bash'),
+    )
+
+  isolatedTest(
+    'with only pipes, the command can use the terminal, and ends with it',
+    async (cli) => {
+      const { slow } = await hangUp(cli, `: | ${RUN} sh -c ': </dev/tty && echo yes >tty; exec sh slow' 2>&1 | cat`)
+      assert.equal(read(cli, 'tty'), 'yes\n')
+      await slow.logged('HUP')
+      slow.finish()
+      await slow.logged('cleaned up')
+    },
+    needs('script', 'bash'),
+  )
+
   for (const byExit of [false, true])
     isolatedTest(
       `with stderr on the terminal, elect ends${byExit ? ' if the shell sends HUP before it exits' : ''}`,
