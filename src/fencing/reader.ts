@@ -3,7 +3,7 @@
  * `readFence`. A guard never lowers its token, so a reader cannot affect a later writer.
  */
 import { StaleFenceError } from '../errors.js'
-import { withStateOf } from './ended.js'
+import { assertNotLost, withStateOf } from './ended.js'
 import type { Fenced } from './fenced.js'
 import type { FencedGroup } from './group.js'
 
@@ -18,8 +18,9 @@ export function readerToken(given: Fenced | FencedGroup): Fenced | null {
  * A higher token already shuts out every earlier writer, and is usually that of another reader. That of another key
  * proves nothing, because it cannot be compared.
  */
-function ignoreHigherToken(error: unknown): void {
+function ignoreHigherToken(error: unknown, token: Fenced): void {
   if (!(error instanceof StaleFenceError) || error.otherKey !== undefined) throw error
+  assertNotLost(token)
 }
 
 /** Calls `record` with the token of a writer or a reader. Resolves with nothing if a reader finds a higher one. */
@@ -32,7 +33,7 @@ export async function advance<Given extends Fenced | FencedGroup, T>(
   try {
     return await record(token)
   } catch (error) {
-    return void ignoreHigherToken(error)
+    return void ignoreHigherToken(error, token)
   }
 }
 
@@ -42,6 +43,6 @@ export function advanceSync(lease: Fenced | FencedGroup, record: (token: Fenced 
     record(token ?? lease)
   } catch (error) {
     if (!token) throw error
-    ignoreHigherToken(error)
+    ignoreHigherToken(error, token)
   }
 }

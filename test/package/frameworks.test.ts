@@ -158,7 +158,7 @@ test('BullMQ: an export may release its lease early, but fails if it has lost it
   const worker = await exportWorker(leases, connection, async (account: string, lease: Lease) => {
     if (account === 'early') return lease.release()
     await leases.revoke(lease.key)
-    await assert.rejects(lease.renew())
+    await once(lease.signal, 'abort')
   })
   t.after(() => Promise.all([worker.close(), queue.close()]))
   for (const account of ['early', 'lost']) await enqueueExport(leases, queue, account)

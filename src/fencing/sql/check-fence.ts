@@ -1,6 +1,6 @@
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import * as check from '../../util/validate.js'
-import { hasEnded } from '../ended.js'
+import { assertNotLost, hasEnded } from '../ended.js'
 import { checkName, type Fenced, type GuardOptions, validateGuardOptions } from '../fenced.js'
 import { type Claim, type FencedGroup, presentAll } from '../group.js'
 import { assertResultAccepted, FENCE_TABLE, type FenceTableName, fenceStatements } from './fence-table.js'
@@ -26,6 +26,9 @@ export interface CheckFenceOptions extends GuardOptions {
  * Checks and records a fencing token in your own transaction, with any client or query builder. Call it first in the
  * transaction. Other holders are blocked until the transaction ends. Given a group, it checks every key.
  *
+ * Unlike a guard, this function cannot check the lease again when you commit. If the lease is lost meanwhile, your
+ * transaction still commits, and a retry would repeat it. Call `lease.assertHeld()` as its last step.
+ *
  * If `run` executes outside the transaction, a newer holder could write between the check and your writes, so the call
  * rejects. It cannot detect that mistake on SQLite, or on MySQL (unlike MariaDB) through Kysely, Prisma, TypeORM,
  * Sequelize or MikroORM. Review your `run` function yourself there.
@@ -45,6 +48,7 @@ export interface CheckFenceOptions extends GuardOptions {
  * SQLite has no such timeout, so there the next holder is blocked until the paused process resumes or is killed.
  *
  * @throws {StaleFenceError} If a higher token has been recorded. Roll the transaction back.
+ * @throws {LeaseLostError} If the lease is lost. Roll the transaction back.
  * @example
  * ```ts
  * import type { Client } from 'pg'
@@ -96,6 +100,8 @@ export async function raiseFences(
     const stored = read ? await run(read) : raised
     assertResultAccepted(dialect, batch, stored, mayInsert)
     start += batch.length
-    if (start === claims.length) return { raised, stored }
+    if (start < claims.length) continue
+    for (const { lease } of claims) assertNotLost(lease)
+    return { raised, stored }
   }
 }

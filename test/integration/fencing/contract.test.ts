@@ -1,9 +1,11 @@
-/** The three promises of the Guarantees page, for every kind of guard. */
+/** The promises of the Guarantees page, for every kind of guard. */
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { after, describe, test } from 'node:test'
 import { isStaleFence } from '../../../src/fencing/index.js'
 import { createLeases } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
+import { testLeases } from '../../../src/verification/testing/index.js'
 import { EMPTY, KINDS, migrate, openResource } from '../../support/fencing/fenced-resources.js'
 import { CONTRACT, type Trial } from '../../support/fencing/guard-contract.js'
 import { FencingFixture } from '../../support/fencing/paused-holders.js'
@@ -72,6 +74,53 @@ for (const kind of KINDS)
         await assert.rejects(resource.write(former, 'stale'), isStaleFence)
         assert.equal(await resource.read(), 'late')
       })
+
+    if (!CONTRACT[kind].seesOnlyToken) {
+      async function withLeases(t) {
+        const { name } = createTrial(t)
+        const resource = await openResource(kind, endpoints, name)
+        const kit = testLeases()
+        t.after(() => Promise.all([resource.end?.(), kit.close()]))
+        return { ...kit, name, resource }
+      }
+
+      test('a lost lease is refused, and as stale once it has been overtaken', async (t) => {
+        const { leases, other, lose, runUntil, name, resource } = await withLeases(t)
+        const lease = await leases.acquire(name)
+        await resource.write(lease, 'held')
+        await lose(name)
+        const isLoss = (error) => error === lease.signal.reason
+        await assert.rejects(async () => resource.advance(lease), isLoss)
+        await assert.rejects(resource.write(lease, 'lost'), isLoss)
+        await lease.release()
+        await resource.advance(await runUntil(other.acquire(name)))
+        await assert.rejects(resource.write(lease, 'stale'), isStaleFence)
+        assert.equal(await resource.read(), 'held')
+      })
+
+      test('a first write is accepted while close() waits with the key still held', async (t) => {
+        const { leases, name, resource } = await withLeases(t)
+        const lease = await leases.acquire(name)
+        const { signal } = lease
+        const closed = leases.close()
+        if (!signal.aborted) await once(signal, 'abort')
+        await resource.write(lease, 'finishing')
+        await Promise.all([lease.release(), closed])
+        await assert.rejects(resource.write(lease, 'released'), { name: 'LeaseLostError', reason: 'closed' })
+        assert.equal(await resource.read(), 'finishing')
+      })
+
+      const { writeAround } = CONTRACT[kind]
+      if (writeAround)
+        test('a write changes nothing if its lease is lost before the commit', async (t) => {
+          const { leases, lose, name, resource } = await withLeases(t)
+          const lease = await leases.acquire(name)
+          await resource.write(lease, 'held')
+          const writing = writeAround({ ...createTrial(t), name, lease }, () => lose(name))
+          await assert.rejects(writing, (error) => error === lease.signal.reason)
+          assert.equal(await resource.read(), 'held')
+        })
+    }
 
     for (const [title, plant] of Object.entries(CONTRACT[kind].existing))
       test(`keeps ${title}`, async (t) => {

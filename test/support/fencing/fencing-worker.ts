@@ -1,8 +1,8 @@
-/** `fencing-worker.js ENDPOINTS NAME`: a holder that ignores lease loss, so that only a guard can stop its writes. */
+/** `fencing-worker.js ENDPOINTS NAME`: a holder that ignores lease loss, so that only its token can stop its writes. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Redis } from 'ioredis'
-import { isStaleFence } from '../../../src/fencing/index.js'
-import { createLeases, type Lease, LeaseLostError } from '../../../src/index.js'
+import { type Fenced, fencedFrom, isStaleFence } from '../../../src/fencing/index.js'
+import { createLeases, type Lease } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { withLongTimeout } from '../core/long-timeout.js'
 import { type Endpoints, type Kind, openResource, type Resource } from './fenced-resources.js'
@@ -28,6 +28,8 @@ const leases = createLeases(redisStore(new Redis(endpoints.redis)), withLongTime
 const resources = new Map<string, Promise<Resource>>()
 const report = (event: WorkerEvent) => process.send?.(event)
 let lease: Lease
+/** A guard would refuse a `Lease` that knows of its loss, whatever its token. */
+let token: Fenced
 let seen = ''
 let count = 0
 let isWorking = false
@@ -51,10 +53,11 @@ async function acquire(name: string): Promise<Lease> {
 async function take(command: Command): Promise<boolean> {
   const resource = await resourceOf(command)
   lease = await acquire(command.name)
+  token = fencedFrom(JSON.stringify(lease))
   try {
-    if (command.advances) await resource.advance(lease)
+    if (command.advances) await resource.advance(token)
   } catch (error) {
-    if (!isStaleFence(error) && !(error instanceof LeaseLostError)) throw error
+    if (!isStaleFence(error)) throw error
     return false
   }
   seen = await resource.read()
@@ -66,7 +69,7 @@ async function write(command: Command): Promise<void> {
   const id = `${workerName}${++count}`
   const value = JSON.stringify([...JSON.parse(seen), id])
   try {
-    await (command.guarded ? resource.write(lease, value) : resource.overwrite(value))
+    await (command.guarded ? resource.write(token, value) : resource.overwrite(value))
     report({ event: 'wrote', id })
   } catch (error) {
     report({ event: isStaleFence(error) ? 'refused' : 'failed', id, error: String(error) })

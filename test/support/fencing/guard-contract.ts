@@ -42,6 +42,8 @@ interface ExistingData {
 interface Contract {
   /** Makes a write to the resource that has a valid token, but rejects. */
   fail(trial: FailingTrial): Promise<unknown>
+  /** Makes a write that awaits `step` after the check of its token. Unset if a write cannot wait there. */
+  writeAround?(trial: Trial, step: () => Promise<unknown>): Promise<unknown>
   /** Set if the resource gets only the token, and so cannot tell that its lease has ended. */
   readonly seesOnlyToken?: true
   readonly existing: Record<string, (trial: Trial) => Promise<ExistingData>>
@@ -83,6 +85,10 @@ const pooled = (connect, guardOf): Contract => ({
       const update = () => client.query(`UPDATE ${trial.name} SET value = 'failed'`)
       return Promise.all([update().then(fault), trial.later(update)])
     })
+  },
+  async writeAround(trial, step) {
+    const { pool } = await open(connect, trial)
+    await guardOf(pool).write(trial.lease, (client) => client.query(`UPDATE ${trial.name} SET value = 'x'`).then(step))
   },
   existing: fenceTables(connect, ({ pool }, options, { lease }) => guardOf(pool, options).advance(lease)),
 })
@@ -202,6 +208,11 @@ export const CONTRACT: Record<Kind, Contract> = {
       const objects = openBucket(trial)
       const put = (name, ...rest) => (name === trial.name ? fault() : objects.put(name, ...rest))
       return objectGuard({ ...objects, put }, trial.name).write(trial.lease, 'failed')
+    },
+    writeAround(trial, step) {
+      const objects = openBucket(trial)
+      const put = (name, ...rest) => objects.put(name, ...rest).finally(() => name !== trial.name && step())
+      return objectGuard({ ...objects, put }, trial.name).write(trial.lease, 'x')
     },
     existing: {
       ...Object.fromEntries(OBJECTS.map((body) => [`the object '${body}'`, existingObject('refused', body)])),

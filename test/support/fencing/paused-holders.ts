@@ -110,9 +110,7 @@ export class Holders {
    */
   async pauseAndTakeOver(what: string, mode: WriteMode, first: 'a' | 'b', free = true): Promise<readonly string[]> {
     const [a, b] = [this.#a, this.#b]
-    const { result, value } = await this.#withResource(what, async (name, resource) => {
-      // Without an earlier token, the guard would refuse A as soon as A has noticed that its lease has ended.
-      if (mode.guarded && !mode.advances) await resource.advance({ key: name, fence: 1n })
+    const { result, value } = await this.#withResource(what, async (name) => {
       const take: Command = { action: 'take', kind: this.#kind, name, ...mode }
       const write: Command = { ...take, action: 'write' }
       assert.equal((await a.request(take)).event, 'read')
@@ -166,16 +164,13 @@ export class Holders {
   }
 
   /** Runs `body` on a new resource. Returns its result and the resource's final content. */
-  async #withResource<T>(
-    what: string,
-    body: (name: string, resource) => Promise<T>,
-  ): Promise<{ result: T; value: string[] }> {
+  async #withResource<T>(what: string, body: (name: string) => Promise<T>): Promise<{ result: T; value: string[] }> {
     // SQLite reserves table names that start with "sqlite_".
     const name = `of_${this.#kind}_${what}`.replaceAll('-', '_')
     await migrate(this.#kind, this.#fixture.endpoints, name)
     const resource = await openResource(this.#kind, this.#fixture.endpoints, name)
     try {
-      const result = await body(name, resource)
+      const result = await body(name)
       return { result, value: JSON.parse(await resource.read()) }
     } finally {
       await resource.end?.()

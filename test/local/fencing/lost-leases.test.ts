@@ -1,0 +1,192 @@
+/** When a guard counts a lease as lost. `integration/fencing/contract.test.ts` checks that every guard then refuses it. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { checkFence, fileGuard, objectGuard, sqliteGuard } from '../../../src/fencing/index.js'
+import { createLeases } from '../../../src/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
+import { systemEnvironment } from '../../../src/runtime/environment.js'
+import { memoryStore } from '../../../src/stores/memory.js'
+import { testLeases } from '../../../src/verification/testing/index.js'
+import { openDatabase } from '../../support/sqlite/database.js'
+
+const LOST = { name: 'LeaseLostError' }
+const STALE = { name: 'StaleFenceError' }
+
+function setUp(t) {
+  const kit = testLeases({ onWarning() {} })
+  t.after(kit.close)
+  const database = openDatabase()
+  database.exec('CREATE TABLE payments (id INTEGER)')
+  const guard = sqliteGuard(database)
+  const pay = (lease, step = () => {}) =>
+    guard.write(lease, () => {
+      database.exec('INSERT INTO payments VALUES (1)')
+      step()
+    })
+  const payments = () => database.prepare('SELECT count(*) AS n FROM payments').get().n
+  const run = ({ sql, params }) => database.prepare(sql).all(...params)
+  return { ...kit, database, guard, pay, payments, check: (lease) => checkFence(lease, { dialect: 'sqlite', run }) }
+}
+
+/** Leases whose clock can jump in synchronous code, as it does when the process pauses. */
+function pausable(t, hasPaused = () => false) {
+  const real = systemEnvironment()
+  let pausedMs = 0
+  const clock = { now: () => real.clock.now() + (hasPaused() ? 60_000 : pausedMs), wall: () => real.clock.wall() }
+  const environment = { ...real, clock: { ...clock, timer: (...args) => real.clock.timer(...args) } }
+  const leases = createLeases(memoryStore(), { ttlMs: 60_000, environment, onWarning() {} })
+  t.after(() => leases.close())
+  const pause = () => {
+    pausedMs += 60_000
+  }
+  return { leases, pause }
+}
+
+const KINDS = {
+  'a lease': (leases) => leases.acquire('k'),
+  'a write lease': (leases) => leases.readWrite('k').write.acquire(),
+  'a group': (leases) => leases.acquireAll(['a', 'k']),
+  'several permits': (leases) => leases.semaphore('k', { limit: 2 }).acquireMany(2),
+}
+
+for (const [kind, acquire] of Object.entries(KINDS)) {
+  test(`${kind} is refused once lost, before the callback, and also by checkFence()`, async (t) => {
+    const { leases, runUntil, disconnect, advance, guard, check } = setUp(t)
+    const held = await runUntil(acquire(leases))
+    guard.advance(held)
+    disconnect()
+    await advance(60_000)
+    assert.throws(() => guard.write(held, () => assert.fail('the callback ran')), LOST)
+    await assert.rejects(check(held), LOST)
+  })
+
+  test(`${kind} can write during close(), until its deadline`, async (t) => {
+    const { leases, runUntil, advance, pay, payments } = setUp(t)
+    const held = await runUntil(acquire(leases))
+    const { signal } = held
+    void leases.close()
+    await advance(1)
+    assert.equal(signal.reason.reason, 'closed')
+    pay(held)
+    await advance(60_000)
+    assert.throws(() => pay(held), LOST)
+    assert.equal(payments(), 1)
+  })
+}
+
+test('a lost group is stale if any of its keys has been overtaken', async (t) => {
+  const { leases, lose, guard, pay, check } = setUp(t)
+  const group = await leases.acquireAll(['a', 'b'])
+  pay(group)
+  await lose('a')
+  guard.advance({ key: 'b', fence: group.get('b').fence + 1n })
+  assert.throws(() => pay(group), STALE)
+  await assert.rejects(check(group), STALE)
+})
+
+test('a lost reader is refused, even if a higher token is stored', async (t) => {
+  const { leases, runUntil, disconnect, advance, guard } = setUp(t)
+  const reader = await runUntil(leases.readWrite('k', { fencedReads: true }).read.acquire())
+  guard.advance({ key: 'k', fence: reader.readFence + 1n })
+  guard.advance(reader)
+  disconnect()
+  await advance(60_000)
+  assert.throws(() => guard.advance(reader), LOST)
+})
+
+test('a SQLite write is rolled back if the lease expires in its callback', async (t) => {
+  const [{ pay, payments }, { leases, pause }] = [setUp(t), pausable(t)]
+  const lease = await leases.acquire('k')
+  assert.throws(() => pay(lease, pause), { ...LOST, reason: 'expired' })
+  assert.equal(payments(), 0)
+})
+
+test('a file is replaced if and only if its write resolves, wherever the lease expires', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-lost-'))
+  t.after(() => rmSync(directory, { recursive: true }))
+  const path = join(directory, 'report')
+  const guard = fileGuard(openDatabase(), path)
+  const { leases, pause } = pausable(t)
+  const first = await leases.acquire('k')
+  await guard.write(first, 'old')
+  const writing = guard.write(first, 'lost')
+  pause()
+  await assert.rejects(writing, LOST)
+  assert.deepEqual([readFileSync(path, 'utf8'), readdirSync(directory)], ['old', ['report']])
+
+  const next = pausable(t, () => !existsSync(path) || readFileSync(path, 'utf8') === 'new')
+  const second = await next.leases.acquire('k')
+  await fileGuard(openDatabase(), path).write(second, 'new')
+  assert.equal(second.held, false)
+})
+
+test("an object's upload is kept if the lease is lost while a request to publish it can still succeed", async (t) => {
+  const { leases, lose } = setUp(t)
+  const stored = new Map()
+  let versions = 0
+  let delayed: (() => boolean) | undefined
+  let delays = false
+  const objects = {
+    get: async (name) => stored.get(name) ?? null,
+    delete: async (name) => void stored.delete(name),
+    async put(name, body, version) {
+      const apply = () =>
+        (stored.get(name)?.version ?? null) === version &&
+        !!stored.set(name, { body: Buffer.from(body), version: String(++versions) })
+      if (name !== 'report' || !delays || delayed) return apply()
+      delayed = apply
+      await lose('k')
+      return false
+    },
+  }
+  const guard = objectGuard(objects, 'report')
+  const lease = await leases.acquire('k')
+  await guard.write(lease, 'old')
+  delays = true
+  await guard.write(lease, 'new')
+  delayed()
+  assert.equal(String(await guard.read()), 'new')
+})
+
+const JOBS = {
+  'its own lease': (_leases, lease, work) => work(lease),
+  'an inner lease': (leases, _lease, work) => leases.run('account', work),
+  'an inner write lease': (leases, _lease, work) => leases.readWrite('account').write.run(work),
+}
+
+for (const [name, enter] of Object.entries(JOBS))
+  for (const retries of [0, 1])
+    test(`a job with ${retries} retries pays once under ${name}, if close() interrupts it`, async (t) => {
+      const { leases, other, advance, runUntil, pay, payments } = setUp(t)
+      const options = { cron: '@hourly', timeZone: 'UTC', retries, onError() {}, onAlert() {} }
+      const started = Promise.withResolvers()
+      let refusal: Error | undefined
+      schedule(leases, 'fees', options, (own) =>
+        enter(leases, own, async (lease) => {
+          started.resolve()
+          await once(lease.signal, 'abort')
+          await Promise.try(pay, lease).catch((error) => (refusal = error))
+        }),
+      )
+      await runUntil(started.promise, 2 * 3_600_000)
+      await runUntil(leases.close({ drainMs: 1_000 }))
+      assert.deepEqual([refusal?.reason, payments()], retries ? ['closed', 0] : [undefined, 1])
+      schedule(other, 'fees', options, (own) => enter(other, own, pay))
+      await advance(600_000)
+      assert.equal(payments(), 1)
+    })
+
+test('a guarded write does not count as noticing stopJob()', async (t) => {
+  const { leases, other, advance, runUntil, pay, payments } = setUp(t)
+  const proceed = Promise.withResolvers()
+  const running = leases.once('fees', { slot: 'a' }, (lease) => proceed.promise.then(() => pay(lease)))
+  await advance(1_000)
+  await runUntil(other.stopJob('fees'))
+  await advance(60_000)
+  proceed.resolve()
+  assert.deepEqual([(await runUntil(running)).ran, payments()], [true, 1])
+})
