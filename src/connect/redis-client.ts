@@ -10,9 +10,6 @@ import { decodePassword, readParameterFile } from './tls-files.js'
 
 interface Library {
   readonly name: string
-  /** The oldest supported major version. */
-  readonly minMajor: number
-  readonly minMajorForCluster: number
   /** Each factory takes the driver module's exports and creates a client. */
   readonly client: (library: never, description: RedisDescription, tls: object | null) => RedisClientLike
   readonly sentinel: (library: never, description: SentinelDescription, tls: object | null) => RedisClientLike
@@ -25,13 +22,14 @@ interface NodeRedis {
   readonly createClient: (options: object) => RedisClientLike
 }
 
+/** The oldest supported major version of both ioredis and node-redis. */
+const MIN_MAJOR = 5
+
 /** The default of ioredis 6. Version 5 leaves the delay to the system, which waits two hours. */
 const KEEP_ALIVE = { keepAlive: 30_000 }
 
 const IOREDIS: Library = {
   name: 'ioredis',
-  minMajor: 5,
-  minMajorForCluster: 5,
   client: ({ default: Redis }: { readonly default: Ioredis }, { database, ...description }, tls) => {
     return new Redis({
       ...KEEP_ALIVE,
@@ -74,8 +72,6 @@ const IOREDIS: Library = {
 
 const NODE_REDIS: Library = {
   name: 'redis',
-  minMajor: 4,
-  minMajorForCluster: 5,
   client: ({ createClient }: NodeRedis, { database, ...description }, tls) => {
     const socket = { ...addressOptions(description), ...(tls && { ...tls, tls: true }) }
     return createClient({ socket, ...authOptions(description), database })
@@ -103,10 +99,7 @@ export function createRedisClient(description: AnyRedis, warn: Warn): RedisClien
   const tls = readTlsOptions(description, warn)
   // ioredis comes first because it loads in half the time.
   for (const library of [IOREDIS, NODE_REDIS]) {
-    const driver = installedDriver(
-      library.name,
-      description.kind === 'redis-cluster' ? library.minMajorForCluster : library.minMajor,
-    )
+    const driver = installedDriver(library.name, MIN_MAJOR)
     if (driver) return createDriverClient(library, driver as never, description, tls)
   }
   return createDriverClient(IOREDIS, bundledDriver('ioredis') as never, description, tls)

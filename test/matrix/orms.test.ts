@@ -21,7 +21,7 @@ const DIALECTS = ['postgres', 'mysql'] as const
 type Dialect = (typeof DIALECTS)[number]
 
 const cli = cliFixture()
-const [current, previous] = [await installTools('orms'), await installTools('orms/previous')]
+const modules = await installTools('orms')
 const [postgres, mariadb] = await Promise.all([postgresServer(), mariadbServer()])
 after(() => Promise.all([postgres.end(), mariadb.end()]))
 
@@ -78,8 +78,7 @@ function createProject(t: TestContext, modules: string): string {
 }
 
 const SCHEMA_TOOLS: Record<string, { actions: Request['action'][]; settings?: string }> = {
-  'MikroORM 7': { actions: ['update', 'migrate'], settings: example('guides/orms', 'MikroORM', 'text') },
-  'MikroORM 6': { actions: ['update', 'migrate'], settings: example('guides/orms', 'MikroORM', 'text', 1) },
+  MikroORM: { actions: ['update', 'migrate'], settings: example('guides/orms', 'MikroORM', 'text') },
   TypeORM: { actions: ['update', 'migrate'] },
   Sequelize: { actions: ['update'] },
 }
@@ -88,9 +87,6 @@ const dialectsOf = (name: string): readonly Dialect[] => (name.includes('postgre
 
 const OWN_TRANSACTIONS = section('guides/fencing', 'Your own transactions')
 const TIMEOUT = edited(OWN_TRANSACTIONS.match(/SET LOCAL [^"]+/)[0], /10s/, '2s')
-/** Whether the guide advises the idle timeout for this client. */
-const takesTimeout = (name: string): boolean =>
-  !(name.endsWith('postgres.js 3') && OWN_TRANSACTIONS.includes('set the timeout only on version 4'))
 
 const TRIGGERS = section('reference/fencing', 'Rows and triggers')
 /** The reference's declaration of the token's column, for an ORM that takes it as options. */
@@ -144,7 +140,7 @@ for (const name of Object.keys(ORMS))
         assert.deepEqual(await sql('SELECT total FROM invoices'), ['7'])
       })
 
-    for (const pause of takesTimeout(name) ? (['commits', 'waits'] as const) : [])
+    for (const pause of ['commits', 'waits'] as const)
       test(`${name}: a holder that resumes after the idle timeout and ${pause} loses only its write`, async () => {
         const { url, sql } = await createDatabase('postgres')
         const statements = [TIMEOUT, insert(2)]
@@ -162,7 +158,7 @@ for (const name of Object.keys(ORMS))
       for (const action of actions) {
         const columns = declaredColumn(name)
         const apply = async (t: TestContext, request: Omit<Request, 'action'>) => {
-          const directory = join(createProject(t, name === 'MikroORM 6' ? previous : current), 'migrations')
+          const directory = join(createProject(t, modules), 'migrations')
           assert.equal(await ask({ action, directory, ...request }), 'ok')
         }
 
@@ -184,7 +180,7 @@ for (const name of Object.keys(ORMS))
             await apply(t, { url, columns })
             assert.deepEqual(await ourTables(), [])
             const keptTrigger = await sql(STALE_UPDATE).then(() => false, isStaleFence)
-            assert.equal(keptTrigger, name === 'MikroORM 6')
+            assert.equal(keptTrigger, false)
           })
       }
   })
@@ -269,17 +265,11 @@ for (const name of Object.keys(ORMS))
         return [(await outcomeOf(holder)).split(':')[0], await total()]
       }
 
-      const hasTimeout = dialect === 'postgres' && takesTimeout(name)
+      const hasTimeout = dialect === 'postgres'
       for (const pause of name.includes('postgres.js') ? (['busy', 'quiet'] as const) : (['busy'] as const))
         test(`a paused holder with a ${pause} pool does not overwrite its successor`, async (t) => {
           if (hasTimeout) assert.deepEqual(await overtake(t, pause, TIMEOUT), ['failed', 100])
           else assert.deepEqual(await overtake(t, pause), ['ok', 101])
-        })
-
-      if (name.endsWith('postgres.js 3'))
-        test('control: with the timeout, a paused holder overwrites its successor, or crashes', async (t) => {
-          assert.deepEqual(await overtake(t, 'busy', TIMEOUT), ['failed', 1])
-          await assert.rejects(overtake(t, 'quiet', TIMEOUT), /TypeError: Cannot read properties of null/)
         })
 
       test("a trigger refuses a stale write by the reference's safe call, and accepts the unsafe ones", async (t) => {
@@ -348,7 +338,7 @@ describe('Prisma Migrate', () => {
   test('Prisma db push drops the fence table, unless it has the settings', async (t) => {
     const db = await createDatabase('postgres')
     const push = async (...declared: string[]) => {
-      const prisma = prismaProject(createProject(t, previous), db.url, ...declared)
+      const prisma = prismaProject(createProject(t, modules), db.url, ...declared)
       assert.match(await prisma('db', 'push', '--accept-data-loss'), /now in sync/)
     }
     await assertHarmless(db, () => push(settings, column))
@@ -360,7 +350,7 @@ describe('Prisma Migrate', () => {
   test('Prisma migrate dev reports drift, unless it has the settings', async (t) => {
     const { url, sql, ourTables } = await createDatabase('postgres', TABLES.postgres)
     const migrate = (declared: string) =>
-      prismaProject(createProject(t, previous), url, declared)('migrate', 'dev', '--name', 'invoices')
+      prismaProject(createProject(t, modules), url, declared)('migrate', 'dev', '--name', 'invoices')
     const tables = await ourTables()
     assert.match(await migrate(''), /Drift detected.*holdfast_fences.*reset/s)
     assert.match(await migrate(settings), /now in sync/)
@@ -371,7 +361,7 @@ describe('Prisma Migrate', () => {
   test('Prisma migrate dev drops a fence table from an earlier migration, unless it has the settings', async (t) => {
     for (const declared of ['', settings]) {
       const { url, ourTables } = await createDatabase('postgres', [])
-      const directory = writeFiles(createProject(t, previous), {
+      const directory = writeFiles(createProject(t, modules), {
         'migrations/0_fences/migration.sql': fenceMigration({ dialect: 'postgres' }).up.join(';\n'),
       })
       const migrate = () => prismaProject(directory, url, declared)('migrate', 'dev', '--name', 'invoices')

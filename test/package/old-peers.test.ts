@@ -23,7 +23,7 @@ test('holdfast installs beside old peers, and names the version when one is used
     import redis from 'redis'
     const leases = createLeases(memoryStore(), { onWarning: ({ code }) => console.log(code) })
     for (const use of [
-      () => redisStore(redis.createClient({ host: '127.0.0.1', port: 1 })),
+      () => redisStore(redis.createClient()),
       () => redisStore(new Redis({ lazyConnect: true })),
       () => openTelemetry(leases),
       () => prometheus(leases),
@@ -34,11 +34,11 @@ test('holdfast installs beside old peers, and names the version when one is used
     process.exit()`
   const cwd = writeFiles(join(cli.directory, 'app'), { 'package.json': '{}', 'main.mjs': program })
   const { tarball } = await pack(cli.directory)
-  const old = ['redis@3.1.2', 'ioredis@4.28.5', '@opentelemetry/api@1.0.4', 'prom-client@12.0.0']
-  await npm(['install', '--ignore-scripts', '--omit=optional', ...old, tarball], cwd)
+  const old = ['redis@4.7.1', 'ioredis@4.28.5', '@opentelemetry/api@1.0.4', 'prom-client@12.0.0']
+  await npm(['install', '--ignore-scripts', ...old, tarball], cwd)
   const lines = (await run(process.execPath, ['main.mjs'], cwd)).stdout.trimEnd().split('\n')
   const expected = [
-    /node-redis 3 and older/,
+    /node-redis 4 and older/,
     /ioredis 4 or older/,
     /api 1\.3 or later/,
     /prom-client 13 or later/,

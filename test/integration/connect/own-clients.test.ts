@@ -7,10 +7,10 @@ import { connect, registerDrivers } from '../../../src/connect/index.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { redisServer } from '../../support/servers/redis.js'
 
-test('an old ioredis reaches a host that has only an IPv6 address', async (t) => {
+test('ioredis 5 reaches a host that has only an IPv6 address', async (t) => {
   const server = await redisServer()
   t.after(() => server.end())
-  registerDrivers({ ioredis: createRequire(import.meta.url)('ioredis-5.0') })
+  registerDrivers({ ioredis: createRequire(import.meta.url)('ioredis-5') })
   const { lookup } = dns
   t.mock.method(dns, 'lookup', (host, options, done) => {
     if (host !== 'ipv6-only.invalid') return lookup(host, options, done)

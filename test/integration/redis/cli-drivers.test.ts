@@ -47,13 +47,13 @@ describe('the Redis driver', () => {
   for (const [name, packages, expected] of [
     ['both', { ioredis: 'ioredis', redis: 'redis' }, 'ioredis'],
     ['ioredis-5', { ioredis: 'ioredis-5' }, 'ioredis-5'],
-    ['redis-4', { redis: 'redis-4' }, 'redis-4'],
+    ['redis-5', { redis: 'redis-5' }, 'redis-5'],
     ['redis-6', { redis: 'redis' }, 'redis'],
   ] as const) {
     test(`${name}: loads only ${expected}, installed beside holdfast`, async () => {
       const loaded = await loadedBy(installed(name, packages), [...TRUSTING, 'k', '--', 'true'], env)
       assert.ok(loaded.includes(expected), loaded.join(' '))
-      const others = ['ioredis.js', 'ioredis', 'ioredis-5', 'redis', 'redis-4', 'redis-5', 'better-sqlite3'].filter(
+      const others = ['ioredis.js', 'ioredis', 'ioredis-5', 'redis', 'redis-5', 'better-sqlite3'].filter(
         (each) => each !== expected,
       )
       assert.deepEqual(
@@ -66,7 +66,7 @@ describe('the Redis driver', () => {
   for (const [name, packages] of [
     ['ioredis 5', { ioredis: 'ioredis-5' }],
     ['bundled ioredis', {}],
-    ['node-redis 4', { redis: 'redis-4' }],
+    ['node-redis 5', { redis: 'redis-5' }],
     ['node-redis 6', { redis: 'redis' }],
   ] as const) {
     test(`${name}: supports a TLS client certificate, a password and a database`, async () => {

@@ -16,6 +16,7 @@ const unusedAddress = { host: '127.0.0.1', port: 1 }
 
 /** Returns unsupported clients with their expected errors. None of them connects. */
 function wrongClients(): [description: string, client: unknown, expected: RegExp][] {
+  const redis4 = { duplicate() {}, sendCommand() {}, connect() {}, isReady: false, isOpen: false, options: {} }
   const cluster = /a Redis Cluster client that does not expose its options.*node-redis 5 or later$/
   const sentinel = /a createSentinel\(\) client, .* redisStore\(redisSentinel\(createClient, options\)\)/
   const old = Object.assign(Object.create({ call() {}, duplicate() {}, connect() {} }), { status: 'wait' })
@@ -30,7 +31,7 @@ function wrongClients(): [description: string, client: unknown, expected: RegExp
     ['a module', require('redis'), /an object without duplicate\(\)\. If you/],
     ['a multi', require('redis').createClient().multi(), /an object without duplicate\(\)\. If you/],
     ['something else with duplicate()', { duplicate() {} }, /an unrecognized object/],
-    ['redis 3, by its shape', { duplicate() {}, send_command() {}, connected: true }, /node-redis 3 and older/],
+    ['redis 3, by its shape', { duplicate() {}, send_command() {}, connected: true }, /node-redis 4 and older/],
     ['ioredis-mock, by its shape', { duplicate() {}, shaScripts: {}, keyData: '' }, /ioredis-mock.*holdfast\/testing/],
     ['ioredis 4, by its shape', old, /ioredis 4 or older$/],
     ...IOREDIS_MODULES.map((module): [string, unknown, RegExp] => {
@@ -38,7 +39,8 @@ function wrongClients(): [description: string, client: unknown, expected: RegExp
       const client = new Redis({ sentinels: [unusedAddress], name: 'm', role: 'slave', lazyConnect: true })
       return [`${module} for replicas`, client, /a client for replicas \(role: 'slave'\)/]
     }),
-    ['cluster of redis-4', require('redis-4').createCluster({ rootNodes: [{ url: 'redis://127.0.0.1:1' }] }), cluster],
+    ['redis 4, by its shape', redis4, /node-redis 4 and older/],
+    ['a cluster of redis 4, by its shape', { duplicate() {}, slots: [] }, cluster],
     ...['redis-5', 'redis'].map((module): [string, unknown, RegExp] => {
       const made = require(module).createSentinel({ name: 'm', sentinelRootNodes: [unusedAddress] })
       return [`sentinel of ${module}`, made, sentinel]
@@ -54,7 +56,7 @@ test('B016: redisStore rejects an unsupported client and lists the supported one
         assert.ok(error instanceof TypeError, description)
         assert.match(
           error.message,
-          /^redisStore: client must be an ioredis \(5 .* node-redis \(4 .*but got /,
+          /^redisStore: client must be an ioredis \(5 .* node-redis \(5 .*but got /,
           description,
         )
         assert.match(error.message, expected, description)
@@ -138,7 +140,7 @@ const nodeRedis = (module: 'redis-5' | 'redis'): Setting[] => [
     {
       description: `RESP${RESP}, a view of the client with mapped types`,
       also: { RESP },
-      // biome-ignore lint/suspicious/noExplicitAny: five versions of two libraries share no type
+      // biome-ignore lint/suspicious/noExplicitAny: four versions of two libraries share no type
       view: (client) => (client as any).withTypeMapping(asBytes(module)),
     },
   ]),
@@ -150,11 +152,6 @@ const nodeRedis = (module: 'redis-5' | 'redis'): Setting[] => [
 const SETTINGS: Record<ClientLibrary['name'], Setting[]> = {
   'ioredis 5': IOREDIS_SETTINGS,
   'ioredis 6': [...IOREDIS_SETTINGS, ...RESP3],
-  'node-redis 4': [
-    { description: 'legacyMode', also: { legacyMode: true } },
-    { description: 'a readonly client', also: { readonly: true } },
-    { description: 'a queue of one command', also: { commandsQueueMaxLength: 1 } },
-  ],
   'node-redis 5': nodeRedis('redis-5'),
   'node-redis 6': nodeRedis('redis'),
 }

@@ -136,7 +136,7 @@ describe('outages', { concurrency: true }, () => {
       const redis = await redisContext(t)
       const fixture = await redisFixture(
         redis.server,
-        CLIENTS[how === 'unresponsive' ? 1 : 4] as ClientLibrary,
+        CLIENTS[how === 'unresponsive' ? 1 : 3] as ClientLibrary,
         SHORT_TTL,
       )
       redis.atEnd(() => fixture.end())

@@ -114,13 +114,6 @@ describe('databases', () => {
     })
   }
 
-  test('node-redis 4 in legacy mode: select() is refused', async (t) => {
-    const client = await openClient(t, CLIENTS[2] as ClientLibrary, { also: { legacyMode: true } })
-    const { v4 } = client as unknown as { v4: Client }
-    await v4.select(8)
-    await assert.rejects(openLeases(t, client).leases.acquire('k'), SELECTED)
-  })
-
   test('node-redis: a database of NaN, as from a variable that is not set, is database 0', async (t) => {
     const { leases, warnings } = openLeases(t, await openClient(t, NODE_REDIS, { also: { database: Number.NaN } }))
     await leases.run('k', async () => assert.ok(await isStoredIn(server, 0, 'k')))
@@ -174,9 +167,7 @@ for (const library of CLUSTER_CLIENTS) {
     const first = await one.leases.acquire('k')
     const waiting = two.leases.acquire('k')
     await until('the waiter is queued', async () => (await one.leases.inspect('k'))?.waiters?.length === 1)
-    const watching = Promise.resolve(two.store.watch?.(plainClaim('watcher'), () => {}, call()))
-    if (library.name.includes('5.0')) await assert.rejects(watching, /does not support sharded Pub\/Sub/)
-    else await watching
+    await two.store.watch?.(plainClaim('watcher'), () => {}, call())
     await first.release()
     const next = await waiting
     assert.ok(next.fence > first.fence)

@@ -36,7 +36,6 @@ export interface Orm {
 }
 
 const load = createRequire(join(ROOT, 'tools/orms/package.json'))
-const loadPrevious = createRequire(join(ROOT, 'tools/orms/previous/package.json'))
 const loadConsumer = createRequire(consumerTool('@prisma'))
 const isPostgres = (url: string): boolean => url.startsWith('postgres:')
 
@@ -48,8 +47,8 @@ async function openPool(url: string): Promise<object> {
   return runExample(listeners.join('\n'), { pool }, 'pool')
 }
 
-async function mikroOrm(from: NodeJS.Require, { url, settings, columns, directory }: Setup): Promise<Orm> {
-  const { MikroORM, EntitySchema, RequestContext } = from(
+async function mikroOrm({ url, settings, columns, directory }: Setup): Promise<Orm> {
+  const { MikroORM, EntitySchema, RequestContext } = load(
     isPostgres(url) ? '@mikro-orm/postgresql' : '@mikro-orm/mariadb',
   )
   const id = { type: 'integer', primary: true, autoincrement: false, unsigned: false }
@@ -57,18 +56,18 @@ async function mikroOrm(from: NodeJS.Require, { url, settings, columns, director
   const orm = await MikroORM.init({
     clientUrl: url,
     entities: [new EntitySchema({ name: 'Invoice', tableName: 'invoices', properties })],
-    extensions: [from('@mikro-orm/migrations').Migrator],
+    extensions: [load('@mikro-orm/migrations').Migrator],
     ...settings,
     migrations: { path: directory, emit: 'cjs', silent: true, ...settings?.migrations },
   })
   return {
     scope: { orm },
     invoices: mikroOrmInvoices(orm, RequestContext),
-    update: () => orm.schema[from === load ? 'update' : 'updateSchema'](),
+    update: () => orm.schema.update(),
     async migrate() {
       // Applying a migration refreshes the snapshot from the database, so the second can drop what the first kept.
       for (const name of ['first', 'second']) {
-        await orm.migrator[from === load ? 'create' : 'createMigration'](undefined, false, false, name)
+        await orm.migrator.create(undefined, false, false, name)
         await orm.migrator.up()
       }
     },
@@ -81,8 +80,8 @@ function drizzleOrm(from: NodeJS.Require, driver: string, client: unknown): Orm 
   return { scope: { db, sql: from('drizzle-orm').sql }, invoices: drizzleInvoices(db, from('drizzle-orm'), core) }
 }
 
-async function drizzleOnPostgresJs(from: NodeJS.Require, { url }: Setup): Promise<Orm> {
-  const postgres = from('postgres')
+async function drizzleOnPostgresJs({ url }: Setup): Promise<Orm> {
+  const postgres = loadConsumer('postgres')
   return drizzleOrm(loadConsumer, 'postgres-js', (postgres.default ?? postgres)(url))
 }
 
@@ -93,10 +92,8 @@ export const ORMS: Record<string, (setup: Setup) => Promise<Orm>> = {
     return { scope: { prisma }, invoices: prismaInvoices(prisma) }
   },
   Drizzle: async ({ url }) => drizzleOrm(load, isPostgres(url) ? 'node-postgres' : 'mysql2', await openPool(url)),
-  'Drizzle with postgres.js 4': (setup) => drizzleOnPostgresJs(loadConsumer, setup),
-  'Drizzle with postgres.js 3': (setup) => drizzleOnPostgresJs(loadPrevious, setup),
-  'MikroORM 7': (setup) => mikroOrm(load, setup),
-  'MikroORM 6': (setup) => mikroOrm(loadPrevious, setup),
+  'Drizzle with postgres.js': drizzleOnPostgresJs,
+  MikroORM: mikroOrm,
   async TypeORM({ url, columns: more }) {
     const { DataSource, EntitySchema } = load('typeorm')
     const columns = { id: { type: 'int', primary: true }, note: { type: 'text', nullable: true }, ...more }

@@ -28,7 +28,7 @@ export interface TestClient {
 }
 
 export interface ClientLibrary {
-  readonly name: 'ioredis 5' | 'ioredis 6' | 'node-redis 4' | 'node-redis 5' | 'node-redis 6'
+  readonly name: 'ioredis 5' | 'ioredis 6' | 'node-redis 5' | 'node-redis 6'
   open(options: ClientOptions): Promise<TestClient>
   /** Closes the client immediately, in any state. */
   close(client: TestClient): void
@@ -60,10 +60,7 @@ function ioredis(name: ClientLibrary['name'], module: string): ClientLibrary {
 interface NodeRedis extends TestClient, NodeJS.EventEmitter {
   readonly isOpen: boolean
   connect(): Promise<unknown>
-  /** Version 4. */
-  disconnect(): Promise<void>
-  /** Version 5 and later. */
-  destroy?(): void
+  destroy(): void
 }
 
 function nodeRedis(name: ClientLibrary['name'], module: string): ClientLibrary {
@@ -79,9 +76,7 @@ function nodeRedis(name: ClientLibrary['name'], module: string): ClientLibrary {
     },
     close(client) {
       const theirs = client as NodeRedis
-      if (!theirs.isOpen) return
-      if (theirs.destroy) theirs.destroy()
-      else theirs.disconnect().catch(() => {})
+      if (theirs.isOpen) theirs.destroy()
     },
   }
 }
@@ -89,13 +84,12 @@ function nodeRedis(name: ClientLibrary['name'], module: string): ClientLibrary {
 export const CLIENTS: readonly ClientLibrary[] = [
   ioredis('ioredis 5', 'ioredis-5'),
   ioredis('ioredis 6', 'ioredis'),
-  nodeRedis('node-redis 4', 'redis-4'),
   nodeRedis('node-redis 5', 'redis-5'),
   nodeRedis('node-redis 6', 'redis'),
 ]
 
 export const IOREDIS = CLIENTS[1] as ClientLibrary
-export const NODE_REDIS = CLIENTS[4] as ClientLibrary
+export const NODE_REDIS = CLIENTS[3] as ClientLibrary
 /** One version of each driver, for tests in which the version is irrelevant. */
 export const NEWEST_CLIENTS: readonly ClientLibrary[] = [IOREDIS, NODE_REDIS]
 

@@ -59,6 +59,5 @@ export const CLUSTER_CLIENTS: readonly ClusterLibrary[] = [
   ioredis('ioredis 6 Cluster', 'ioredis'),
   nodeRedis('node-redis 5 createCluster', 'redis-5'),
   nodeRedis('node-redis 6 createCluster', 'redis'),
-  ioredis('ioredis 5.0 Cluster', 'ioredis-5.0'),
   ioredis('iovalkey Cluster', 'iovalkey'),
 ]

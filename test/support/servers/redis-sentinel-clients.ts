@@ -63,7 +63,6 @@ function nodeRedis(name: string, module: string): SentinelLibrary {
 export const SENTINEL_CLIENTS: readonly SentinelLibrary[] = [
   ioredis('ioredis 5', 'ioredis-5'),
   ioredis('ioredis 6', 'ioredis'),
-  nodeRedis('node-redis 4', 'redis-4'),
   nodeRedis('node-redis 5', 'redis-5'),
   nodeRedis('node-redis 6', 'redis'),
 ]

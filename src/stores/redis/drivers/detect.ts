@@ -15,7 +15,7 @@ import { isNodeRedis, nodeRedis } from './node-redis.js'
 
 const unsupported = (description: string): TypeError =>
   new TypeError(
-    `redisStore: client must be an ioredis (5 or later) or node-redis (4 or later) client, but got ${description}`,
+    `redisStore: client must be an ioredis (5 or later) or node-redis (5 or later) client, but got ${description}`,
   )
 
 /**
@@ -53,7 +53,7 @@ export function detectClient(client: unknown, { database, warnings }: Settings):
   }
   if (isNodeRedis(members)) return nodeRedis(members, database)
   throw unsupported(
-    `an unrecognized object. ${ADVISE_URL}. Mocks and node-redis 3 and older are not supported; ` +
+    `an unrecognized object. ${ADVISE_URL}. Mocks and node-redis 4 and older are not supported; ` +
       "in tests, use testLeases() from 'holdfast/testing'",
   )
 }

@@ -67,15 +67,13 @@ export interface Announcement {
 }
 
 /**
- * An ioredis (5 or later) or node-redis (4 or later) client, or the result of `redisSentinel()`.
+ * An ioredis (5 or later) or node-redis (5 or later) client, or the result of `redisSentinel()`.
  *
  * If your credentials expire, the store needs the current ones whenever it reconnects:
  *
- * - With node-redis 5 or 6, give the client a `credentialsProvider`.
+ * - With node-redis, give the client a `credentialsProvider`.
  * - With ioredis or iovalkey, assign each new password to `client.options.password`. On a Cluster client, assign it to
  *   `client.options.redisOptions.password`.
- * - With node-redis 4, assign each new password to `client.options.password` too. Create the client with the option
- *   `password`, and keep the password out of the client's URL.
  */
 export interface RedisClientLike {
   // biome-ignore lint/suspicious/noExplicitAny: the libraries' own types differ in every version
