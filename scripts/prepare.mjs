@@ -9,6 +9,11 @@ import { execSync } from 'node:child_process'
 import { cpSync, existsSync, lstatSync, mkdirSync, readFileSync, realpathSync, unlinkSync } from 'node:fs'
 import { basename, join } from 'node:path'
 
+if (!('getOrInsert' in Map.prototype)) {
+  console.error(`holdfast needs Node.js 26.1 or later, but this is Node.js ${process.versions.node}.`)
+  process.exit(1)
+}
+
 const root = realpathSync('.')
 const isTemporaryClone = basename(root).startsWith('git-clone')
 const isGlobal = process.env.npm_config_global === 'true' || process.env.npm_config_location === 'global'

@@ -1,7 +1,13 @@
 /** The servers and tools that the tiers beyond `npm test` need, and the commands that install them. */
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync } from 'node:fs'
 import { delimiter, join, resolve } from 'node:path'
-import { isInstalled, TOOLCHAINS, TOOLS_DIRECTORY, type Toolchain } from '../../test/support/host/toolchains.js'
+import {
+  hasPinnedPackages,
+  isInstalled,
+  TOOLCHAINS,
+  TOOLS_DIRECTORY,
+  type Toolchain,
+} from '../../test/support/host/toolchains.js'
 
 /** Debian packages, with the commands or files that show that they are installed. */
 const DEBIAN_PACKAGES: Readonly<Record<string, readonly string[]>> = {
@@ -92,8 +98,7 @@ function condaSteps(): InstallStep[] {
 
 /** The packages in `tools` are not devDependencies, to keep installation from git light. */
 function npmSteps(directory: string): InstallStep[] {
-  const { dependencies } = JSON.parse(readFileSync(join(directory, 'package.json'), 'utf8'))
-  if (Object.keys(dependencies).every((name) => existsSync(join(directory, 'node_modules', name)))) return []
+  if (hasPinnedPackages(directory)) return []
   return [{ command: ['npm', 'ci', '--ignore-scripts', '--no-audit', '--prefix', directory], obstacle: undefined }]
 }
 

@@ -51,9 +51,7 @@ export function parseMongodbUrl(url: string, srv: boolean): MongodbDescription {
   if (/[/\\. "$]/.test(database)) throw invalidUrl(url, 'a database name cannot contain a space or any of / \\ . " $')
   // Messages quote values, and a swallowed collection name would silently allow two holders.
   if (
-    [...given.values()].some((value) =>
-      /[?;,\s](?:holdfast-collection|\w*password|authMechanismProperties)=/i.test(value),
-    )
+    given.values().some((value) => /[?;,\s](?:holdfast-collection|\w*password|authMechanismProperties)=/i.test(value))
   )
     throw wrongSeparator(url)
   // The driver has no parameter with a hyphen.

@@ -87,10 +87,7 @@ const dispatchers = new WeakMap<Store, WeakMap<Clock, Dispatcher>>()
 
 /** Returns the dispatcher that all `Leases` instances with this store and clock share. */
 export function dispatcherFor(store: Store, clock: Clock): Dispatcher {
-  const byClock = dispatchers.get(store) ?? new WeakMap<Clock, Dispatcher>()
-  const dispatcher = byClock.get(clock) ?? new Dispatcher(store, clock)
-  dispatchers.set(store, byClock.set(clock, dispatcher))
-  return dispatcher
+  return dispatchers.getOrInsert(store, new WeakMap()).getOrInsertComputed(clock, () => new Dispatcher(store, clock))
 }
 
 export class Dispatcher {

@@ -23,8 +23,7 @@ export function groupPermits(entries: readonly Entry[]): Row[] {
   const groups = new Map<unknown, Entry[]>()
   for (const entry of entries) {
     const id = entry.slotOf ? entry : isPermit(entry) ? entry.key.replace(PERMIT_SUFFIX, '') : prefixOf(entry.key)
-    const group = groups.get(id) ?? []
-    groups.set(id, group)
+    const group = groups.getOrInsert(id, [])
     group.push(entry)
   }
   return [...groups].map(([id, group]) => {

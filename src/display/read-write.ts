@@ -17,7 +17,7 @@ export function groupSlots(holdings: readonly Holding[]): Entry[] {
   const slots = new Map<string, Holding[]>()
   for (const holding of holdings) {
     const prefix = parseSlotKey(holding.key)
-    if (prefix !== null) slots.set(prefix, [...(slots.get(prefix) ?? []), holding])
+    if (prefix !== null) slots.getOrInsert(prefix, []).push(holding)
   }
   if (slots.size === 0) return [...holdings]
   const keys = new Map(holdings.map(({ key }) => [slotPrefix(key), key]))

@@ -30,8 +30,7 @@ export class RequestClock implements Clock {
 
   /** The runtime does not identify requests, but refuses to enter a snapshot that another request took. */
   belongsToOtherRequest(resource: object): boolean {
-    const enter = this.#snapshots.get(resource) ?? AsyncLocalStorage.snapshot()
-    this.#snapshots.set(resource, enter)
+    const enter = this.#snapshots.getOrInsertComputed(resource, () => AsyncLocalStorage.snapshot())
     try {
       enter(() => {})
       return false

@@ -1,4 +1,7 @@
-/** A map that drops its oldest entry when it exceeds `limit`. Reading or replacing a value does not change its age. */
+/**
+ * A map that drops its oldest entry when it exceeds `limit`. Reading or replacing a value does not change its age.
+ * Add entries only with `set()`, because `getOrInsert()` does not call it.
+ */
 export class BoundedMap<K, V> extends Map<K, V> {
   readonly #limit: number
 

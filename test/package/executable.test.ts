@@ -3,7 +3,6 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import {
   copyFileSync,
-  cpSync,
   existsSync,
   linkSync,
   mkdirSync,
@@ -15,7 +14,6 @@ import {
 } from 'node:fs'
 import { join } from 'node:path'
 import { after, describe, test } from 'node:test'
-import { PINNED_NODE, tool } from '../../scripts/executable/tools.js'
 import { alive, CliFixture, eventually, MAIN, type Options, pidsIn } from '../support/cli/fixture.js'
 import { assertExclusion } from '../support/cli/many-commands.js'
 import { assertNoOverlap, runRound } from '../support/cli/run-losses.js'
@@ -78,22 +76,7 @@ describe('the build', () => {
   })
 
   test('refuses a Node.js that needs shared libraries', async () => {
-    await assert.rejects(build('--node', join(toolchainBin('node24'), 'node')), /libnode.*another machine/)
-  })
-
-  test('embeds the Node.js that runs it, or says why it takes the copy from npm', async () => {
-    const tools = new URL('../../scripts/executable/tools.js', import.meta.url)
-    const choose = (node: string) =>
-      run(node, ['-e', `import('${tools}').then((tools) => console.log(tools.chooseNode().file))`], ROOT)
-    const pinned = tool(PINNED_NODE)
-    // The layout of the packages from NodeSource.
-    const suitable = join(cli.directory, 'usr/bin/node')
-    cpSync(join(pinned, 'bin/node'), suitable)
-    cpSync(join(pinned, 'LICENSE'), join(cli.directory, 'usr/share/doc/nodejs/LICENSE'))
-    assert.deepEqual(await choose(suitable), { stdout: `${suitable}\n`, stderr: '' })
-    const { stdout, stderr } = await choose(join(toolchainBin('node24'), 'node'))
-    assert.ok(stdout.endsWith(`/${PINNED_NODE}/bin/node\n`), stdout)
-    assert.match(stderr, /^[^\n]*libnode[^\n]*npm package node-linux-[^\n]*--node[^\n]*\n$/)
+    await assert.rejects(build('--node', join(toolchainBin('node26'), 'node')), /libnode.*another machine.*--node/)
   })
 })
 

@@ -8,8 +8,8 @@ import { npm, pack, ROOT, run, writeFiles } from '../support/host/packaging.js'
 import { toolchainBin } from '../support/host/toolchains.js'
 import { establishedRedis, type RedisServer } from '../support/servers/redis.js'
 
-const NODES = ['current', 'node22', 'node24'] as const
-const DEFAULT_INSTALLS = ['tarball-local-node24', 'tarball-global-current', 'git-global-current']
+const NODES = ['current', 'node26'] as const
+const DEFAULT_INSTALLS = ['tarball-local-node26', 'tarball-global-current', 'git-global-current']
 
 const cli = cliFixture()
 const sources = { tarball: '', git: '' }

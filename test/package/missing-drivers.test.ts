@@ -14,8 +14,7 @@ for (const path of ['package.json', 'dist/bundle'])
 cpSync(join(ROOT, 'node_modules/croner'), join(at.directory, 'node_modules/croner'), { recursive: true })
 writeFileSync(join(at.directory, 'kubeconfig'), '')
 
-const WITHOUT_NODE_SQLITE = process.getBuiltinModule('node:sqlite') ? ['--no-experimental-sqlite'] : []
-const node = (...args: string[]) => at.spawn(process.execPath, [...WITHOUT_NODE_SQLITE, ...args]).ended
+const node = (...args: string[]) => at.spawn(process.execPath, ['--no-experimental-sqlite', ...args]).ended
 const cli = (...args: string[]) => node('dist/bundle/cli/main.js', ...args)
 const URLS = {
   mongodb: 'mongodb://127.0.0.1:1/app',

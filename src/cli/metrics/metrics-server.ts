@@ -57,8 +57,7 @@ function liveMetrics(leases: Leases, ownKey: string): MetricsServer & { render: 
   const byKey = new Map<string, { readonly counters: Counters; held: number }>()
   const stateOf = (eventKey: string) => {
     const key = ownKey || eventKey
-    const state = byKey.get(key) ?? { counters: new Counters({ key }), held: 0 }
-    byKey.set(key, state)
+    const state = byKey.getOrInsertComputed(key, () => ({ counters: new Counters({ key }), held: 0 }))
     return state
   }
   const familyOf = (metric: Metric): Family => ({

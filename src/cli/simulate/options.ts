@@ -27,7 +27,7 @@ const COMMON_OPTIONS = ['json', 'help']
 export function selectMode(parsed: Parsed): Mode {
   const mode = has(parsed, 'scenario') ? 'scenario' : has(parsed, 'seed') ? 'seed' : 'seeds'
   const allowed: readonly string[] = [...MODE_OPTIONS[mode], ...COMMON_OPTIONS]
-  const conflicting = [...parsed.options.keys()].find((name) => !allowed.includes(name))
+  const conflicting = parsed.options.keys().find((name) => !allowed.includes(name))
   if (conflicting === undefined) return mode
   if (mode !== 'seeds') throw usageError(`--${conflicting} cannot be used with --${mode}`)
   throw usageError(`--${conflicting} requires ${conflicting === 'timeline' ? '--scenario NAME' : '--seed S'}`)

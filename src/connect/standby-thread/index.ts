@@ -33,8 +33,7 @@ let lastStore = 0
 export function addStandbyThread(store: Store, config: ThreadConfig, workerFile?: string): void {
   // A fake clock would not keep pace with the thread's.
   if (timeSource().isStale) return omitStandbyThread(store, 'fake timers were installed before holdfast was loaded')
-  const launcher = launchers.get(workerFile) ?? new Launcher(workerFile)
-  launchers.set(workerFile, launcher)
+  const launcher = launchers.getOrInsertComputed(workerFile, () => new Launcher(workerFile))
   const cover = new Cover(store, config, launcher)
   withCleanup(store, async () => cover.close())
   remoteHeartbeats.set(store, cover)

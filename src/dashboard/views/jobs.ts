@@ -76,7 +76,7 @@ function row(job: Job, { wall, now }: ViewContext): Content[] {
 /** Applies the filters. Unchecked jobs come last, and only among all jobs. */
 function select({ items, unchecked }: JobListing, query: URLSearchParams, wall: number) {
   const q = query.get('q')?.trim() ?? ''
-  const show = [...FILTERS.keys()].find((name) => name === query.get('show')) ?? 'all'
+  const show = FILTERS.keys().find((name) => name === query.get('show')) ?? 'all'
   const found = items.filter(({ key, runs }) => matches(q, [key, runs.find(({ label }) => label)?.label]))
   const others = q ? unchecked.filter(({ key, label }) => matches(q, [key, label])) : unchecked
   const chosen = found.filter((job) => FILTERS.get(show)?.(job, wall))

@@ -47,8 +47,7 @@ export function s3Objects(client: S3Like, bucket: string): Objects {
       's3Objects: client must be an S3 from @aws-sdk/client-s3, not an S3Client; use new S3({ region })',
     )
   const locate = (name: string) => ({ Bucket: bucket, Key: name })
-  const checked = checkedBuckets.get(client) ?? new Set()
-  checkedBuckets.set(client, checked)
+  const checked = checkedBuckets.getOrInsert(client, new Set())
 
   async function put(name: string, body: Uint8Array | string, version: string | null): Promise<boolean> {
     const condition = version === null ? { IfNoneMatch: '*' } : { IfMatch: version }

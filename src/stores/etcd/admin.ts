@@ -51,9 +51,7 @@ export class Admin {
       const name = this.#space.parseName(namespace, entry.key)
       // Skip unreadable entries so that they do not break the whole listing.
       if (name === null || !isLease(entry)) return
-      const entries = byName.get(name)
-      if (entries) entries.push(entry)
-      else byName.set(name, [entry])
+      byName.getOrInsert(name, []).push(entry)
     }
     const reads = this.#space.leasesOnly(namespace, prefix).map(async (range) => {
       for await (const page of readPages(this.#client, range, signal)) {

@@ -19,7 +19,7 @@ function unquote(name: string): string {
 function matches(pattern: string, database: string): boolean {
   const source = pattern.replace(/\\?./gs, (part) => {
     if (part === '%' || part === '_') return part === '%' ? '.*' : '.'
-    return part.slice(-1).replace(/[\\^$.*+?()[\]{}|]/, '\\$&')
+    return RegExp.escape(part.slice(-1))
   })
   return pattern === database || new RegExp(`^${source}$`, 'is').test(database)
 }

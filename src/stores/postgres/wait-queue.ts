@@ -318,7 +318,7 @@ export class PostgresWaitQueue implements WaitQueue {
         .then((failures) => {
           this.#failures = failures
           if (this.#entries.size + this.#listeners.size === 0) return
-          const isNext = this.#listeners.size > 0 || [...this.#entries.values()].some(({ rank }) => rank <= 1)
+          const isNext = this.#listeners.size > 0 || this.#entries.values().some(({ rank }) => rank <= 1)
           this.#schedulePoll(
             isNext ? backoff(failures, 1, { baseMs: POLL_MS.next, capMs: POLL_MS.others }) : POLL_MS.others,
           )

@@ -26,8 +26,7 @@ export class Contention {
   /** Registers a local waiter for the key. Returns a function that removes it. */
   addWaiter(key: Key, now: number): () => void {
     const id = keyId(key)
-    const entry = this.#waiters.get(id) ?? { count: 0, checkedAt: now }
-    this.#waiters.set(id, entry)
+    const entry = this.#waiters.getOrInsertComputed(id, () => ({ count: 0, checkedAt: now }))
     entry.count++
     this.#total++
     let isRegistered = true

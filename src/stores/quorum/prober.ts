@@ -74,10 +74,7 @@ export class Prober {
 }
 
 function createPending(now: number): PendingProbe {
-  let settle!: Pick<PendingProbe, 'resolve' | 'reject'>
-  const result = new Promise<ServerInfo>((resolve, reject) => {
-    settle = { resolve, reject }
-  })
+  const { promise: result, ...settle } = Promise.withResolvers<ServerInfo>()
   // Background probes have no caller.
   result.catch(() => {})
   return { call: new CallContext(), startedAt: now, resendAt: now, result, ...settle }

@@ -34,8 +34,7 @@ export class ReplicatedCommand implements ReplyHandler {
 
   send(command: readonly string[], stallMs: number): void {
     const connection = this.#connection
-    const waits = waitsByConnection.get(connection) ?? new Waits(connection, this.#replicas)
-    waitsByConnection.set(connection, waits)
+    const waits = waitsByConnection.getOrInsertComputed(connection, () => new Waits(connection, this.#replicas))
     connection.send(command, stallMs, this)
     waits.add(this, stallMs)
   }

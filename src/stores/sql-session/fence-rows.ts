@@ -79,8 +79,7 @@ export class FenceRows {
 
   /** Returns since when the row has been suspect. */
   #suspect(bucket: number, at: number): number {
-    const since = this.#suspects.get(bucket) ?? at
-    this.#suspects.set(bucket, since)
+    const since = this.#suspects.getOrInsert(bucket, at)
     return since
   }
 

@@ -270,8 +270,7 @@ class World {
 
   #onRevoked(server: SimulatedServer, owner: string, force: boolean): void {
     const { taken } = this.#history
-    const revocation = taken.get(owner) ?? { freedAt: Infinity, at: new Map() }
-    taken.set(owner, revocation)
+    const revocation = taken.getOrInsertComputed(owner, () => ({ freedAt: Infinity, at: new Map() }))
     if (force) revocation.freedAt = Math.min(revocation.freedAt, this.#now())
     revocation.at.set(server.name, this.#now())
   }

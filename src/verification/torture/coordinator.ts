@@ -125,7 +125,7 @@ export class Coordinator {
 
   /** With `takesCurrent`, the trap can also catch a holder that has already acquired its lease. */
   trap(matches: Trap['matches'], takesCurrent = false): Trap {
-    const current = takesCurrent && [...this.holders.values()].find((each) => !each.isFinishing && matches(each.hold))
+    const current = takesCurrent && this.holders.values().find((each) => !each.isFinishing && matches(each.hold))
     const trap = { matches, ...(current && { holder: current }) }
     this.#traps.add(trap)
     return trap
@@ -295,8 +295,7 @@ export class Coordinator {
   }
 
   #resourcesOf({ key }: Hold): Resources {
-    const resources = this.resources.get(key) ?? new Resources()
-    this.resources.set(key, resources)
+    const resources = this.resources.getOrInsertComputed(key, () => new Resources())
     return resources
   }
 

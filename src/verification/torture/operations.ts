@@ -46,8 +46,7 @@ export class Operations {
 
   #about(hold: Hold): Pick<Operation, 'process' | 'key' | 'lease' | 'token' | 'shared'> {
     const { worker, key, fence, isShared } = hold
-    const lease = this.#leases.get(hold) ?? this.#leases.size + 1
-    this.#leases.set(hold, lease)
+    const lease = this.#leases.getOrInsertComputed(hold, () => this.#leases.size + 1)
     return { process: worker + 1, key, lease, token: fence, ...(isShared && { shared: true }) }
   }
 

@@ -39,7 +39,7 @@ import { after, before, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { takesLeases } from '../../../scripts/api-docs/examples.js'
 import { Leases } from '../../../src/index.js'
-import { consumerTool, run, writeFiles } from '../../support/host/packaging.js'
+import { consumerTool, passedInVitest, run, writeFiles } from '../../support/host/packaging.js'
 import { IS_SAMPLE } from '../../support/host/sample.js'
 import { anchors, type CodeBlock, codeBlocks, everySecond, links } from '../../support/repository/markdown.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
@@ -398,8 +398,7 @@ test('the tests of the testing guide pass in Vitest', async () => {
   // Linked only here, because the compiler would check its declarations along with the examples.
   mkdirSync(join(cwd, 'node_modules'))
   symlinkSync(consumerTool('vitest'), join(cwd, 'node_modules/vitest'))
-  const { stdout } = await run(consumerTool('.bin/vitest'), ['run', '--reporter=json', '--testTimeout=60000'], cwd)
-  assert.equal(JSON.parse(stdout).numPassedTests, guide.match(/^test\(/gm)?.length)
+  assert.equal(await passedInVitest(cwd, '--testTimeout=60000'), guide.match(/^test\(/gm)?.length)
 })
 
 describe('the @example blocks in the source', () => {

@@ -18,6 +18,8 @@ export class ExampleHost {
   readonly #cli: CliFixture
   readonly directory: string
   readonly store: string
+  /** The path of Node.js in the namespace. */
+  readonly node: string
 
   constructor(cli: CliFixture, name: string) {
     this.#cli = cli
@@ -25,7 +27,8 @@ export class ExampleHost {
     for (const each of ['bin', 'old-bin', 'var-lib/holdfast'])
       mkdirSync(join(this.directory, each), { recursive: true })
     this.store = `sqlite:${join(this.directory, 'var-lib/holdfast/leases.db')}`
-    this.command('holdfast', `exec "${this.#visible(process.execPath)}" "${MAIN}" "$@"`)
+    this.node = this.#visible(process.execPath)
+    this.command('holdfast', `exec "${this.node}" "${MAIN}" "$@"`)
   }
 
   path(name: string): string {

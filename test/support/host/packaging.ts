@@ -4,6 +4,7 @@ import { execFile } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { hasPinnedPackages } from './toolchains.js'
 
 export const ROOT = fileURLToPath(new URL('../../../..', import.meta.url))
 export const manifest = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'))
@@ -67,10 +68,13 @@ export function consumerTool(path: string): string {
 
 /** Installs the packages of a directory in `tools` that only one slow test needs. Returns their `node_modules`. */
 export async function installTools(name: string): Promise<string> {
-  const [home, modules] = [join(ROOT, 'tools', name), join(ROOT, 'tools', name, 'node_modules')]
-  const read = (directory: string) => JSON.parse(readFileSync(join(directory, 'package.json'), 'utf8'))
-  const isCurrent = ([dependency, version]: [string, unknown]) =>
-    existsSync(join(modules, dependency, 'package.json')) && read(join(modules, dependency)).version === version
-  if (!Object.entries(read(home).dependencies).every(isCurrent)) await npm(['ci', '--ignore-scripts'], home)
-  return modules
+  const home = join(ROOT, 'tools', name)
+  if (!hasPinnedPackages(home)) await npm(['ci', '--ignore-scripts'], home)
+  return join(home, 'node_modules')
+}
+
+/** Runs Vitest in a project, and returns the number of tests that passed. */
+export async function passedInVitest(cwd: string, ...args: string[]): Promise<number> {
+  await run(consumerTool('.bin/vitest'), ['run', '--reporter=json', '--outputFile=report.json', ...args], cwd)
+  return JSON.parse(readFileSync(join(cwd, 'report.json'), 'utf8')).numPassedTests
 }

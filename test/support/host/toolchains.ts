@@ -1,9 +1,9 @@
 /** Versions of Node.js and the servers that come from conda-forge. `npm run test:setup` installs them. */
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 export const TOOLCHAINS = {
-  /** Runs the releases up to 0.10.0 with the SQLite driver that they shipped. This version must refuse it. */
+  /** These two are too old, and must be refused. Version 20 also runs 0.10.0 with the SQLite driver that it shipped. */
   node20: { program: 'node', packages: ['nodejs=20'] },
   node24: { program: 'node', packages: ['nodejs=24'] },
   /** The lowest version that `engines` allows. */
@@ -31,4 +31,14 @@ export function isInstalled(name: Toolchain): boolean {
 export function toolchainBin(name: Toolchain): string {
   if (!isInstalled(name)) throw new Error(`${name} is not installed in ${TOOLS_DIRECTORY}. Run: npm run test:setup`)
   return join(TOOLS_DIRECTORY, name, 'bin')
+}
+
+/** Whether a directory in `tools` has installed the exact versions that its package.json names. */
+export function hasPinnedPackages(directory: string): boolean {
+  const read = (path: string) => JSON.parse(readFileSync(join(path, 'package.json'), 'utf8'))
+  return Object.entries<string>(read(directory).dependencies).every(([name, pin]) => {
+    const path = join(directory, 'node_modules', name)
+    // An alias is pinned as `npm:name@version`, and a manifest may write its version with a `v`.
+    return existsSync(join(path, 'package.json')) && read(path).version.replace(/^v/, '') === pin.split('@').at(-1)
+  })
 }

@@ -75,16 +75,14 @@ describe('Tab in a terminal', () => {
           terminal.type(typed)
           terminal.press('Tab')
           // Typing a character makes the trailing space visible.
-          await terminal.sees(new RegExp(`^> ${literal(completed.trimEnd())}`, 'm'))
+          await terminal.sees(new RegExp(`^> ${RegExp.escape(completed.trimEnd())}`, 'm'))
           terminal.type('X')
-          await terminal.sees(new RegExp(`^> ${literal(completed)}X`, 'm'))
+          await terminal.sees(new RegExp(`^> ${RegExp.escape(completed)}X`, 'm'))
         })
       }
     })
   }
 })
-
-const literal = (text: string): string => text.replace(/[.*+?^${}()|[\]\\]/g, '\\$&')
 
 describe('fish', needsCommands('fish'), () => {
   const offered = async (line: string): Promise<string[]> => {

@@ -45,7 +45,7 @@ describe('the command of the service', privileged, () => {
   /** Installs a job that logs signals and exits with 3 once the file `go` exists. */
   const host = (name: string) => {
     const made = new ExampleHost(cli, name)
-    made.command('send-invoices', `exec "${process.execPath}" "$D/job.mjs" "$D"`)
+    made.command('send-invoices', `exec "${made.node}" "$D/job.mjs" "$D"`)
     made.write(
       'job.mjs',
       `import { appendFileSync, existsSync } from 'node:fs'

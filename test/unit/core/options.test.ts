@@ -117,7 +117,7 @@ const valuePattern = (value: unknown): RegExp => {
   if (typeof value === 'string') return /but got ("|\d+$)/
   if (typeof value === 'bigint') return new RegExp(`but got ${value}n$`)
   if (typeof value === 'object') return /but got an (array|object)$/
-  return new RegExp(`but got ${String(value).replace(/[.*+?^${}()|[\]\\]/g, '\\$&')}$`)
+  return new RegExp(`but got ${RegExp.escape(String(value))}$`)
 }
 
 for (const [name, { at, values, expectation }] of Object.entries(INVALID)) {

@@ -68,8 +68,7 @@ export class Calls {
   async #acquire(given: Claim, context: CallContext): Promise<AcquireOutcome> {
     const { owner } = given
     const isRetry = this.#unansweredClaims.has(owner)
-    const claim = this.#unansweredClaims.get(owner) ?? given
-    this.#unansweredClaims.set(owner, claim)
+    const claim = this.#unansweredClaims.getOrInsert(owner, given)
     try {
       const outcome = await this.#store.acquire(claim, context)
       this.#unansweredClaims.delete(owner)

@@ -181,8 +181,7 @@ export class Keeper {
   #join(owner: string, id: string): void {
     const kept = this.#leases.get(owner)
     if (!kept) return
-    kept.group = this.#groups.get(id) ?? { id, owners: new Set() }
-    this.#groups.set(id, kept.group)
+    kept.group = this.#groups.getOrInsertComputed(id, () => ({ id, owners: new Set() }))
     kept.group.owners.add(owner)
     if (kept.group.loss) this.#lose(owner, kept.group.loss)
     else if (kept.loss) this.#loseGroup(kept.group, kept.loss)

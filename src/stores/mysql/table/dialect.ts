@@ -188,7 +188,7 @@ export class MysqlTableDialect implements TableDialect {
       const expectedId = promotions.serverId
       rows = await this.#readBack([...writers.keys()], expectedId)
       // This read reaches the primary, so it also reveals a promotion that a replica without `read_only` has hidden.
-      const isPromoted = [...rows.values()].some(({ serverId }) => serverId !== undefined && serverId !== expectedId)
+      const isPromoted = rows.values().some(({ serverId }) => serverId !== undefined && serverId !== expectedId)
       if (isPromoted) {
         promotions = { ...(await this.#recordPrimary(primary)), isLate: true }
         await this.#undoEarlyGrants(writers, seen, promotions)

@@ -36,8 +36,7 @@ export class SessionState {
 
   static of(client: Client): SessionState {
     const key = client.connection ?? client
-    const state = states.get(key) ?? new SessionState(client)
-    states.set(key, state)
+    const state = states.getOrInsertComputed(key, () => new SessionState(client))
     return state
   }
 

@@ -105,8 +105,7 @@ export function withPlainKeys(
     async acquire(claim, call) {
       const plain = find(claim.key)
       if (!plain) return leases.acquire(claim, call)
-      const pending = acquiring.get(claim.owner) ?? { requests: 0 }
-      acquiring.set(claim.owner, pending)
+      const pending = acquiring.getOrInsertComputed(claim.owner, () => ({ requests: 0 }))
       pending.requests++
       try {
         return await acquireBoth(plain, claim, call)

@@ -180,6 +180,6 @@ function probeUntil(pending: Promise<unknown>, options: DialOptions): Promise<Ad
 
 function unreachableError(failures: ReadonlyMap<Address, unknown>): DisconnectedError {
   const reasons = [...failures].map(([server, error]) => `${formatAddress(server)}: ${(error as Error).message}`)
-  const cause = [...failures.values()].find((error) => silenceOf(error))
+  const cause = failures.values().find((error) => silenceOf(error))
   return new DisconnectedError(reasons.join('; '), false, { cause })
 }
