@@ -176,13 +176,14 @@ export function sessionStoreChecks(server) {
       const proxy = await tcpProxy({ port: server.port })
       const session = await db.open(query, { port: proxy.port })
       t.after(() => proxy.close())
-      await using lease = await session.acquire('k')
+      const lease = await session.acquire('k')
       await fenceOf(await db.open('locks=table'), 'other')
       await db.sql(`drop table if exists ${db.tokenTable}`)
       const lost = new Promise((resolve) => lease.signal.addEventListener('abort', resolve))
       proxy.cut()
       await lost
       assert.equal(await session.run('next', ({ fence }) => fence > 0n), query === 'locks=session')
+      await lease.release()
     })
 
   test('a session store that has only read is refused once a lease table has appeared', async (t) => {

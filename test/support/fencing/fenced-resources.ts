@@ -99,13 +99,13 @@ export const sqliteSql = async (endpoints: Endpoints, name: string) => {
   const database = openDatabase(join(endpoints.directory, `${name}.db`))
   const query: Sql['query'] = async (text, params = []) => {
     const statement = database.prepare(text)
-    if (statement.reader) return statement.all(...params) as Record<string, unknown>[]
+    if (statement.columns().length > 0) return statement.all(...params) as Record<string, unknown>[]
     statement.run(...params)
     return []
   }
   const run: Run = ({ sql, params }) => {
     const statement = database.prepare(sql)
-    return statement.reader ? statement.all(...params) : statement.run(...params)
+    return statement.columns().length > 0 ? statement.all(...params) : statement.run(...params)
   }
   return { dialect: 'sqlite', query, run, end: () => database.close(), database } as const
 }

@@ -332,9 +332,10 @@ test('the commands that are suggested for a quorum, also by torture, work when t
   const app = await connect(urls, { ttlMs: 30_000, onWarning() {} })
   t.after(() => app.close().finally(() => Promise.all(servers.map((server) => server.end()))))
   const { env, run, paste } = terminal(urls)
-  await using _lease = await app.acquire('lock', { heartbeat: false })
+  const lease = await app.acquire('lock', { heartbeat: false })
   await paste(await run('show', 'lock'), /holdfast revoke .*/)
   assert.equal((await app.inspect('lock')).state, 'revoked')
+  await lease.release()
   const report = await run('torture', '--workloads', 'lease', '--faults', 'kill-waiter', '--cycles', '1', '--ttl', '1s')
   // So short a run is inconclusive, so its exit code says nothing.
   const { stdout, stderr } = await shell(/holdfast torture --.*/.exec(report)[0], env).ended
