@@ -68,6 +68,7 @@ describe('a holder that is stopped after checkFence()', () => {
   const code = edited(onPage, /localhost:5432/, `127.0.0.1:${server.port}`)
   /** The timeout equals the stopped holder's TTL, as on the page. */
   const shortened = edited(code, /'10s'/, "'2s'")
+  const withoutTimeout = edited(code, /.*SET LOCAL.*/, '')
 
   async function stopHolder(t: TestContext, itsCode: string) {
     await server.sql('UPDATE invoices SET total = 0')
@@ -92,8 +93,17 @@ describe('a holder that is stopped after checkFence()', () => {
     assert.deepEqual(await server.sql('SELECT total FROM invoices'), ['10'])
   })
 
-  test('control: blocks its successor without the timeout', async (t) => {
-    const { holder, successor } = await stopHolder(t, edited(code, /.*SET LOCAL.*/, ''))
+  test('rolls back when it resumes, even without the timeout', async (t) => {
+    const { holder, successor } = await stopHolder(t, withoutTimeout)
+    await untilBlocked()
+    holder.resume()
+    await successor
+    await holder.waitFor('billed')
+    assert.deepEqual(await server.sql('SELECT total FROM invoices'), ['10'])
+  })
+
+  test('control: blocks its successor without the timeout, and commits without assertHeld()', async (t) => {
+    const { holder, successor } = await stopHolder(t, edited(withoutTimeout, /.*assertHeld.*/, ''))
     await untilBlocked()
     holder.resume()
     await successor

@@ -196,7 +196,7 @@ test('I21: a crash ends every lease without a turn of the event loop, and an ele
 test('a thread that runs out of memory ends its leases, and its pending calls have an unknown effect', async () => {
   const store = await threadStore(configOf(newPath()))
   await using leases = createLeases(store, { ...TIMING, onWarning() {} })
-  await using lease = await leases.acquire('k')
+  const lease = await leases.acquire('k')
   crashWorkers('memory')
   const call = async () => {
     for (;;) await store.inspect({ namespace: 'default', name: 'k' }, new CallContext())
@@ -216,7 +216,7 @@ test('I21: the thread follows the clock of the application through a system susp
   const environment = { ...system, clock }
   const store = await threadStore(configOf(newPath()), environment)
   await using leases = createLeases(store, { ...TIMING, environment, onWarning() {} })
-  await using lease = await leases.acquire('k')
+  const lease = await leases.acquire('k')
   suspendedMs += 30_000
   await until('a full TTL is left again', async () => lease.remainingMs > 50_000)
   assert.ok(lease.remainingMs < TIMING.ttlMs)

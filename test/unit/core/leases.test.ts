@@ -180,7 +180,7 @@ onFixture('heldKeys() respects maxHoldMs before its timer has fired', async ({ e
     timer: env.clock.timer.bind(env.clock),
   }
   await using leases = createLeases(server.connect(), { environment: { clock, host: env.host, random: env.random } })
-  await using lease = await leases.acquire('k', { maxHoldMs: 100 })
+  const lease = await leases.acquire('k', { maxHoldMs: 100 })
   assert.deepEqual(leases.heldKeys(), [lease.key])
   blockedMs = 100
   assert.deepEqual(leases.heldKeys(), [])

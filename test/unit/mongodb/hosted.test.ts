@@ -42,8 +42,9 @@ test('a full cluster is explained, and a waiting call outlasts it', async () => 
   ).leases
   await assert.rejects(leases.tryAcquire('key'), /512 MB\. Delete data or enlarge the cluster/)
   assert.equal(refusals, 2)
-  await using lease = await leases.acquire('key')
+  const lease = await leases.acquire('key')
   assert.equal(lease.held, true)
+  await lease.release()
 })
 
 test('another error of Atlas is retried', async () => {
@@ -52,8 +53,9 @@ test('another error of Atlas is retried', async () => {
   await using leases = open((name) =>
     name === 'findAndModify' && failures-- > 0 ? failure(8_000, text) : undefined,
   ).leases
-  await using lease = await leases.acquire('key')
+  const lease = await leases.acquire('key')
   assert.equal(lease.held, true)
+  await lease.release()
 })
 
 test('other products work with a warning, which the probe repeats', async () => {
