@@ -90,13 +90,6 @@ if (seeds && files.length === 0)
   usageError('The selected files test deadlines or use virtual time, so --stalls leaves them out.')
 const isExtended = tiers.some((tier) => EXTENDED.includes(tier))
 
-// Node.js 20 parses these certificates at every start, and the tests start thousands of processes that only use the
-// loopback interface. Tests that run npm restore the variable.
-if (process.env.NODE_EXTRA_CA_CERTS !== undefined) {
-  process.env.HOLDFAST_TEST_NPM_CA_CERTS = process.env.NODE_EXTRA_CA_CERTS
-  delete process.env.NODE_EXTRA_CA_CERTS
-}
-
 if (seeds) atExit(resumeAll)
 
 // The SQLite store depends on the file system's behaviour, such as the reuse of inodes, so those tests stay on disk.

@@ -8,7 +8,7 @@ export const TIERS: Readonly<Record<string, string>> = {
   package: 'installation and consumer projects',
   integration: 'Redis, quorums, PostgreSQL, MySQL, etcd, ZooKeeper, Kubernetes, MongoDB, DynamoDB',
   compat: 'the released API and stored formats',
-  matrix: 'Bun, Deno, and newer versions of Node.js and the servers',
+  matrix: 'Bun, Deno, and other versions of the servers',
   system: 'terminals, namespaces, cron, systemd, Prometheus',
   local: 'SQLite and the CLI',
   unit: 'unit tests and a short simulation',

@@ -6,9 +6,6 @@
  */
 export function runtimeProblem(): string | undefined {
   if ('getOrInsert' in Map.prototype) return undefined
-  const runtime = globalThis.navigator?.userAgent ?? `Node.js ${process.versions.node}`
-  return (
-    `this version of holdfast needs Node.js 26.1 or later, or a current Bun or Deno, but runs on ${runtime}. ` +
-    'Upgrade the runtime, or install holdfast 0.10'
-  )
+  const runtime = globalThis.navigator?.userAgent.replace('/', ' ') ?? `Node.js ${process.versions.node}`
+  return `holdfast needs Node.js 26.1 or later, or a current Bun or Deno, but this is ${runtime}; upgrade it`
 }

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import {
   copyFileSync,
+  cpSync,
   existsSync,
   linkSync,
   mkdirSync,
@@ -14,6 +15,7 @@ import {
 } from 'node:fs'
 import { join } from 'node:path'
 import { after, describe, test } from 'node:test'
+import { inspectNode } from '../../scripts/executable/tools.js'
 import { alive, CliFixture, eventually, MAIN, type Options, pidsIn } from '../support/cli/fixture.js'
 import { assertExclusion } from '../support/cli/many-commands.js'
 import { assertNoOverlap, runRound } from '../support/cli/run-losses.js'
@@ -50,7 +52,11 @@ after(() => cli.end())
 const output = join(cli.directory, 'output')
 const build = (...args: string[]) =>
   run(process.execPath, ['dist/scripts/build-executable.js', '--output', output, ...args], ROOT)
-await build()
+// Not every installation of Node.js has its licence, so the test makes one with the layout of a system package.
+const NODE_LICENSE = 'Node.js is licensed for use as this test says.'
+const installation = writeFiles(join(cli.directory, 'usr'), { 'share/doc/nodejs/LICENSE': NODE_LICENSE })
+cpSync(process.execPath, join(installation, 'bin/node'))
+await build('--node', join(installation, 'bin/node'))
 for (const name of ['empty', 'bin']) mkdirSync(join(cli.directory, name))
 copyFileSync(join(output, 'holdfast'), cli.file)
 for (const name of ['sh', 'cat', 'date', 'env', 'setsid', 'sleep', 'true'])
@@ -72,7 +78,14 @@ describe('the build', () => {
     assert.equal(licenses, readFileSync(join(output, 'LICENSES.txt'), 'utf8'))
     for (const name of ['holdfast', 'Node.js', 'croner', 'ioredis', 'pg', 'mysql2', 'mongodb', 'bson'])
       assert.ok(licenses.includes(`==== ${name} `), name)
-    assert.match(licenses, /Copyright Node\.js contributors.*OpenSSL/s)
+    assert.ok(licenses.includes(NODE_LICENSE))
+  })
+
+  test('links to the licence of a Node.js that lacks it, and warns', async (t) => {
+    rmSync(join(installation, 'share'), { recursive: true })
+    const warn = t.mock.method(console, 'error', () => {})
+    assert.ok(inspectNode(join(installation, 'bin/node')).license.includes(`/${process.version}/LICENSE`))
+    assert.match(warn.mock.calls[0].arguments[0], /only links to it/)
   })
 
   test('refuses a Node.js that needs shared libraries', async () => {

@@ -24,7 +24,7 @@ for (const major of [20, 24])
     const refusal = new RegExp(`^[^\\n]*${NEEDS}.* Node\\.js.${major}\\b[^\\n]*\\n$`)
 
     test('each entry point refuses to load', async () => {
-      const load = `for (const specifier of process.argv.slice(1)) {
+      const load = `for (const specifier of process.argv.slice(2)) {
         const outcomeOf = (load) => Promise.resolve().then(load).then(() => specifier, (error) => error.message)
         console.log(await outcomeOf(() => import(specifier)))
         console.log(await outcomeOf(() => createRequire(import.meta.url)(specifier)))

@@ -1,6 +1,6 @@
 /**
  * Preloaded into the CLI processes that tests start. It keeps V8's compiled form of the bundles until the next build,
- * which saves a fifth of each start. Node.js 20 has no compile cache. The package tests run the CLI without this.
+ * which saves a fifth of each start. The package tests run the CLI without this.
  */
 const { existsSync, readFileSync, renameSync, statSync, writeFileSync } = require('node:fs')
 const Module = require('node:module')

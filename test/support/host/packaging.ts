@@ -20,9 +20,8 @@ export function run(file: string, args: readonly string[], cwd: string, extraEnv
 }
 
 export function npm(args: readonly string[], cwd: string, env: NodeJS.ProcessEnv = {}) {
-  const NODE_EXTRA_CA_CERTS = process.env.HOLDFAST_TEST_NPM_CA_CERTS ?? process.env.NODE_EXTRA_CA_CERTS
   const options = ['--prefer-offline', '--no-audit', '--no-fund', '--no-update-notifier']
-  return run('npm', [...args, ...options], cwd, { NODE_EXTRA_CA_CERTS, ...env })
+  return run('npm', [...args, ...options], cwd, env)
 }
 
 /** Packs the current build from a copy without scripts, because npm 10 would rebuild while other tests are running. */

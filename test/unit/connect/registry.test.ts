@@ -23,7 +23,7 @@ test('every entry point in src/stores has an adapter, unless no URL can select i
 for (const [name, adapter] of stores) {
   test(`${name} is exported, launched by torture, and in the tests of all stores`, () => {
     assert.equal(manifest.exports[`./${name}`]?.module, `./dist/bundle/lib/${name}.js`)
-    assert.deepEqual(manifest.typesVersions['*'][name], [`./dist/types/stores/${name}.d.ts`])
+    assert.equal(manifest.exports[`./${name}`].types.default, `./dist/types/stores/${name}.d.ts`)
     assert.ok(KINDS.includes(name), 'missing from src/verification/torture/names.ts')
     const assertUses = (file: string, text: string) =>
       assert.ok(read(`test/integration/all-stores/${file}.ts`).includes(text), `${file}.ts lacks ${text}`)
