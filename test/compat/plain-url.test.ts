@@ -7,15 +7,18 @@ import { SESSIONS_IN_USE } from '../support/checks/lock-kinds.js'
 import { establishedMariadb } from '../support/servers/mariadb.js'
 import { establishedPostgres } from '../support/servers/postgres.js'
 import { dialectOf, newDatabase } from '../support/servers/sql-databases.js'
-import { current, previous } from './versions.js'
+import { current, previous, releaseOf } from './versions.js'
+
+/** The last release in which a plain URL selected session locks. */
+const withSessions = releaseOf('0.9.5')
 
 const servers = await Promise.all([establishedPostgres(), establishedMariadb()])
 after(() => Promise.all(servers.map((server) => server.end())))
 
-/** Applies the migration that the latest release prints, and returns the only role that may use the tables. */
-async function restrictedRole(db, query) {
+/** Applies the migration that the release prints, and returns the only role that may use the tables. */
+async function restrictedRole(db, query, release) {
   const user = await db.newRole()
-  const args = [previous.cli, 'schema', '--json', '--store', db.url(query, { user })]
+  const args = [release.cli, 'schema', '--json', '--store', db.url(query, { user })]
   await db.sql(...JSON.parse((await promisify(execFile)(process.execPath, args)).stdout))
   return user
 }
@@ -41,30 +44,23 @@ async function replace(old, next) {
 for (const server of servers)
   for (const isRestricted of [false, true])
     describe(`${dialectOf(server)}, a role that ${isRestricted ? 'may not' : 'may'} create tables`, () => {
-      const roleFor = (db, query) => (isRestricted ? restrictedRole(db, query) : undefined)
+      const roleFor = (db, query, release = previous) => (isRestricted ? restrictedRole(db, query, release) : undefined)
 
-      for (const fleet of ['locks=table', 'a pool', 'locks=session'])
-        test(`a fleet with ${fleet} has one holder through an upgrade and a rollback`, async (t) => {
+      for (const fleet of ['', 'locks=table', 'a pool', 'locks=session'])
+        test(`a fleet with ${fleet || 'a plain URL'} has one holder through an upgrade and a rollback`, async (t) => {
           const db = await newDatabase(t, server)
           const user = await roleFor(db, fleet === 'a pool' ? 'locks=table' : fleet)
           const upgraded = await replace(await start(db, previous, fleet, user), await start(db, current, fleet, user))
           await replace(upgraded, await start(db, previous, fleet, user))
         })
 
-      test('a plain URL that the latest release has used is refused, and works with locks=session', async (t) => {
+      test('a plain URL that 0.9.5 has used is refused, and works with locks=session', async (t) => {
         const db = await newDatabase(t, server)
-        const user = await roleFor(db, '')
-        const [old, plain] = [await start(db, previous, '', user), await start(db, current, '', user)]
+        const user = await roleFor(db, '', withSessions)
+        const [old, plain] = [await start(db, withSessions, '', user), await start(db, current, '', user)]
         await old.run('k', () => assert.rejects(plain.tryAcquire('k'), SESSIONS_IN_USE))
         const upgraded = await replace(old, await start(db, current, 'locks=session', user))
         await upgraded.close()
         await assert.rejects(plain.tryAcquire('k'), SESSIONS_IN_USE)
-        await replace(await start(db, current, 'locks=session', user), await start(db, previous, '', user))
       })
-
-      if (!isRestricted)
-        test('an installation that began with a plain URL rolls back with locks=table', async (t) => {
-          const db = await newDatabase(t, server)
-          await replace(await start(db, current, ''), await start(db, previous, 'locks=table'))
-        })
     })

@@ -3,18 +3,21 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createFleet, DAY, HOUR, MINUTE } from '../support/simulation/fleet.js'
 import { codeOf } from './mixed-fleet.js'
-import { current, previous } from './versions.js'
+import { current, previous, releaseOf } from './versions.js'
 
 const fail = () => Promise.reject(new RangeError())
 
-async function setup() {
+/** The last release that kept names for only a week, and did not mark their failures. */
+const weekly = releaseOf('0.9.5')
+
+async function setup(release = previous) {
   const fleet = createFleet('2030-01-01T00:30Z', { roundTripMs: 2 })
   const caller = async (version) => {
     const replica = fleet.replica({ ownCode: await codeOf(version) })
     return (slot, options = {}, work: (replica) => unknown = () => {}) =>
       fleet.env.runUntil(replica.leases.once('job', { slot, ...options }, () => work(replica)))
   }
-  return { fleet, older: await caller(previous), newer: await caller(current) }
+  return { fleet, older: await caller(release), newer: await caller(current) }
 }
 
 for (const options of [{}, { retry: true }, { history: false }])
@@ -47,8 +50,8 @@ test(`a rewrite by ${previous.name} keeps the 400 days, the short history and th
   assert.equal(await fleet.history(), null)
 })
 
-test(`a month that ${previous.name} has run does not run again after the upgrade`, async () => {
-  const { fleet, older, newer } = await setup()
+test(`a month that ${weekly.name} has run does not run again after the upgrade`, async () => {
+  const { fleet, older, newer } = await setup(weekly)
   await older('2030-01')
   for (let day = 0; day < 30; day++) {
     await fleet.env.advance(DAY)
@@ -56,21 +59,19 @@ test(`a month that ${previous.name} has run does not run again after the upgrade
   }
 })
 
-test('neither repeats a slot that has failed in the other, and the current version refuses it', async () => {
+test('neither repeats a slot that has failed in the other', async () => {
   const { fleet, older, newer } = await setup()
   await assert.rejects(newer('a', {}, fail), RangeError)
   await assert.rejects(older('b', {}, fail), RangeError)
   for (const ms of [MINUTE, 300 * DAY]) {
     await fleet.env.advance(ms)
-    for (const slot of ['a', 'b']) {
-      assert.equal((await older(slot)).reason, 'done')
-      await assert.rejects(newer(slot), { code: 'ERR_LEASE_SLOT_FAILED' })
-    }
+    for (const slot of ['a', 'b'])
+      for (const call of [older, newer]) await assert.rejects(call(slot), { code: 'ERR_LEASE_SLOT_FAILED' })
   }
 })
 
-test(`a failure of ${previous.name} alone is remembered once the current version has seen it`, async () => {
-  const { fleet, older, newer } = await setup()
+test(`a failure of ${weekly.name} is remembered once the current version has seen it`, async () => {
+  const { fleet, older, newer } = await setup(weekly)
   await assert.rejects(older('a', {}, fail), RangeError)
   for (const ms of [MINUTE, 300 * DAY]) {
     await fleet.env.advance(ms)

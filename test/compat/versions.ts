@@ -111,13 +111,16 @@ export function releaseOf(number: ReleaseNumber): Version {
   return built[position]
 }
 
-/** The latest release. It is the only one that runs beside the current version, and whose API is compared. */
+/** The latest release. Only it must work beside the current version, and only its API is compared. */
 export const previous = releaseOf(NUMBERS[NUMBERS.length - 1])
 
-/** Returns that release and all later ones, for checks of stored data. CI takes only the first and the last. */
+/**
+ * Returns that release and all later ones, for checks of stored data. CI takes only the first, the last, and 0.9.5,
+ * whose data needs the most migrations.
+ */
 export const releasesSince = (first: ReleaseNumber = '0.1.0'): Version[] =>
   NUMBERS.slice(positionOf(first))
-    .filter((_, index, all) => !IS_SAMPLE || index === 0 || index === all.length - 1)
+    .filter((number, index, all) => !IS_SAMPLE || index === 0 || index === all.length - 1 || number === '0.9.5')
     .map(releaseOf)
 
 /** The version that acts first, and the one that follows it. */
