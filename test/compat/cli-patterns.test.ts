@@ -213,7 +213,7 @@ const RELEASED_TORTURE_VALUES = {
     'sqlite redis sentinel cluster redlock postgres postgres-table mysql mysql-table etcd zookeeper kubernetes ' +
     'mongodb dynamodb redlock-cluster',
   workloads: 'lease election once semaphore schedule read-write service',
-  heartbeat: 'event-loop thread',
+  heartbeat: 'event-loop thread standby-thread',
   faults:
     'kill-holder kill-waiter pause-holder pause-waiter block-holder partition lose-requests lose-replies delay ' +
     'restart restart-empty failover clock-step silence minority-down open-transaction read-only ' +

@@ -5,7 +5,7 @@ import { type TestContext, test } from 'node:test'
 import { CliFixture, CODE_CACHE, type Options, type Running } from '../support/cli/fixture.js'
 import { until } from '../support/waiting/until.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
-import { current, type Order, type Version } from './versions.js'
+import type { Order, Version } from './versions.js'
 
 /** Runs one version in a temporary home directory, and records facts about each command. */
 export class Recorder extends CliFixture {
@@ -24,9 +24,9 @@ export class Recorder extends CliFixture {
     return super.env({ XDG_STATE_HOME: this.#stateHome, ...more })
   }
 
-  /** Earlier versions use their default file, which the current one names, as after an upgrade. */
+  /** Releases before 0.10.0 use their default file, which later ones name, as after an upgrade. */
   override withStore(more: NodeJS.ProcessEnv = {}): NodeJS.ProcessEnv {
-    return this.version === current ? super.withStore(more) : more
+    return this.version.isAtLeast('0.10.0') ? super.withStore(more) : more
   }
 
   override start(args: readonly string[], options?: Options): Running {

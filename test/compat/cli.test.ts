@@ -59,9 +59,7 @@ compare('exit codes and JSON on a server that has just started', /because: "not-
     const env = { HOLDFAST_STORE: `${server.url()}?max-ttl=5m&prefix=p&allow-eviction=no&wait-replicas=0` }
     await cli.expect(0, 'doctor --json', { env })
     await cli.expect(75, 'run --json-log log --wait 1s k -- true', { env })
-    const { code } = await cli.run('run -n -E 0 k -- false'.split(' '), { env })
-    if (cli.version === current) assert.equal(code, 69)
-    cli.facts.push(`run -E 0 exits with ${code} if the store is not ready`)
+    await cli.expect(69, 'run -n -E 0 k -- false', { env })
     cli.recordLog()
   } finally {
     await server.end()

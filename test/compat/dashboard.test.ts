@@ -18,10 +18,9 @@ async function deployment(version: Version) {
   await fleet.env.advance(2 * MINUTE)
   const mount = async (server: Version, options = { authorize: () => 'ana' }) => {
     const leases = (await server.load('.')).createLeases(fleet.server.connect(), { environment: fleet.env })
-    const readers = server === current && { canRead: 'checked-by-server' }
     const handler = (await server.load('./dashboard')).fetchDashboard(leases, {
       prefix: 'app:',
-      ...readers,
+      canRead: 'checked-by-server',
       ...options,
     })
     return (query: string, method = 'GET', headers = { origin: ORIGIN }) =>

@@ -24,9 +24,13 @@ pairTest(open, BOTH_ORDERS, 'FIRST overflows a slot record, and SECOND reads the
   }
 })
 
+const coordinator = async (version: Version, leases: Leases) =>
+  (await version.load('./node-cron')).runCoordinator(
+    leases,
+    ...(version.isAtLeast('0.10.0') ? [cronModule('a:b')] : []),
+  )
+
 pairTest(open, BOTH_ORDERS, 'FIRST runs a node-cron task, and SECOND skips it', async (pair) => {
-  const coordinator = async (version: Version, leases: Leases) =>
-    (await version.load('./node-cron')).runCoordinator(leases, ...(version === current ? [cronModule('a:b')] : []))
   const [first, second] = [await coordinator(pair.order[0], pair.first), await coordinator(pair.order[1], pair.second)]
   const [run, nextRun] = ['a:b:2030-01-01T00:00:00.000Z', 'a:b:2030-01-01T00:01:00.000Z']
   assert.deepEqual([await first.shouldRun(run), await second.shouldRun(run)], [true, false])
@@ -43,18 +47,15 @@ upgradeTest(
     const slots = Array.from({ length: 70 }, (_, index) => [`name ${index}`, new Date(1_000 * index)] as const)
     for (const slot of slots.flat()) assert.equal(await runSlot(pair.old, 'k', slot), 'ran')
     const run = 'a:b:2030-01-01T00:00:00.000Z'
-    const coordinator = (await pair.release.load('./node-cron')).runCoordinator(pair.old)
-    assert.equal(await coordinator.shouldRun(run), true)
-    await coordinator.onComplete(run)
+    const old = await coordinator(pair.release, pair.old)
+    assert.equal(await old.shouldRun(run), true)
+    await old.onComplete(run)
 
     const leases = await pair.upgrade()
     assert.equal(await runSlot(leases, 'k', 'newest'), 'ran')
     for (const [, time] of slots) assert.equal(await runSlot(leases, 'k', time), 'done')
     for (const [name] of slots.slice(-63)) assert.equal(await runSlot(leases, 'k', name), 'done')
-    assert.equal(
-      await (await current.load('./node-cron')).runCoordinator(leases, cronModule('a:b')).shouldRun(run),
-      false,
-    )
+    assert.equal(await (await coordinator(current, leases)).shouldRun(run), false)
   },
 )
 

@@ -2,8 +2,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Registry } from 'prom-client'
+import { PACKAGE_VERSION } from '../../src/util/package-version.js'
 import { mixedFleet } from './mixed-fleet.js'
-import { BOTH_ORDERS, current, previous, type Version } from './versions.js'
+import { BOTH_ORDERS, current, releaseOtherThan, type Version } from './versions.js'
+
+/** Copies recognize each other by their version, and the checkout has the last release's until the next is made. */
+const other = releaseOtherThan(PACKAGE_VERSION)
 
 const REFUSAL = { code: 'ERR_LEASE_UNSUPPORTED', message: /npm ls holdfast/ }
 
@@ -20,15 +24,15 @@ const USES = [
 ] as const
 
 for (const [subpath, name, ...args] of USES)
-  test(`${name}() refuses a Leases of the previous release`, async () => {
-    await using leases = await leasesOf(previous)
+  test(`${name}() refuses a Leases of ${other.name}`, async () => {
+    await using leases = await leasesOf(other)
     const use = (await current.load(subpath))[name]
     assert.throws(() => use(leases, ...args), REFUSAL)
   })
 
-test("the previous release's schedule() refuses a current Leases", async () => {
+test(`schedule() of ${other.name} refuses a current Leases`, async () => {
   await using leases = await leasesOf(current)
-  const { schedule } = await previous.load('./cron')
+  const { schedule } = await other.load('./cron')
   assert.throws(() => schedule(leases, 'job', { cron: '@hourly' }, () => {}), REFUSAL)
 })
 

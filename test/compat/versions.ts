@@ -114,6 +114,10 @@ export function releaseOf(number: ReleaseNumber): Version {
 /** The latest release. Only it must work beside the current version, and only its API is compared. */
 export const previous = releaseOf(NUMBERS[NUMBERS.length - 1])
 
+/** Returns the latest release that has another number. */
+export const releaseOtherThan = (version: string): Version =>
+  releaseOf(NUMBERS.findLast((number) => number !== version))
+
 /**
  * Returns that release and all later ones, for checks of stored data. CI takes only the first, the last, and 0.9.5,
  * whose data needs the most migrations.

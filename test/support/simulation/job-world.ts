@@ -112,9 +112,7 @@ export async function playJob(
     operations.push(pick(['pause', 'pause for a time', 'run now']))
     options.retries = pick([0, 2, 3])
   }
-  // All replicas share the options, and 0.9.5 does not know this one.
-  if (!otherCode && takes('retry delay', seed % 4 === 1))
-    options.retryDelayMs = options.catchUpMs === HOUR ? 3 * MINUTE : 20 * SECOND
+  if (takes('retry delay', seed % 4 === 1)) options.retryDelayMs = options.catchUpMs === HOUR ? 3 * MINUTE : 20 * SECOND
   const failureRate = presses ? 0.5 : pick(recovers || options.skipWhileRunning ? [0.5, 1] : [0.2, 0.5, 1])
   const truth = {
     from: now(),
