@@ -53,7 +53,8 @@ export function takenOverAt(own: Registration, all: readonly Registration[], wal
 export function deadlineOf(all: readonly Registration[], slots: SlotRecord, wallMs: number): Deadline | undefined {
   const [newest] = all
   if (!newest) return undefined
-  const used = slots.entries().flatMap(({ id }) => (typeof id === 'number' && !isFuture(id, wallMs) ? [id] : []))
+  const times = [...slots.entries().map(({ id }) => id), ...(slots.twins.has(newest.next) ? [newest.next] : [])]
+  const used = times.flatMap((id) => (typeof id === 'number' && !isFuture(id, wallMs) ? [id] : []))
   // The writer of a stored registration without `confirmed` was silent between planned times. That proves nothing.
   if (!newest.confirmed) return ownDeadline(newest, used)
   const inForce = all.filter((each) => !isReplaced(each, all, wallMs))

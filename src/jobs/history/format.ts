@@ -40,6 +40,8 @@ export interface StoredRun extends Ordered {
   readonly slot: Slot
   /** The digest of a name that was shortened. */
   readonly digest?: string
+  /** A later time that the run has marked in the slot record. It is repeated here because 0.10.0 drops `twins`. */
+  readonly twin?: number
   /** 0 if the work did not start. */
   readonly attempt: number
   readonly outcome: (typeof OUTCOMES)[number]
@@ -96,6 +98,8 @@ export interface Registration extends Ordered {
   readonly laterDue: number
   /** Absent in a registration that a release before 0.4.0 stored. */
   readonly confirmed?: Confirmation | undefined
+  /** How much later a replica with other time zone data plans the times, and the last `next` that showed this. */
+  readonly zoneShift?: readonly [shiftMs: number, next: number] | undefined
 }
 
 /** When a scheduler last wrote, since when one has done so without a gap, and by when one will write again. */
@@ -224,7 +228,7 @@ export const isRun = objectOf(
   },
   {
     ...{ digest: isText, label: isText, fence: isText, stoppedBy: isText, error: isText, holder: isText },
-    ...{ revised: isTime, startedAt: isTime, endedAt: isTime, aliveAt: isTime },
+    ...{ revised: isTime, startedAt: isTime, endedAt: isTime, aliveAt: isTime, twin: isTime },
     ...{ count: isNumber, keepMs: isNumber, retryDelayMs: isNumber, first: isTime, previous: isTime },
     retry: tupleOf(isNumber, nullable(isTimeOrNever)),
     trigger: objectOf({ id: isText, by: isText, plannedAt: isTime }),
@@ -246,7 +250,7 @@ const isRegistration = objectOf(
     due: isTimeOrNever,
     laterDue: isTimeOrNever,
   },
-  { through: isPosition, confirmed: isConfirmation },
+  { through: isPosition, confirmed: isConfirmation, zoneShift: tupleOf(isNumber, isTimeOrNever) },
 )
 
 const hasShape = objectOf(

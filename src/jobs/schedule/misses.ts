@@ -43,6 +43,9 @@ export class Misses {
   /** Examines the times later than `after`, up to `upTo`, and returns the last of them. */
   record(record: HistoryRecord, slots: SlotRecord, calendar: Calendar, after: number, upTo: number) {
     const wallMs = this.#schedule.jobs.clock.wall()
+    const isUsed = (time: number) => slots.hasRun(time, wallMs) || record.attemptsAt(time) > 0
+    const isCovered = (time: number) =>
+      calendar === this.#schedule.calendar && this.#schedule.twins.isCovered(time, slots, isUsed, after)
     let missed: number[] = []
     let before = after
     let through: number | undefined
@@ -55,7 +58,7 @@ export class Misses {
     for (let count = 1, time = calendar.next(after); time <= upTo; time = calendar.next(time)) {
       if (count++ === MAX_COUNTED) time = calendar.latest(upTo)
       through = time
-      const hasStarted = slots.hasRun(time, wallMs) || record.attemptsAt(time) > 0 || record.runsOf(time).length > 0
+      const hasStarted = isUsed(time) || record.runsOf(time).length > 0 || isCovered(time)
       if (!hasStarted && !this.#skips.excuses(time, record)) missed.push(time)
       else {
         flush()

@@ -1,7 +1,6 @@
 /** Warns about a schedule that is valid, but probably not what its author meant. */
 
 import { warnOfShortTtl } from '../../core/ttl-monitor.js'
-import type { Registration } from '../history/format.js'
 import type { Schedule } from './schedule.js'
 
 export function warnOfMistakes(schedule: Schedule): void {
@@ -16,15 +15,11 @@ export function warnOfMistakes(schedule: Schedule): void {
   warnOfShortTtl(schedule.request.options, jobs.host.traits)
 }
 
-/** Each replica computes the times with its own Node.js, so a stored time that this one lacks shows other rules. */
-export function warnOfOtherZoneData({ jobs, key, calendar }: Schedule, { next, through = next }: Registration): void {
-  if (calendar.timeZone === 'UTC') return
-  const foreign = [next, through].find((time) => time < Number.MAX_SAFE_INTEGER && calendar.latest(time) !== time)
-  if (foreign === undefined) return
+export function warnOfOtherZoneData({ jobs, key, calendar }: Schedule, foreign: number): void {
   const message =
     `Another process planned the job ${JSON.stringify(key)} for ${new Date(foreign).toJSON()}, which is not a ` +
     `time of "${calendar.cron}" in ${calendar.timeZone} with this one's time zone data ` +
-    `(${process.versions.tz ?? 'unknown'}). While both run, the job runs at the times of both. ` +
+    `(${process.versions.tz ?? 'unknown'}). The job can run at the wrong local time, or twice. ` +
     'Give all replicas the same, current version of Node.js.'
   jobs.host.settings.warn('HOLDFAST_TIME_ZONE_DATA', message, key)
 }

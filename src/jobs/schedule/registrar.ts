@@ -53,7 +53,7 @@ export class Registrar {
 
   /** Call this with each version of the history. Returns whether this replica takes part in the job. */
   examine(record: HistoryRecord): boolean {
-    const { jobs, key, calendar } = this.#schedule
+    const { jobs, key, calendar, twins } = this.#schedule
     const wallMs = jobs.clock.wall()
     const own = record.registration(calendar)
     if (!this.#checkClock(own ?? record.schedules[0], wallMs)) return false
@@ -64,7 +64,8 @@ export class Registrar {
       this.#cursor = this.#throughOf(record) ?? Math.min(this.#cursor, own.since)
       this.#isPollPublished ||= own.confirmed?.idlePollMs === this.#idlePollMs
       this.#wasCurrent ||= own === record.schedules[0]
-      warnOfOtherZoneData(this.#schedule, own)
+      const foreign = twins.examine(own)
+      if (foreign !== undefined) warnOfOtherZoneData(this.#schedule, foreign)
     }
     const other = record.schedules.find(
       (each) => each !== own && each.order > Math.max(this.#createdAt, each.since) + DEPLOY_MS,
@@ -211,10 +212,11 @@ export class Registrar {
   /** Records the times up to `closedUpTo` that have not started as missed, and moves past them and `started`. */
   register(record: HistoryRecord, slots: SlotRecord, closedUpTo: number, started?: number): void {
     const schedule = this.#schedule
-    const { calendar } = schedule
+    const { calendar, twins } = schedule
     const wallMs = schedule.jobs.clock.wall()
     if (this.#view.record) record.restore(this.#view.record, wallMs)
     const own = record.registration(calendar)
+    if (own) twins.examine(own)
     let through = this.#throughOf(record)
     const since = through === undefined ? Math.min(own?.since ?? this.#cursor, this.#cursor) : (own?.since ?? through)
     // A schedule that returns after a silence takes over for the second time.
@@ -228,7 +230,7 @@ export class Registrar {
     const givenUp = this.#givenUp(record, wallMs)
     const confirmed = { ...this.#confirm(own?.confirmed, wallMs, deadlines.due), queued, givenUp }
     const { cron, timeZone } = calendar
-    record.register({ cron, timeZone, since, through, ...deadlines, confirmed }, wallMs)
+    record.register({ cron, timeZone, since, through, ...deadlines, confirmed, zoneShift: twins.shiftAt(next) }, wallMs)
   }
 
   #confirm(previous: Confirmation | undefined, wallMs: number, due: number): Confirmation {

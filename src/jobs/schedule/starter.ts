@@ -41,7 +41,7 @@ export async function begin(
     slot: due.at,
     readsPause: true,
     async decide(slots) {
-      await waitForHistory()
+      await waitForHistory(slots)
       const plan = planIfDue(context, due, slots)
       if (plan || !lease.isHeld || !mayAdvance(context, due)) return plan
       time = advance()
@@ -55,19 +55,22 @@ export async function begin(
 
 /** Tells the time what the records show, and applies the decision about it. The caller holds the job's key. */
 function planIfDue(context: ScheduleContext, time: PlannedTime, slots: SlotRecord): RunPlan | null {
-  const { jobs, key, history, registrar, skips, retries, stopped } = context
+  const { jobs, key, calendar, history, registrar, skips, twins, retries, stopped } = context
   const wallMs = jobs.clock.wall()
   time.learn(history.record, retries)
   if (registrar.clockCheck.isBehind) return null
   slots.checkFloor(time.at, wallMs)
-  time.sawFreeKey(slots.hasRun(time.at, wallMs), jobs.clock)
+  const hasRun = (at: number) => slots.hasRun(at, wallMs)
+  const through = history.record?.registration(calendar)?.through
+  const isCovered = time.state === 'due' && twins.isCovered(time.at, slots, hasRun, through)
+  time.sawFreeKey(hasRun(time.at) || isCovered, jobs.clock)
   if (time.state === 'attempted') delayRetry(context, time, false)
   const control = jobs.controls.known(key)
   const { state } = time
   const decision = decideStart(time, {
     now: jobs.clock.now(),
     leftMs: windowEnd(context, time.at, time.aliveAt) - wallMs,
-    isInSlots: slots.has(time.at),
+    isInSlots: slots.has(time.at) || isCovered,
     isPassed: registrar.isPassed(time.at),
     wasStopped: control.stop?.plannedAt === time.at,
     wasPaused: wasPaused(control, Math.min(time.aliveAt, wallMs), Number.POSITIVE_INFINITY),
@@ -94,23 +97,24 @@ export function delayRetry(schedule: Schedule, time: PlannedTime, isOwn: boolean
   time.awaitRetry(clock.now() + Math.min(earlyMs - time.sinceEndMs(clock), limitMs))
 }
 
-/** Starts to read the history, and returns a function that waits for it. Counted attempts and skips depend on it. */
+/** Starts to read the history, and returns a function that waits for it. Attempts, skips and twins depend on it. */
 function readHistory(
-  { jobs, calendar, history, retries, skips }: ScheduleContext,
+  { jobs, calendar, history, retries, skips, twins }: ScheduleContext,
   time: PlannedTime,
   { owner }: ActiveLease,
-): () => Promise<unknown> {
+): (slots: SlotRecord) => Promise<unknown> {
   const isCounted = retries > 0 || !!history.record?.hasAttemptsSince(calendar.latest(time.at - 1))
   const reading = history.read(owner)
   const optional = reading.catch((error) => jobs.warn(error))
-  return () => {
+  return (slots) => {
     if (isCounted) return reading
-    return history.record && !skips.isOn ? within(jobs.clock, HISTORY_PATIENCE_MS, optional) : optional
+    const isNeeded = !history.record || skips.isOn || twins.mayBeCovered(time.at, slots)
+    return isNeeded ? optional : within(jobs.clock, HISTORY_PATIENCE_MS, optional)
   }
 }
 
 function planRun(context: ScheduleContext, time: PlannedTime, slots: SlotRecord): RunPlan {
-  const { jobs, calendar, registrar, retries, catchUpMs } = context
+  const { jobs, calendar, registrar, twins, retries, catchUpMs } = context
   const attempt = time.attempts + 1
   const mayBeRetried = attempt <= retries
   const twoPeriodsMs = calendar.next(calendar.next(time.at)) - time.at
@@ -118,6 +122,7 @@ function planRun(context: ScheduleContext, time: PlannedTime, slots: SlotRecord)
   const reportLifeMs = Math.min(Math.max(Math.ceil(catchUpMs / perWindow), minMs), maxMs)
   return {
     slot: time.at,
+    twin: twins.laterTwinOf(time.at),
     attempt,
     wallMs: jobs.clock.wall(),
     retainMs: Math.min(Math.max(DEFAULT_RETAIN_MS, twoPeriodsMs + DAY_MS), MAX_RETAIN_MS),
