@@ -128,12 +128,13 @@ jobTest('0.5.0', 'the replicas are listed by job, and keep their places', async 
   await fleet.env.advance(2 * MINUTE)
   await wait(stopped.leases.close())
   await upgrade()
+  const statesOf = async (key: string) => (await fleet.history(key, DETAILS)).replicas.list.map(({ state }) => state)
+  // A new replica may take the place of one that has stopped.
+  assert.deepEqual(await statesOf('stopped'), ['stopped'])
   for (let count = 0; count < 6; count++) schedule('alive')
   await fleet.env.advance(15 * MINUTE)
-  for (const [key, count] of Object.entries({ alive: 6, asleep: 1, stopped: 1, silent: 7 })) {
-    const states = (await fleet.history(key, DETAILS)).replicas.list.map(({ state }) => state)
-    assert.deepEqual(states, Array(count).fill(key))
-  }
+  for (const [key, count] of Object.entries({ alive: 6, asleep: 1, silent: 7 }))
+    assert.deepEqual(await statesOf(key), Array(count).fill(key))
 })
 
 for (const [outcome, work] of [

@@ -38,7 +38,7 @@ for (const [name, message, edit] of [
   [
     'a run may start until the next planned time',
     /started outside its window/,
-    { file: 'jobs/schedule/schedule.js', from: 'from + catchUpMs', to: 'Infinity' },
+    { file: 'jobs/schedule/schedule.js', from: '+ catchUpMs', to: '+ Infinity' },
   ],
   [
     'attempts are not counted in the store',

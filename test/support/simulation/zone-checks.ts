@@ -28,7 +28,7 @@ export function zoneChecks(codes, upgraded: 'early' | 'late') {
       [other, upgraded],
       [upgraded, other],
     ])
-      test(`a nightly job runs once if the ${order[0]} replica starts first, with ${Object.keys(options)}`, async () => {
+      test(`a job runs once if the ${order[0]} replica starts first, with ${Object.keys(options)}`, async () => {
         const { fleet, until, result } = await both(options, undefined, order)
         await until('11T12:00')
         assert.deepEqual(await result(), once('10T08:30', '11T08:30'))

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Calendar } from '../../../src/jobs/schedule/calendar.js'
 import { RecentTimes } from '../../../src/jobs/schedule/recent-times.js'
+import { ZoneTwins } from '../../../src/jobs/schedule/zone-twins.js'
 import { createFleet, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const DUE = Date.parse('2030-01-01T02:00Z')
@@ -14,7 +15,8 @@ const fail = () => Promise.reject(new Error('failed'))
 function recentTimes() {
   let wallMs = DUE
   const jobs = { clock: { wall: () => wallMs } }
-  const times = new RecentTimes({ jobs, calendar: Calendar.of(cron, 'UTC', DUE), catchUpMs: MINUTE, jitterMs: 0 })
+  const calendar = Calendar.of(cron, 'UTC', DUE)
+  const times = new RecentTimes({ jobs, calendar, twins: new ZoneTwins(calendar), catchUpMs: MINUTE, jitterMs: 0 })
   function moveTo(at: number) {
     wallMs = at
     return times.moveTo(at)
