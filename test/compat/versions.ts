@@ -22,6 +22,7 @@ const COMMITS = {
   '0.9.3': '89c398f8582db931a04e6a924b11a0dbe84f546e',
   '0.9.4': 'a1edb82baf3b72a2cb1d25c40b1321b3a8ad5d69',
   '0.9.5': 'd3b16492c0183afae3b7985dfd95f41ea7e8d6be',
+  '0.10.0': 'b4a778edca985f43f42d3624ab26e4ab1e1d4963',
 } as const
 
 export type ReleaseNumber = keyof typeof COMMITS
@@ -110,13 +111,20 @@ export function releaseOf(number: ReleaseNumber): Version {
   return built[position]
 }
 
-/** The latest release. It is the only one that runs beside the current version, and whose API is compared. */
+/** The latest release. Only it must work beside the current version, and only its API is compared. */
 export const previous = releaseOf(NUMBERS[NUMBERS.length - 1])
 
-/** Returns that release and all later ones, for checks of stored data. CI takes only the first and the last. */
+/** Returns the latest release that has another number. */
+export const releaseOtherThan = (version: string): Version =>
+  releaseOf(NUMBERS.findLast((number) => number !== version))
+
+/**
+ * Returns that release and all later ones, for checks of stored data. CI takes only the first, the last, and 0.9.5,
+ * whose data needs the most migrations.
+ */
 export const releasesSince = (first: ReleaseNumber = '0.1.0'): Version[] =>
   NUMBERS.slice(positionOf(first))
-    .filter((_, index, all) => !IS_SAMPLE || index === 0 || index === all.length - 1)
+    .filter((number, index, all) => !IS_SAMPLE || index === 0 || index === all.length - 1 || number === '0.9.5')
     .map(releaseOf)
 
 /** The version that acts first, and the one that follows it. */
