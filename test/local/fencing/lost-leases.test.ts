@@ -1,4 +1,4 @@
-/** When a guard counts a lease as lost. `integration/fencing/contract.test.ts` checks that every guard then refuses it. */
+/** When a guard counts a lease as lost. `integration/fencing/contract.test.ts` covers each kind of guard. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
@@ -161,12 +161,14 @@ const JOBS = {
 for (const [name, enter] of Object.entries(JOBS))
   for (const retries of [0, 1])
     test(`a job with ${retries} retries pays once under ${name}, if close() interrupts it`, async (t) => {
-      const { leases, other, advance, runUntil, pay, payments } = setUp(t)
+      const { leases, other, advance, runUntil, guard, pay, payments } = setUp(t)
       const options = { cron: '@hourly', timeZone: 'UTC', retries, onError() {}, onAlert() {} }
       const started = Promise.withResolvers()
       let refusal: Error | undefined
       schedule(leases, 'fees', options, (own) =>
         enter(leases, own, async (lease) => {
+          // A stored token must not lead to acceptance, nor a missing one to refusal.
+          if (retries) guard.advance(lease)
           started.resolve()
           await once(lease.signal, 'abort')
           await Promise.try(pay, lease).catch((error) => (refusal = error))
