@@ -266,7 +266,7 @@ describe('the CLI', () => {
   test('says what is missing outside a pod', async () => {
     for (const [url, message] of [
       ['kubernetes://', /not in a Kubernetes pod .*\?kubeconfig=PATH/],
-      [`kubernetes://?kubeconfig=${fixture.kubeconfig('default')}`, /npm install @kubernetes\/client-node@1/],
+      [`kubernetes://?kubeconfig=${fixture.kubeconfig('default')}`, /npm install @kubernetes\/client-node"/],
     ] as const) {
       const { code, stderr } = await cli.run(['run', '--store', url, 'k', '--', 'true'])
       assert.equal(code, 69, stderr)

@@ -56,10 +56,14 @@ export async function kubernetesFixture(...serverArgs: string[]) {
       writeFileSync(file, (await api('POST', path, { spec: {} })).status.token)
       return file
     },
-    /** Writes a kubeconfig file with one context, `test`. */
-    kubeconfig(namespace: string, user: object = { token: readFileSync(server.options.tokenFile, 'utf8') }) {
+    /** Writes a kubeconfig file with one context, `test`. `more` has further fields of the cluster. */
+    kubeconfig(
+      namespace: string,
+      user: object = { token: readFileSync(server.options.tokenFile, 'utf8') },
+      more: object = {},
+    ) {
       const file = join(server.home, `kubeconfig-${++count}`)
-      const cluster = { server: server.options.server, 'certificate-authority': server.options.caFile }
+      const cluster = { server: server.options.server, 'certificate-authority': server.options.caFile, ...more }
       const config = {
         apiVersion: 'v1',
         kind: 'Config',
