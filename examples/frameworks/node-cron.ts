@@ -1,4 +1,4 @@
-/** A node-cron task that runs once per scheduled time across all replicas. Needs node-cron 4.4.1 or later. */
+/** A node-cron task that runs once per scheduled time across all replicas. Needs node-cron 4.7 or later. */
 import type { Lease, Leases } from 'holdfast'
 import { runCoordinator } from 'holdfast/node-cron'
 import cron from 'node-cron'

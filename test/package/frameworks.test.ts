@@ -1,11 +1,12 @@
 /** Type-checks `examples/frameworks` and runs the examples on the real packages. */
 import assert from 'node:assert/strict'
+import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { cpSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import { after, before, test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { after, before, describe, test } from 'node:test'
+import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 import knex from 'knex'
 import { connect } from '../../src/connect/index.js'
 import { createLeases, type Lease } from '../../src/index.js'
@@ -71,6 +72,70 @@ test('node-cron: an inline task waits for the store, and a background task does 
   assert.ok(ticks[0] < healedAt)
   await sleep(1_100)
   assert.equal(await leases.inspect('cron:background'), null)
+})
+
+// These come before the next test, because shutdown() would wait for the dead tasks that it leaves in the module.
+describe('node-cron: stopping', () => {
+  const logger = { info() {}, warn() {}, error() {}, debug() {} }
+
+  /** Creates a task that runs every second. The random delay is almost all of `maxRandomDelay`. */
+  function setUp(t, kind: string, maxRandomDelay = 0, body = 'await new Promise((end) => setTimeout(end, 300))') {
+    const cron = createRequire(join(app, 'package.json'))('node-cron')
+    const store = memoryStore()
+    const [leases, observer] = [1, 2].map(() => createLeases(store, { onWarning() {} }))
+    const file = join(app, `stopping-${randomUUID()}.cjs`)
+    t.mock.method(Math, 'random', () => 0.99)
+    writeFileSync(file, `exports.task = async () => { ${body} }; if (${kind !== 'inline'}) Math.random = () => 0.99`)
+    const work = kind === 'inline' ? createRequire(file)(file).task : file
+    const options = { name: 'job', distributed: true, maxRandomDelay, logger, startTimeout: 60_000 }
+    const task = cron.createTask('* * * * * *', work, { ...options, runCoordinator: runCoordinator(leases, cron) })
+    t.after(() => Promise.all([task.destroy(), leases.close(), observer.close()]))
+    const next = (event: string) => new Promise((resolve) => task.once(event, resolve))
+    const firstRun = async () => (await observer.history('cron:job')).runs.at(-1)
+    const isFree = async () => !(await observer.inspect('cron:job'))
+    return { cron, task, leases, next, firstRun, isFree }
+  }
+
+  for (const kind of ['inline', 'background']) {
+    for (const [outcome, body] of [
+      ['succeeded', undefined],
+      ['failed', 'await new Promise((end) => setTimeout(end, 300)); throw new Error()'],
+    ])
+      test(`${kind}: a run for which shutdown() waits is recorded as ${outcome}, although close() follows`, async (t) => {
+        const { cron, task, leases, next, firstRun, isFree } = setUp(t, kind, 0, body)
+        await Promise.all([next('execution:started'), task.start()])
+        await setImmediate()
+        await cron.shutdown(60_000)
+        await leases.close()
+        assert.deepEqual([(await firstRun()).outcome, await isFree()], [outcome, true])
+      })
+
+    test(`${kind}: a stop during the random delay fails the run and frees the key`, async (t) => {
+      const { task, next, firstRun, isFree } = setUp(t, kind, 600_000)
+      await Promise.all([next('execution:started'), task.start()])
+      await task.stop()
+      await until('the key is free', isFree)
+      assert.equal((await firstRun()).outcome, 'failed')
+      await Promise.all([next('execution:started'), task.start()])
+    })
+
+    test(`${kind}: shutdown() during the random delay fails the run, although close() follows`, async (t) => {
+      const { cron, task, leases, next, firstRun, isFree } = setUp(t, kind, 600_000)
+      await Promise.all([next('execution:started'), task.start()])
+      await cron.shutdown(60_000)
+      await leases.close()
+      assert.deepEqual([(await firstRun()).outcome, await isFree()], ['failed', true])
+    })
+  }
+
+  test('a run keeps its key if it continues after the stop', async (t) => {
+    const { task, next, firstRun, isFree } = setUp(t, 'inline', 100)
+    // This comes before the delay, which node-cron therefore does not cancel.
+    task.once('execution:started', () => task.stop())
+    await Promise.all([next('execution:finished'), task.start()])
+    await until('the key is free', isFree)
+    assert.equal((await firstRun()).outcome, 'succeeded')
+  })
 })
 
 test('node-cron: a task that throws or whose process dies has failed, and its key is free', async (t) => {

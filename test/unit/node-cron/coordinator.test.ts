@@ -165,3 +165,28 @@ test('the end of a process fails the run unless that has finished, and no listen
     assert.deepEqual([module.task.eventNames(), forkProcess.eventNames()], [[], []])
   }
 })
+
+test('onComplete() reports a loss also if it comes after the release', async () => {
+  const { leases, advance } = testLeases()
+  const coordinator = runCoordinator(leases, cron, { maxHoldMs: 30_000 })
+  await coordinator.shouldRun(tick(0))
+  await advance(60_000)
+  cron.task.emit('execution:finished', { date: new Date('2030-01-01T00:00Z') })
+  await advance(1_000)
+  await assert.rejects(coordinator.onComplete(tick(0)), { reason: 'max-hold' })
+})
+
+test('the end of another task with the same name does not free the key', async () => {
+  const { leases, advance } = testLeases()
+  const tasks = [1, 2].map(() => cronModule('mail:daily').task)
+  const context = { date: new Date('2030-01-01T00:00Z') }
+  await runCoordinator(leases, { getTasks: () => new Map(Object.entries(tasks)) }).shouldRun(tick(0))
+  for (const task of tasks) task.emit('execution:started', context)
+  const held = []
+  for (const task of tasks) {
+    task.emit('execution:finished', context)
+    await advance(0)
+    held.push(leases.heldKeys())
+  }
+  assert.deepEqual(held, [['cron:mail:daily'], []])
+})
