@@ -101,7 +101,7 @@ describe('node-cron: stopping', () => {
       ['succeeded', undefined],
       ['failed', 'await new Promise((end) => setTimeout(end, 300)); throw new Error()'],
     ])
-      test(`${kind}: a run for which shutdown() waits is recorded as ${outcome}, although close() follows`, async (t) => {
+      test(`${kind}: a run that shutdown() awaits has ${outcome}, although close() follows`, async (t) => {
         const { cron, task, leases, next, firstRun, isFree } = setUp(t, kind, 0, body)
         await Promise.all([next('execution:started'), task.start()])
         await setImmediate()
