@@ -12,14 +12,14 @@ import { establishedRedis } from '../support/servers/redis.js'
 
 const OTHER_VERSIONS = {
   10: ['common@10.4.22', 'core@10.4.22', 'platform-express@10.4.22', 'schedule@4.1.2'],
-  12: ['common@12.7.2', 'core@12.7.0', 'platform-express@12.6.3', 'schedule@12.0.4'],
+  11: ['common@11.2.14', 'core@11.2.14', 'platform-express@11.2.14', 'schedule@6.1.3'],
 }
 
 const cli = cliFixture()
 const { tarball } = await pack(cli.directory)
 const example = readFileSync(join(ROOT, 'examples/frameworks/nestjs.ts'), 'utf8')
 
-for (const version of IS_SAMPLE ? [11] : [10, 11, 12]) {
+for (const version of IS_SAMPLE ? [12] : [10, 11, 12]) {
   describe(`NestJS ${version}`, () => {
     const files = { 'package.json': '{}', 'main.cts': example, 'main.mts': example }
     const cwd = writeFiles(join(cli.directory, `nestjs-${version}`), files)
