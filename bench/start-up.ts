@@ -35,8 +35,8 @@ const command = (name: string, argv: readonly string[], baseline?: Command, hasG
 export async function run([rounds = '40']: readonly string[]): Promise<void> {
   await withSandbox(async (sandbox) => {
     const { file, node: embedded } = await buildExecutable(join(sandbox.cwd, 'executable'))
-    // As npm installs it: with the optional SQLite driver, and without the development dependencies or a code cache.
-    const main = cliBeside(sandbox.cwd, { '@photostructure/sqlite': '@photostructure/sqlite' })
+    // As npm installs it: without the development dependencies or a code cache.
+    const main = cliBeside(sandbox.cwd)
     for (const name of readdirSync(dirname(main))) if (name.endsWith('.cache')) rmSync(join(dirname(main), name))
     const own = command(`${process.version}: node -e 0`, [process.execPath, '-e', '0'])
     const other = command(`${embedded.version}: node -e 0`, [embedded.file, '-e', '0'])

@@ -22,7 +22,7 @@ export const isSlow = matcher([
   /^unit\/patterns\/latency\./,
   /^local\/cli\/(?:cron-limits|cron-oracle|simulate|torture|usage|watch)\./,
   /^local\/(?:cases\/leak|conformance\/writing-a-store)\./,
-  /^package\/(?:frameworks|install|nextjs|sqlite-driver)\./,
+  /^package\/(?:frameworks|install|nextjs)\./,
   /^matrix\/mysql-table-/,
   /^(?:matrix\/orms|integration\/postgres\/guides)\./,
   /^matrix\/(?:etcd|etcd-deadlines|pglite|runtimes\/workers)\./,

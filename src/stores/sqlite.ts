@@ -10,8 +10,9 @@ export type { SqliteDatabase } from './sqlite/driver.js'
 export { type SqliteOptions, sqliteTraits } from './sqlite/options.js'
 
 /**
- * Creates a store that keeps the leases of one host in a SQLite file. The first call loads the driver and opens the
- * file. Given a `better-sqlite3` or `node:sqlite` database, the store opens its own connection to the same file.
+ * Creates a store that keeps the leases of one host in a SQLite file. The first call opens the file with
+ * `node:sqlite`. Given a `better-sqlite3` or `node:sqlite` database, the store uses that database's driver to open its
+ * own connection to the same file.
  *
  * The store leaves the file's other tables and its journal mode unchanged. A user with read-only access can look at the
  * leases, but only while some process with write access has the file open.
@@ -23,7 +24,8 @@ export { type SqliteOptions, sqliteTraits } from './sqlite/options.js'
  * taken for one more TTL, counted from the first attempt to acquire it. Even `tryAcquire()` waits for that, if the
  * TTL is at most five minutes.
  *
- * @throws {TypeError} If the argument is invalid or refers to an in-memory database.
+ * @throws {TypeError} If the argument is invalid, or is a database that is in memory or was opened by a file
+ * descriptor.
  * @example
  * ```ts
  * import { createLeases } from 'holdfast'

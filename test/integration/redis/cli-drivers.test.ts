@@ -95,7 +95,7 @@ describe('the Redis driver', () => {
   }
 
   test('is not loaded for a SQLite store', async () => {
-    const main = installed('file', { ioredis: 'ioredis', redis: 'redis', 'better-sqlite3': 'better-sqlite3' })
+    const main = installed('file', { ioredis: 'ioredis', redis: 'redis' })
     const loaded = await loadedBy(main, ['run', 'k', '--', 'true'], {})
     assert.deepEqual(
       loaded.filter((each) => /redis|pg|mysql/.test(each)),

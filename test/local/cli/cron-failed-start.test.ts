@@ -3,16 +3,12 @@ import assert from 'node:assert/strict'
 import { describe } from 'node:test'
 import { type CliFixture, isolatedTest, type Running } from '../../support/cli/fixture.js'
 import { registerEarlier } from '../../support/cli/jobs.js'
-import { openDatabase } from '../../support/sqlite/database.js'
 
 /** Starts a job that is due. Each write of its slot also executes `statement`. */
 async function startWithFault(cli: CliFixture, statement: string): Promise<Running> {
   const { cron } = await registerEarlier(cli, 'k')
-  // With the prebuilt driver, cli.sql() attaches the file to another database, and would create the trigger there.
-  const database = openDatabase(cli.db)
-  database.exec(`CREATE TABLE orphans (id INTEGER PRIMARY KEY, parent REFERENCES orphans DEFERRABLE INITIALLY DEFERRED);
+  cli.sql(`CREATE TABLE orphans (id INTEGER PRIMARY KEY, parent REFERENCES orphans DEFERRABLE INITIALLY DEFERRED);
     CREATE TRIGGER fault AFTER INSERT ON holdfast_records WHEN NEW.name = 'k' BEGIN ${statement}; END`)
-  database.close()
   return cli.start(['cron', '--quiet', 'k', cron, '-c', 'echo working'])
 }
 

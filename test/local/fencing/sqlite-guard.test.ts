@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { DatabaseSync } from 'node:sqlite'
 import { describe, test } from 'node:test'
 import { sqliteGuard } from '../../../src/fencing/index.js'
 import { StaleFenceError } from '../../../src/index.js'
@@ -32,6 +33,18 @@ describe('sqliteGuard', () => {
     )
     assert.equal(total(), 3)
   })
+
+  for (const option of ['returnArrays', 'readBigInts'])
+    test(`works on a database that was opened with ${option}`, () => {
+      const database = new DatabaseSync(':memory:', { [option]: true })
+      const guard = sqliteGuard(database)
+      const most = BigInt(Number.MAX_SAFE_INTEGER)
+      guard.advance(lease(5n))
+      guard.advance(lease(most))
+      const ended = { ...lease(most), held: false }
+      for (const each of [lease(most), ended]) assert.ok(guard.write(each, () => true))
+      assert.throws(() => guard.write(lease(most - 1n), assert.fail), { code: 'ERR_LEASE_STALE_FENCE', current: most })
+    })
 
   test("returns the callback's result, and rolls back the data and token if it throws", () => {
     const { guard, total, set } = setUp()

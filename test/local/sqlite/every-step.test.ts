@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
 import { after, type TestContext, test } from 'node:test'
 import { createLeases } from '../../../src/index.js'
 import type { Claim, HeldRef, Store } from '../../../src/store.js'
@@ -11,7 +12,6 @@ import { LeaseFile } from '../../../src/stores/sqlite/lease-file.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
 import { takeoverTests } from '../../support/checks/takeover-steps.js'
 import { LINUX_ONLY } from '../../support/host/platform.js'
-import { StoreDriver } from '../../support/sqlite/database.js'
 import { call, hold, longClaim } from '../../support/sqlite/holds.js'
 import { until } from '../../support/waiting/until.js'
 
@@ -83,7 +83,7 @@ for (const [name, change] of Object.entries(AFTER_DEATH))
 /** The drivers are synchronous, so their statements cannot wait at a gate. */
 function interceptedStore(beforeStatement: () => void) {
   class Intercepted {
-    readonly #connection = new StoreDriver(path, { timeout: 0 })
+    readonly #connection = new DatabaseSync(path, { timeout: 0 })
     exec = (sql: string) => this.#connection.exec(sql)
     close = () => this.#connection.close()
     prepare(sql: string) {

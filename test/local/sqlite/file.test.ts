@@ -3,7 +3,6 @@ import { spawnSync } from 'node:child_process'
 import {
   chmodSync,
   copyFileSync,
-  cpSync,
   mkdirSync,
   readdirSync,
   readFileSync,
@@ -15,8 +14,8 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { join } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
 import { test } from 'node:test'
-import { fileURLToPath } from 'node:url'
 import { runInNewContext } from 'node:vm'
 import { isStaleFence } from '../../../src/fencing/index.js'
 import { createLeases } from '../../../src/index.js'
@@ -306,27 +305,32 @@ test('invalid options are rejected immediately', () => {
     assert.throws(() => sqliteStore(options as never), { name: 'TypeError', message })
 })
 
-test('a missing driver is reported by the first call, not by the constructor', async (t) => {
-  if (typeof process.getBuiltinModule === 'function' && process.getBuiltinModule('node:sqlite'))
-    return t.skip('this Node has a driver built in')
+test('a process without node:sqlite is told so by the first call, and can pass a database instead', async () => {
   await withSandbox(async (directory) => {
-    // Copy the package to a directory without node_modules.
-    cpSync(fileURLToPath(new URL('../../../src', import.meta.url)), join(directory, 'src'), { recursive: true })
-    writeFileSync(join(directory, 'package.json'), '{"type":"module"}')
-    writeFileSync(
-      join(directory, 'try.js'),
-      `import { sqliteStore } from './src/stores/sqlite.js'
-       const store = sqliteStore({ path: 'leases.db' })
-       await store.inspect({ namespace: 'n', name: 'k' }, { signal: new AbortController().signal }).catch((error) => {
-         console.log(JSON.stringify([error.effect, error.message]))
-       })`,
-    )
-    const { stdout } = spawnSync(process.execPath, ['try.js'], { cwd: directory, encoding: 'utf8' })
-    const [effect, message] = JSON.parse(stdout) as string[]
-    assert.equal(effect, 'none')
-    assert.match(message ?? '', /npm install better-sqlite3/)
+    const source = `
+      import Database from '${import.meta.resolve('better-sqlite3')}'
+      import { sqliteStore } from '${new URL('../../../src/stores/sqlite.js', import.meta.url)}'
+      for (const store of [sqliteStore({ path: 'leases.db' }), sqliteStore(new Database('app.db'))]) {
+        const call = store.inspect({ namespace: 'n', name: 'k' }, { signal: new AbortController().signal })
+        console.log(await call.catch(({ code, effect, message }) => [code, effect, message].join(' ')))
+      }`
+    const args = ['--no-experimental-sqlite', '--input-type=module', '-e', source]
+    const { stdout, stderr } = spawnSync(process.execPath, args, { cwd: directory, encoding: 'utf8' })
+    assert.match(stdout, /^ERR_LEASE_UNSUPPORTED none .*needs node:sqlite.*--no-experimental-sqlite.*\nnull\n$/, stderr)
+    assert.deepEqual(readdirSync(directory), ['app.db'])
   })
 })
+
+for (const option of ['returnArrays', 'readBigInts'])
+  test(`a database that was opened with ${option} works, and keeps that option`, async () => {
+    await withSandbox(async (directory) => {
+      using database = new DatabaseSync(join(directory, 'app.db'), { [option]: true })
+      const before = database.prepare('SELECT 1').get()
+      await using leases = createLeases(sqliteStore(database))
+      await leases.run('k', async () => assert.equal(await leases.tryAcquire('k'), null))
+      assert.deepEqual(database.prepare('SELECT 1').get(), before)
+    })
+  })
 
 test('all keys share one fence counter, which keeps floors and reports overflow', async () => {
   await withSandbox(async (directory) => {

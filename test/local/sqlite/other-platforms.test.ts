@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { existsSync, realpathSync } from 'node:fs'
 import { resolve } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { sqliteAdapter } from '../../../src/connect/sqlite.js'
@@ -11,7 +12,6 @@ import { sqliteStore } from '../../../src/stores/sqlite.js'
 import { isolatedLinuxTest } from '../../support/cli/fixture.js'
 import { IMITATIONS } from '../../support/host/platform.js'
 import { withSandbox } from '../../support/sqlite/actors.js'
-import { StoreDriver } from '../../support/sqlite/database.js'
 import { hold } from '../../support/sqlite/holds.js'
 
 const onMacOs = { env: IMITATIONS.macOS }
@@ -70,7 +70,7 @@ test('on Windows, the slashes before a drive letter are not part of the path', (
 test("the store's connection asks macOS to flush the drive's cache", async () => {
   await withSandbox(async (directory) => {
     const connections = new Set()
-    class Recorded extends StoreDriver {
+    class Recorded extends DatabaseSync {
       constructor(...args) {
         super(...args)
         connections.add(this)

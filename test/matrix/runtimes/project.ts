@@ -1,6 +1,6 @@
 /** A project that has holdfast installed, and runs its programs on Node.js, Bun or Deno. */
 import assert from 'node:assert/strict'
-import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after } from 'node:test'
@@ -50,8 +50,6 @@ export class Project {
     for (const path of ['package.json', ...files.filter((each) => each.startsWith('dist/'))])
       cpSync(join(root, path), join(this.#installed, path), { recursive: true, filter: (file) => !/\.ts$/.test(file) })
     cpSync(join(ROOT, 'node_modules/croner'), join(this.#installed, '../croner'), { recursive: true })
-    // The SQLite driver of Node.js 20.
-    symlinkSync(join(ROOT, 'node_modules/@photostructure'), join(this.#installed, '../@photostructure'))
   }
 
   program(cli: CliFixture, runtime: Runtime, source: string, options: Options = {}): Running {

@@ -2,6 +2,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
 import { MongoClient } from 'mongodb'
 import { connect } from '../../../src/connect/index.js'
 import { createLeases } from '../../../src/index.js'
@@ -12,7 +13,6 @@ import { memoryStore } from '../../../src/stores/memory.js'
 import { keyHash, sha256 } from '../../../src/stores/shared/key-hash.js'
 import { createPersistent } from '../../../src/stores/zookeeper/client/messages.js'
 import { keyPath, recordPath, recordsPath } from '../../../src/stores/zookeeper/keys.js'
-import { StoreDriver } from '../sqlite/database.js'
 import { rawClient } from '../zookeeper/raw.js'
 import { dynamodbServer } from './dynamodb.js'
 import { etcdCluster } from './etcd.js'
@@ -117,7 +117,7 @@ async function sqlite(): Promise<BulkServer> {
   await createTables(`sqlite:${path}`)
   // The record of `setup` has the identity and the reading of this host's clock, a week ahead.
   const insert = (table: string, columns: string) => async (from: number, to: number) => {
-    const database = new StoreDriver(path)
+    const database = new DatabaseSync(path)
     database.exec(`WITH RECURSIVE numbers (n) AS
       (SELECT ${from} UNION ALL SELECT n + 1 FROM numbers WHERE n < ${to - 1})
       INSERT INTO ${table} SELECT 'default', ${columns}

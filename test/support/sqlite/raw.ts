@@ -1,7 +1,7 @@
 /** Direct access to the lease file, so that tests can check it independently of the store. */
 import { hrtime } from 'node:process'
+import { DatabaseSync } from 'node:sqlite'
 import type { Key } from '../../../src/store.js'
-import { StoreDriver } from './database.js'
 
 export interface RawDatabase {
   prepare(sql: string): {
@@ -15,9 +15,7 @@ export interface RawDatabase {
 
 /** `timeout`: how long SQLite waits for locks, in ms. */
 export function openRaw(path: string, { timeout = 5_000 }: { timeout?: number } = {}): RawDatabase {
-  const database = new StoreDriver(path, { timeout })
-  database.exec(`PRAGMA busy_timeout = ${timeout}`)
-  return database
+  return new DatabaseSync(path, { timeout })
 }
 
 /** Runs `work` on a temporary connection. */
@@ -33,14 +31,18 @@ export function withRaw<T>(path: string, work: (database: RawDatabase) => T, opt
 }
 
 /** Returns the stored lease, or null if there is none or it has expired. */
-export function rawLease(path: string, { namespace, name }: Key): { owner: string | null; fence: bigint } | null {
-  const row = withRaw(path, (database) =>
-    database
-      .prepare(
-        'SELECT owner, CAST(fence AS TEXT) AS fence, expires FROM holdfast_leases WHERE namespace = ? AND name = ?',
-      )
-      .get(namespace, name),
-  ) as { owner: string | null; fence: string; expires: number } | undefined
+export const rawLease = (path: string, key: Key) => withRaw(path, (database) => leaseIn(database, key))
+
+/** Like `rawLease`, for a file that another driver has open. */
+export function leaseIn(
+  database: RawDatabase,
+  { namespace, name }: Key,
+): { owner: string | null; fence: bigint } | null {
+  const row = database
+    .prepare(
+      'SELECT owner, CAST(fence AS TEXT) AS fence, expires FROM holdfast_leases WHERE namespace = ? AND name = ?',
+    )
+    .get(namespace, name) as { owner: string | null; fence: string; expires: number } | undefined
   if (!row || row.expires <= Number(hrtime.bigint()) / 1e6) return null
   return { owner: row.owner, fence: BigInt(row.fence) }
 }

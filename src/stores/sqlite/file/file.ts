@@ -62,8 +62,11 @@ function createFile(path: string): void {
   // Flush the directory entry too, or a power failure could reset the fence counter. Not all systems support this.
   try {
     const descriptor = openSync(directory, 'r')
-    fsyncSync(descriptor)
-    closeSync(descriptor)
+    try {
+      fsyncSync(descriptor)
+    } finally {
+      closeSync(descriptor)
+    }
   } catch {}
 }
 
