@@ -22,6 +22,7 @@ const COMMITS = {
   '0.9.3': '89c398f8582db931a04e6a924b11a0dbe84f546e',
   '0.9.4': 'a1edb82baf3b72a2cb1d25c40b1321b3a8ad5d69',
   '0.9.5': 'd3b16492c0183afae3b7985dfd95f41ea7e8d6be',
+  '0.10.0': 'b4a778edca985f43f42d3624ab26e4ab1e1d4963',
 } as const
 
 export type ReleaseNumber = keyof typeof COMMITS
