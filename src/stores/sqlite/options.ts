@@ -4,7 +4,8 @@ import type { StoreTraits } from '../../store.js'
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import { describeValue, knownOptions } from '../../util/validate.js'
 import { EXPIRING_TRAITS } from '../shared/options.js'
-import { type Driver, driverFrom, type SqliteDatabase } from './driver.js'
+import { driverFrom } from './callers-database.js'
+import type { Driver, SqliteDatabase } from './driver.js'
 
 /** The capabilities and TTL limits of the SQLite store. */
 export const sqliteTraits: StoreTraits = {
