@@ -36,8 +36,6 @@ export interface StoreAdapter<Description> {
   forceRevokeOnly?(description: Description): boolean
   /** Whether `open` loads a third-party driver, which may write to the console. */
   readonly usesDriver?: boolean
-  /** Whether the store calls native code, which can abort the process if its thread is terminated during a call. */
-  readonly usesNativeCode?: boolean
   /** The cost of raising the `max-ttl` URL parameter, and a sample value. Absent if there is no such parameter. */
   readonly maxTtl?: { readonly example: string; readonly caveat: string }
   /** How long a dead client's session can last on a server with default settings, if the TTL does not limit it. */

@@ -35,7 +35,6 @@ export const sqliteAdapter: StoreAdapter<SqliteDescription> = {
   schemes: { sqlite: parseSqliteUrl },
   endsWithName: /^sqlite:/i,
   restartGrace: false,
-  usesNativeCode: true,
   filePath: ({ path }) => path,
   format: ({ path }) => `sqlite:${path.replace(/[\s%?\p{Cc}]/gu, (character) => encodeURIComponent(character))}`,
   describe: ({ path }) => path,

@@ -6,11 +6,6 @@ export function blockWhileEqual(cells: Int32Array, index: number, value: number)
   while (Atomics.load(cells, index) === value) Atomics.wait(cells, index, value)
 }
 
-/** Blocks this thread until the cell is notified, or for `ms`. Returns at once if the cell has another value. */
-export function blockIfEqual(cells: Int32Array, index: number, value: number, ms: number): void {
-  Atomics.wait(cells, index, value, ms)
-}
-
 /** The timer keeps the thread running. */
 export const callAfter = (ms: number, callback: () => void): void => void setTimeout(callback, ms)
 

@@ -12,8 +12,6 @@ export interface StandbyData {
   readonly state: SharedArrayBuffer
   /** The memory of a `Presence`. */
   readonly presence: SharedArrayBuffer
-  /** The memory of an `ExitGate`. */
-  readonly gate: SharedArrayBuffer
   /** See `sharedCounters()`. */
   readonly counters: Int32Array
 }

@@ -10,8 +10,6 @@ export interface WorkerData extends ThreadConfig {
   readonly role: string
   readonly port: MessagePort
   readonly memory: SharedArrayBuffer
-  /** The memory of an `ExitGate`. */
-  readonly gate: SharedArrayBuffer
   /** See `sharedCounters()`. */
   readonly counters: Int32Array
 }

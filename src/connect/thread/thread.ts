@@ -4,9 +4,7 @@ import type { Environment, Timer } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
 import { LinkedList } from '../../util/linked-list.js'
 import { sharedCounters } from '../../util/shared-counters.js'
-import { adapterFor } from '../store-url.js'
 import type { ThreadConfig } from '../thread-common/config.js'
-import { ExitGate } from '../thread-common/exit-gate.js'
 import { roleData } from '../thread-common/role.js'
 import { pulseIntervalMs, SharedState } from '../thread-common/shared-state.js'
 import { decodeError } from './errors.js'
@@ -28,13 +26,6 @@ export interface ThreadListener {
 }
 
 const sessionEnded = (owner: string): LeaseReport => ({ type: 'lost', owner, reason: 'session' })
-
-/** What to do at exit for each worker that uses native code. One listener serves any number of them. */
-const exitSteps = new Map<Thread, () => void>()
-
-function onProcessExit(): void {
-  for (const step of exitSteps.values()) step()
-}
 
 /** The application's side of one worker, from its start to its exit. */
 export class Thread {
@@ -68,13 +59,11 @@ export class Thread {
     this.#shared.publishClock(environment)
     // Unlike the worker's own port, a separate one can be read synchronously.
     const { port1, port2 } = new MessageChannel()
-    const gate = new ExitGate()
     const workerData: WorkerData = {
       ...config,
       ...roleData('heartbeat-thread'),
       port: port2,
       memory: this.#shared.memory,
-      gate: gate.memory,
       counters: sharedCounters(),
     }
     // The application's flags, such as --input-type or a loader, may not work in this worker.
@@ -87,9 +76,6 @@ export class Thread {
     this.#port = port1.on('message', (batch: Report[]) => this.#receive(batch))
     this.#port.unref()
     this.#pulse(pulseIntervalMs(config.maxBlockedMs))
-    if (!config.members.some((member) => adapterFor(member).usesNativeCode)) return
-    if (exitSteps.size === 0) process.on('exit', onProcessExit)
-    exitSteps.set(this, () => gate.close(() => port1.postMessage([])))
   }
 
   /** Turns true in an event of its own, so never between a grant and the creation of its lease. */
@@ -231,7 +217,6 @@ export class Thread {
     this.#shared.markDead()
     this.poll()
     this.#hasExited = true
-    if (exitSteps.delete(this) && exitSteps.size === 0) process.off('exit', onProcessExit)
     this.#pulseTimer?.cancel()
     this.#port.close()
     // This includes calls whose reply is unread: a grant may have ended with the worker's connections.

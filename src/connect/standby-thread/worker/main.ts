@@ -1,7 +1,6 @@
 /** The entry point of the standby thread. It loads the core and a store only when a blocked application needs them. */
 import { isMainThread, receiveMessageOnPort, workerData } from 'node:worker_threads'
 import { bareHostClock, callAfter } from '../../../runtime/bare-thread.js'
-import { ExitGate } from '../../thread-common/exit-gate.js'
 import { SharedState } from '../../thread-common/shared-state.js'
 import { type Notice, Presence, type Report, type StandbyData } from '../protocol.js'
 import { Watcher } from './watcher.js'
@@ -9,7 +8,6 @@ import { Watcher } from './watcher.js'
 const data = workerData as StandbyData
 const state = new SharedState(data.state)
 const presence = new Presence(data.presence)
-const gate = new ExitGate(data.gate)
 const now = state.followClock(bareHostClock())
 
 function report(each: Report): void {
@@ -23,12 +21,10 @@ const watcher = new Watcher({
 })
 
 function tick(): void {
-  gate.enter()
   for (let next = receiveMessageOnPort(data.port); next; next = receiveMessageOnPort(data.port))
     watcher.onNotice(next.message as Notice)
   const at = now()
-  const { waitMs, isConnected, isIdle } = watcher.tick(at, state.publishedAt, presence.takeUse())
-  if (!isConnected) gate.leave()
+  const { waitMs, isIdle } = watcher.tick(at, state.publishedAt, presence.takeUse())
   // This ends only the thread, including whatever a `workerFile` has left running.
   if (isIdle && presence.tryToEnd() && !isMainThread) process.exit()
   presence.recordTick(at, at + waitMs)

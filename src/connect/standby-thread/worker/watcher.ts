@@ -46,8 +46,8 @@ export class Watcher {
     else this.#configs.delete(notice.store)
   }
 
-  /** Returns the time until the next tick, whether any store is open, and whether the thread may end instead. */
-  tick(now: number, pulseAt: number, wasUsed: boolean): { waitMs: number; isConnected: boolean; isIdle: boolean } {
+  /** Returns the time until the next tick, and whether the thread may end instead. */
+  tick(now: number, pulseAt: number, wasUsed: boolean): { waitMs: number; isIdle: boolean } {
     const silentMs = now - pulseAt
     for (const [slot, takeover] of this.#takeovers) {
       const isRenewedByApplication = slot.deadline > takeover.deadline
@@ -65,7 +65,6 @@ export class Watcher {
     if (isNeeded || Number.isNaN(this.#usedAt)) this.#usedAt = now
     return {
       waitMs: isConnected ? TICK_MS : Math.max(SILENCE_MS - silentMs, TICK_MS),
-      isConnected,
       isIdle: now - this.#usedAt >= (this.#configs.size > 0 ? IDLE_MS : CLOSED_IDLE_MS),
     }
   }

@@ -8,7 +8,6 @@ import { sharedCounters } from '../../../util/shared-counters.js'
 import { DATA_MEMBERS, FORWARDED_METHODS } from '../../../util/store-members.js'
 import { explainTimeout } from '../../../util/timeout-error.js'
 import { openMembers } from '../../open.js'
-import { ExitGate } from '../../thread-common/exit-gate.js'
 import { pulseIntervalMs, SharedState } from '../../thread-common/shared-state.js'
 import { encodeError } from '../errors.js'
 import type { Question, Report, Request, WorkerData } from '../protocol.js'
@@ -18,14 +17,11 @@ import { Keeper } from './keeper.js'
 
 const EXPLAIN_EVERY_MS = 100
 
-const { members, quorum, maxBlockedMs, port, memory, gate: gateMemory, counters } = workerData as WorkerData
+const { members, quorum, maxBlockedMs, port, memory, counters } = workerData as WorkerData
 sharedCounters(counters)
 const shared = new SharedState(memory)
 // This runs before the connections close, which frees session locks.
 process.on('exit', () => shared.markDead())
-const gate = new ExitGate(gateMemory)
-process.on('exit', () => gate.leave())
-gate.enter()
 
 // `NODE_OPTIONS` loads an OpenTelemetry SDK into this thread too, where `openTelemetry()` cannot reach it.
 const contextApi = preloadedContextApi()
@@ -106,8 +102,6 @@ function serve(store: Store): void {
     requests.forEach(onRequest)
     // A store combines the calls that it receives in one tick.
     for (let next = receiveMessageOnPort(port); next; next = receiveMessageOnPort(port)) next.message.forEach(onRequest)
-    // An application that is exiting has sent an empty message, and waits for this.
-    gate.enter()
   })
   followPulse(clock, () => keeper.reportBacklog())
 }
@@ -133,9 +127,7 @@ function followPulse(clock: FollowerClock, onTick: () => void): void {
     // A block can begin up to one interval after a pulse.
     else if (clock.now() - last.at > maxBlockedMs + intervalMs) {
       flush()
-      gate.leave()
       shared.blockUntilPulse(pulses)
-      gate.enter()
       clock.forgetPauses()
     }
     clock.timer(intervalMs, tick)
@@ -145,7 +137,6 @@ function followPulse(clock: FollowerClock, onTick: () => void): void {
 
 /** Lets `connect()` reject with the store's own error. After a restart, the next call tries again. */
 function refuse(error: unknown): void {
-  gate.leave()
   port.once('message', ([request]: [Request]) => {
     if (request.type !== 'describe') throw error
     reply(request.id, Promise.reject(error))
