@@ -306,7 +306,7 @@ describe('the store is given the database', { concurrency: 2 }, () => {
           `const others = [${Object.values(DRIVERS)}].map((Other, index) => new Other(index + '.db'))
           database = open('app.db', '${mode}')
           leases = createLeases(sqliteStore(database), { onWarning() {} }); await lock()
-          const attempt = () => leases.tryAcquire('k', { ttlMs: 800 }).then(() => 'wrote', () => 'locked')
+          const attempt = () => leases.tryAcquire('other', { ttlMs: 800 }).then(() => 'wrote', () => 'locked')
           ${inTransaction('console.log(await attempt())')}
           await lock(); await leases.close(); insert(1); process.kill(process.pid)`,
         )
