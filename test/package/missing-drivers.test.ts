@@ -38,19 +38,18 @@ test('a missing driver is a StoreError with a code, on either thread, and the CL
   renameSync(drivers, `${drivers}.absent`)
   t.after(() => renameSync(`${drivers}.absent`, drivers))
   const urls = [...Object.values(URLS), 'redis://127.0.0.1:1', 'postgres://127.0.0.1:1/a', 'mysql://127.0.0.1:1/a']
-  // SQLite loads its driver at the first call, which reports that error as its cause.
+  // SQLite loads its driver at the first call, which reports that error as its cause. A thread would have the driver.
   const program = `import { connect } from './dist/bundle/lib/connect.js'
     import { StoreError } from './dist/bundle/lib/index.js'
     const report = (error) => console.log(error instanceof StoreError, error.code)
-    for (const heartbeat of ['event-loop', 'thread']) {
+    for (const heartbeat of ['event-loop', 'thread'])
       for (const url of process.argv.slice(2)) await connect(url, { heartbeat }).catch(report)
-      const leases = await connect('sqlite:leases.db', { heartbeat })
-      await leases.tryAcquire('k').catch((error) => report(error.cause))
-      await leases.close()
-    }`
+    const leases = await connect('sqlite:leases.db')
+    await leases.tryAcquire('k').catch((error) => report(error.cause))
+    await leases.close()`
   writeFileSync(join(at.directory, 'codes.mjs'), program)
   const { stdout, stderr } = await node('codes.mjs', ...urls)
-  assert.equal(stdout, 'true ERR_LEASE_UNSUPPORTED\n'.repeat(2 * (urls.length + 1)), stderr)
+  assert.equal(stdout, 'true ERR_LEASE_UNSUPPORTED\n'.repeat(2 * urls.length + 1), stderr)
   for (const url of urls) assert.equal((await cli('run', '--store', url, 'k', '--', 'true')).code, 69, url)
 })
 
@@ -60,10 +59,10 @@ test('the CLI does not mention registerDrivers()', async () => {
   assert.doesNotMatch(stderr, /registerDrivers|bundl/i)
 })
 
-test('without a SQLite driver, the CLI suggests another store and does not mention bundles', async () => {
+test('without node:sqlite, the CLI names the flag that removes it', async () => {
   const { code, stderr } = await cli('run', 'k', '--', 'true')
   assert.equal(code, 69, stderr)
-  assert.match(stderr, /npm install better-sqlite3.*--store/)
+  assert.match(stderr, /needs node:sqlite.*--no-experimental-sqlite/)
   assert.doesNotMatch(stderr, /bundl/i)
 })
 
