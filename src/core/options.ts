@@ -131,8 +131,6 @@ export interface LeasesOptions {
    *
    * Calls that share a lease do not exclude each other. If the outer function starts two inner calls with
    * `Promise.all()`, both run at once. A timer that the outer function has set can cause the same overlap.
-   *
-   * The option uses `AsyncLocalStorage`. On Node.js 20 and 22, that slows every promise in the process.
    */
   readonly reentrant?: boolean
   /** How many jobs of `schedule()` this instance runs at once. The others wait, and hold no key. Default `Infinity`. */

@@ -1,4 +1,5 @@
 import type { Refusal } from '../core/acquisition.js'
+import type { CallGate } from '../core/call-gate.js'
 import { leaseOrNull, leaseOrThrow, optionsAndWork } from '../core/host.js'
 import { Lease } from '../core/lease.js'
 import { ACQUIRE_OPTIONS, type AcquireOptions, TRY_OPTIONS, type TryAcquireOptions } from '../core/options.js'
@@ -15,10 +16,12 @@ type Acquire = (
 
 /** The ways to acquire a semaphore's permit, a read lease or a write lease. */
 export class Acquirer {
+  readonly #gate: CallGate
   readonly #acquire: Acquire
 
   /** Use `Leases.semaphore` or `Leases.readWrite`. */
-  constructor(acquire: Acquire) {
+  constructor(gate: CallGate, acquire: Acquire) {
+    this.#gate = gate
     this.#acquire = acquire
   }
 
@@ -44,7 +47,7 @@ export class Acquirer {
       first,
       second,
     )
-    return await runWithLease(leaseOrThrow(await this.#acquire('wait', options, true)), work)
+    return await runWithLease(this.#gate, leaseOrThrow(await this.#acquire('wait', options, true)), work)
   }
 
   /** Like `Leases.tryRun`. Skips the work if the caller would have to wait. */
@@ -62,6 +65,6 @@ export class Acquirer {
       second,
     )
     const lease = leaseOrNull(await this.#acquire('try', options, true))
-    return lease ? { ran: true, value: await runWithLease(lease, work) } : { ran: false, reason: 'held' }
+    return lease ? { ran: true, value: await runWithLease(this.#gate, lease, work) } : { ran: false, reason: 'held' }
   }
 }

@@ -5,9 +5,9 @@ let markers = 0
 /**
  * Detects that code is called or awaited by a particular function call, and so must not wait for that call to end.
  *
- * It looks for a uniquely named frame in V8's async stack trace. `AsyncLocalStorage` would slow every promise in the
- * process, and would also match timers that the call started but does not wait for. The trace ends at a callback or at
- * a promise with several consumers, so the caller needs a timeout as well.
+ * It looks for a uniquely named frame in V8's async stack trace. `AsyncLocalStorage` would also match timers that the
+ * call started but does not wait for. The trace ends at a callback or at a promise with several consumers, so the
+ * caller needs a timeout as well.
  */
 export class CallMarker {
   readonly name = `holdfastCall${++markers}`

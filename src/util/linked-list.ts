@@ -37,6 +37,10 @@ export class LinkedList<T> {
     return this.#head?.value
   }
 
+  get lastNode(): ListNode<T> | null {
+    return this.#tail
+  }
+
   push(value: T): ListNode<T> {
     return this.append(new ListNode(value))
   }

@@ -58,8 +58,8 @@ export class MethodJobs {
     for (const position of job.runParameters()) args[position] = run
     this.running.add(job)
     try {
-      const returned: unknown = Reflect.apply(Reflect.get(job.instance, job.member), job.instance, args)
-      return await finishWork(job.options.name, 'job', returned)
+      const call = (): unknown => Reflect.apply(Reflect.get(job.instance, job.member), job.instance, args)
+      return await finishWork(leases[JOBS].host.gate, job.options.name, 'job', call)
     } finally {
       this.running.delete(job)
     }

@@ -8,6 +8,7 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { describe, test } from 'node:test'
 import { ActiveLease } from '../../../src/core/active-lease.js'
 import { Owner } from '../../../src/core/attempt.js'
+import { CallGate } from '../../../src/core/call-gate.js'
 import { decodeToken } from '../../../src/core/detach-token.js'
 import { PartObservers } from '../../../src/core/events.js'
 import { Registry } from '../../../src/core/registry.js'
@@ -933,7 +934,7 @@ describe('running work under the lease', () => {
   async function runAndLose([lose, response], finish) {
     const here = hold()
     const result = outcomeOf(
-      runWithLease(here.lease, () => {
+      runWithLease(new CallGate(), here.lease, () => {
         lose(here)
         return finish()
       }),

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import { CallGate } from '../../../src/core/call-gate.js'
 import { callWork, runWithLease } from '../../../src/core/run.js'
 import { LeaseLostError } from '../../../src/errors.js'
 
@@ -28,7 +29,10 @@ function leaseThat({ release = 'released', expiry = null, ...members } = {}) {
 
 /** Runs work that throws `thrown`, and checks that the caller receives that very value. */
 async function failWith(thrown, lease) {
-  const received = await runWithLease(lease, () => Promise.reject(thrown)).then(assert.fail, (error) => error)
+  const received = await runWithLease(new CallGate(), lease, () => Promise.reject(thrown)).then(
+    assert.fail,
+    (error) => error,
+  )
   assert.equal(received, thrown)
   return received
 }
@@ -37,18 +41,18 @@ describe('work that succeeds', () => {
   test('it receives the lease, and its result is returned after the release', async () => {
     const lease = leaseThat()
     const work = async ({ fence }) => lease.steps.push('work') && fence
-    assert.equal(await runWithLease(lease, work), 7n)
+    assert.equal(await runWithLease(new CallGate(), lease, work), 7n)
     assert.deepEqual(lease.steps, ['work', 'release'])
   })
 
   test('an unconfirmed release does not undo the success', async () => {
-    assert.equal(await runWithLease(leaseThat({ release: 'unknown' }), () => 'result'), 'result')
+    assert.equal(await runWithLease(new CallGate(), leaseThat({ release: 'unknown' }), () => 'result'), 'result')
   })
 
   test('I13: it is not a success if the deadline has passed unnoticed, and the caller awaits no release', async () => {
     const lease = leaseThat({ expiry: lossBy('expired') })
     await assert.rejects(
-      runWithLease(lease, () => 'result'),
+      runWithLease(new CallGate(), lease, () => 'result'),
       { code: 'ERR_LEASE_LOST', reason: 'expired', result: 'result' },
     )
     assert.deepEqual(lease.steps, ['background release'])
@@ -56,7 +60,7 @@ describe('work that succeeds', () => {
 
   test('I13: it is not a success if the release finds the lease gone', async () => {
     await assert.rejects(
-      runWithLease(leaseThat({ release: 'lost' }), () => 'result'),
+      runWithLease(new CallGate(), leaseThat({ release: 'lost' }), () => 'result'),
       { code: 'ERR_LEASE_LOST', reason: 'missing', result: 'result' },
     )
   })
@@ -64,7 +68,7 @@ describe('work that succeeds', () => {
   test('an asynchronous generator as its result fails the call, and the lease is released', async () => {
     const lease = leaseThat()
     await assert.rejects(
-      runWithLease(lease, async function* () {}),
+      runWithLease(new CallGate(), lease, async function* () {}),
       TypeError,
     )
     assert.deepEqual(lease.steps, ['release'])
@@ -74,18 +78,18 @@ describe('work that succeeds', () => {
     const rows = function* () {
       yield 'row'
     }
-    assert.deepEqual([...(await runWithLease(leaseThat(), () => rows()))], ['row'])
+    assert.deepEqual([...(await runWithLease(new CallGate(), leaseThat(), () => rows()))], ['row'])
   })
 
   test('the lease is released only after the promises in an array have settled', async () => {
     const lease = leaseThat()
-    await runWithLease(lease, () => [nextTurn().then(() => lease.steps.push('item'))])
+    await runWithLease(new CallGate(), lease, () => [nextTurn().then(() => lease.steps.push('item'))])
     assert.deepEqual(lease.steps, ['item', 'release'])
   })
 
   test("it runs in the lease's span, if there is one", async () => {
     const trace = { run: (work, handle) => `traced ${work(handle)}` }
-    assert.equal(await runWithLease(leaseThat({ trace }), ({ key }) => key), 'traced k')
+    assert.equal(await runWithLease(new CallGate(), leaseThat({ trace }), ({ key }) => key), 'traced k')
     assert.equal(callWork(undefined, String, 'no lease'), 'no lease')
   })
 })
