@@ -157,5 +157,34 @@ describe('library', { concurrency: 3 }, () => {
       const output = await outputOf(project.program(cli, runtime, source, storeEnv(STORES.Redis, 'context')))
       assert.equal(output, 'same lease: true\nresigned\n')
     })
+
+    isolatedTest(`${runtime.name}: unfinished results, and a job that drains its own instance`, async (cli) => {
+      const source = `${CONNECT}
+        import { Readable, Writable } from 'node:stream'
+        const leases = await open()
+        const report = (call) => call.then(() => 'ok', (error) => error.code ?? error.name).then(console.log)
+        const results = [
+          () => [1].values().map(String),
+          () => Readable.from([1]).map(String),
+          () => Readable.from(['a']).pipe(new Writable({ write() {} })),
+          () => new ReadableStream(),
+          () => new Set([sleep(1).then(() => Promise.reject(new RangeError()))]),
+        ]
+        for (const [slot, work] of results.entries()) await report(leases.once('k', { slot: 'v' + slot }, work))
+        await report(leases.run('k', () => [7, leases.run('k', () => {})]))
+        await report(leases.run('k', () => [7, sleep(1).then(() => leases.run('k', () => {}))]))
+        const draining = Promise.withResolvers()
+        const outside = draining.promise.then(() => report(leases.run('order', () => {})))
+        await report(leases.once('k', { slot: 'last' }, async () => {
+          await leases.close({ drainMs: 600_000 })
+          draining.resolve()
+          await outside
+          await new Promise((resolve) => setTimeout(() => resolve(leases.run('customer', () => {})), 1))
+        }))
+        await leases.close()`
+      const output = await outputOf(project.program(cli, runtime, source, storeEnv(STORES.Redis, 'results')))
+      const refusals = [...Array(4).fill('TypeError'), 'RangeError', ...Array(2).fill('ERR_LEASE_OWN_KEY')]
+      assert.deepEqual(output.trim().split('\n'), [...refusals, 'ERR_LEASE_CLOSED', 'ok'])
+    })
   }
 })

@@ -172,11 +172,11 @@ function drainedAt(world: World, client: Client): number {
   return Math.max(at, ...ends)
 }
 
-/** Whether `close()` may have found a job running, whose call was made by `startedBy`. */
-function mayDrainJob(world: World, client: Client, startedBy = Number.POSITIVE_INFINITY): boolean {
+/** Whether `close()` may have found a job running. */
+function mayDrainJob(world: World, client: Client): boolean {
   const { at, options } = client.closing ?? {}
   const isJob = (call: Call) => call.client === client && /^(once|schedule)$/.test(call.action.pattern)
-  const isOpen = ({ startedAt, settledAt = world.now }: Call) => startedAt <= Math.min(at, startedBy) && settledAt >= at
+  const isOpen = ({ startedAt, settledAt = world.now }: Call) => startedAt <= at && settledAt >= at
   return options?.drainMs > 0 && world.calls.some((call) => isJob(call) && isOpen(call))
 }
 
@@ -189,13 +189,10 @@ function checkRefusalAfterClose(world: World, call: Call): void {
   if (at <= closing.at && !call.isAfterClose && error?.code !== 'ERR_LEASE_CLOSED') return
   const { acceptCalls, drainMs } = closing.options
   const describe = () => `close() began at ${ms(closing.at)}, and it ended with ${error ?? call.result} at ${ms(at)}`
-  const isStandby = closing.at - call.startedAt > atMost(5_000)
   if (acceptCalls && drainMs > 0 && action.pattern !== 'once') {
     const isRunning = (hold) => hold.call.client === client && hold.from < closing.at && hold.until() > at
     if (at < closing.at + atLeast(drainMs) && world.holds.some(isRunning))
       world.tally.expect('acceptCalls', call, call.holds.length > 0 || error?.code !== 'ERR_LEASE_CLOSED', describe)
-    if (call.holds.length > 0) world.tally.expect('close ends calls', call, at <= drainedAt(world, client), describe)
-  } else if (action.pattern !== 'once' && !isStandby && mayDrainJob(world, client, call.startedAt)) {
     if (call.holds.length > 0) world.tally.expect('close ends calls', call, at <= drainedAt(world, client), describe)
   } else if (call.isAfterClose)
     world.tally.expect('close ends calls', call, error?.code === 'ERR_LEASE_CLOSED' || error === CANCELLED, describe)
