@@ -15,7 +15,7 @@ import {
 } from 'node:fs'
 import { join } from 'node:path'
 import { after, describe, test } from 'node:test'
-import { PINNED_NODE, tool } from '../../scripts/executable/tools.js'
+import { inspectNode } from '../../scripts/executable/tools.js'
 import { alive, CliFixture, eventually, MAIN, type Options, pidsIn } from '../support/cli/fixture.js'
 import { assertExclusion } from '../support/cli/many-commands.js'
 import { assertNoOverlap, runRound } from '../support/cli/run-losses.js'
@@ -52,7 +52,11 @@ after(() => cli.end())
 const output = join(cli.directory, 'output')
 const build = (...args: string[]) =>
   run(process.execPath, ['dist/scripts/build-executable.js', '--output', output, ...args], ROOT)
-await build()
+// Not every installation of Node.js has its licence, so the test makes one with the layout of a system package.
+const NODE_LICENSE = 'Node.js is licensed for use as this test says.'
+const installation = writeFiles(join(cli.directory, 'usr'), { 'share/doc/nodejs/LICENSE': NODE_LICENSE })
+cpSync(process.execPath, join(installation, 'bin/node'))
+await build('--node', join(installation, 'bin/node'))
 for (const name of ['empty', 'bin']) mkdirSync(join(cli.directory, name))
 copyFileSync(join(output, 'holdfast'), cli.file)
 for (const name of ['sh', 'cat', 'date', 'env', 'setsid', 'sleep', 'true'])
@@ -74,26 +78,18 @@ describe('the build', () => {
     assert.equal(licenses, readFileSync(join(output, 'LICENSES.txt'), 'utf8'))
     for (const name of ['holdfast', 'Node.js', 'croner', 'ioredis', 'pg', 'mysql2', 'mongodb', 'bson'])
       assert.ok(licenses.includes(`==== ${name} `), name)
-    assert.match(licenses, /Copyright Node\.js contributors.*OpenSSL/s)
+    assert.ok(licenses.includes(NODE_LICENSE))
+  })
+
+  test('links to the licence of a Node.js that lacks it, and warns', async (t) => {
+    rmSync(join(installation, 'share'), { recursive: true })
+    const warn = t.mock.method(console, 'error', () => {})
+    assert.ok(inspectNode(join(installation, 'bin/node')).license.includes(`/${process.version}/LICENSE`))
+    assert.match(warn.mock.calls[0].arguments[0], /only links to it/)
   })
 
   test('refuses a Node.js that needs shared libraries', async () => {
-    await assert.rejects(build('--node', join(toolchainBin('node24'), 'node')), /libnode.*another machine/)
-  })
-
-  test('embeds the Node.js that runs it, or says why it takes the copy from npm', async () => {
-    const tools = new URL('../../scripts/executable/tools.js', import.meta.url)
-    const choose = (node: string) =>
-      run(node, ['-e', `import('${tools}').then((tools) => console.log(tools.chooseNode().file))`], ROOT)
-    const pinned = tool(PINNED_NODE)
-    // The layout of the packages from NodeSource.
-    const suitable = join(cli.directory, 'usr/bin/node')
-    cpSync(join(pinned, 'bin/node'), suitable)
-    cpSync(join(pinned, 'LICENSE'), join(cli.directory, 'usr/share/doc/nodejs/LICENSE'))
-    assert.deepEqual(await choose(suitable), { stdout: `${suitable}\n`, stderr: '' })
-    const { stdout, stderr } = await choose(join(toolchainBin('node24'), 'node'))
-    assert.ok(stdout.endsWith(`/${PINNED_NODE}/bin/node\n`), stdout)
-    assert.match(stderr, /^[^\n]*libnode[^\n]*npm package node-linux-[^\n]*--node[^\n]*\n$/)
+    await assert.rejects(build('--node', join(toolchainBin('node26'), 'node')), /libnode.*another machine.*--node/)
   })
 })
 
