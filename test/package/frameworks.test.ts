@@ -100,6 +100,25 @@ test('node-cron: a task that throws or whose process dies has failed, and its ke
   }
 })
 
+test('node-cron: a task takes further keys during a drain', async (t) => {
+  const cron = createRequire(join(app, 'package.json'))('node-cron')
+  const leases = createLeases(memoryStore(), { ttlMs: 600_000 })
+  const [started, draining, inner] = [deferred(), deferred(), deferred()]
+  const work = async () => {
+    started.resolve()
+    await draining.promise
+    await leases.run('customer', () => {}).then(inner.resolve, inner.reject)
+  }
+  const options = { name: 'drained', distributed: true, runCoordinator: runCoordinator(leases, cron) }
+  const task = cron.schedule('* * * * * *', work, options)
+  t.after(() => task.destroy())
+  await started.promise
+  task.stop()
+  const closed = leases.close({ drainMs: 600_000 })
+  const outside = leases.run('order', () => {}).finally(draining.resolve)
+  await Promise.all([assert.rejects(outside, { code: 'ERR_LEASE_CLOSED' }), inner.promise, closed])
+})
+
 test('BullMQ: the key stays held in the queue, and a second delivery is refused', async (t) => {
   const { enqueueExport, exportWorker } = await example('bullmq')
   const { Queue } = createRequire(join(app, 'package.json'))('bullmq')
