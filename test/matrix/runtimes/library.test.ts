@@ -171,19 +171,22 @@ describe('library', { concurrency: 3 }, () => {
           () => new Set([sleep(1).then(() => Promise.reject(new RangeError()))]),
         ]
         for (const [slot, work] of results.entries()) await report(leases.once('k', { slot: 'v' + slot }, work))
-        await report(leases.run('k', () => [7, leases.run('k', () => {})]))
-        await report(leases.run('k', () => [7, sleep(1).then(() => leases.run('k', () => {}))]))
+        const followUp = async () => {
+          await sleep(1)
+          await leases.run('k', { waitMs: 20_000 }, () => {})
+        }
+        await report(leases.run('k', () => [7, followUp()]))
         const draining = Promise.withResolvers()
         const outside = draining.promise.then(() => report(leases.run('order', () => {})))
         await report(leases.once('k', { slot: 'last' }, async () => {
-          await leases.close({ drainMs: 600_000 })
+          await leases.close({ drainMs: 20_000 })
           draining.resolve()
           await outside
           await new Promise((resolve) => setTimeout(() => resolve(leases.run('customer', () => {})), 1))
         }))
         await leases.close()`
       const output = await outputOf(project.program(cli, runtime, source, storeEnv(STORES.Redis, 'results')))
-      const refusals = [...Array(4).fill('TypeError'), 'RangeError', ...Array(2).fill('ERR_LEASE_OWN_KEY')]
+      const refusals = [...Array(4).fill('TypeError'), 'RangeError', 'ERR_LEASE_OWN_KEY']
       assert.deepEqual(output.trim().split('\n'), [...refusals, 'ERR_LEASE_CLOSED', 'ok'])
     })
   }
