@@ -93,7 +93,8 @@ export class Registry<L> {
   retire(owner: Owner, callTimeoutMs: number): void {
     owner.retired = true
     const now = this.dispatcher.clock.now()
-    const release = new Release(this.dispatcher, owner, callTimeoutMs, now, now, () => {})
+    const release = new Release(this.dispatcher, owner, callTimeoutMs, now, now, ({ kind }) => kind !== 'unknown')
+    owner.released = release.done
     // The store is probably closed too, and retries would keep the process running.
     release.mayRetry = !this.#isClosed
     release.submit(now)

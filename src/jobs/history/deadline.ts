@@ -98,6 +98,7 @@ export function rivalOf(own: Registration, all: readonly Registration[], wallMs:
     ({ confirmed: theirs }) =>
       mine &&
       theirs &&
+      !(mine.shared || theirs.shared) &&
       wallMs <= Math.min(mine.by, theirs.by) &&
       Math.min(mine.at, theirs.at) - Math.max(mine.since, theirs.since) > DEPLOY_MS,
   )

@@ -111,6 +111,8 @@ export interface Confirmation {
   readonly queued?: readonly [dueAt: number, limit: number] | undefined
   /** A time whose entry promises a retry, which the writer's expression or options no longer allow. */
   readonly givenUp?: number | undefined
+  /** Set if the writer has several schedules for the key, so that they are no conflict between replicas. */
+  readonly shared?: true | undefined
   /** Always written, because 0.9.5 otherwise reports that a withdrawn trigger may still run. */
   readonly withdraws?: 1
 }

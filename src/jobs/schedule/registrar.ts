@@ -8,6 +8,7 @@ import type { SlotRecord } from '../slot-record.js'
 import { ClockCheck } from './clock-check.js'
 import type { HistoryPoller } from './history-poller.js'
 import type { HistoryView } from './history-view.js'
+import type { KeyClaims } from './key-claims.js'
 import { Misses } from './misses.js'
 import { warnOfOtherZoneData } from './mistakes.js'
 import { inheritedTime, type Predecessor, predecessorsOf } from './predecessors.js'
@@ -24,6 +25,7 @@ export class Registrar {
   readonly #view: HistoryView
   readonly #poller: HistoryPoller
   readonly #skips: Skips
+  readonly #keys: KeyClaims
   /** What the registration says about `idlePollMs`, and whether the store has had that since this process began. */
   readonly #idlePollMs: number | undefined
   #isPollPublished = false
@@ -39,7 +41,7 @@ export class Registrar {
   #queuedTrigger: Confirmation['queued']
   #isTriggerWaiting = false
 
-  constructor(schedule: Schedule, view: HistoryView, poller: HistoryPoller, skips: Skips) {
+  constructor(schedule: Schedule, view: HistoryView, poller: HistoryPoller, skips: Skips, keys: KeyClaims) {
     const { jobs, key, idlePollMs } = schedule
     this.clockCheck = new ClockCheck(jobs, key)
     this.misses = new Misses(schedule, skips)
@@ -47,6 +49,7 @@ export class Registrar {
     this.#view = view
     this.#poller = poller
     this.#skips = skips
+    this.#keys = keys
     this.#idlePollMs = sleepsWhenIdle(idlePollMs) ? Math.min(idlePollMs, Number.MAX_SAFE_INTEGER) : undefined
     this.#createdAt = this.#since = this.#cursor = Math.floor(jobs.clock.wall())
   }
@@ -67,7 +70,8 @@ export class Registrar {
       warnOfOtherZoneData(this.#schedule, own)
     }
     const other = record.schedules.find(
-      (each) => each !== own && each.order > Math.max(this.#createdAt, each.since) + DEPLOY_MS,
+      (each) =>
+        each !== own && !each.confirmed?.shared && each.order > Math.max(this.#createdAt, each.since) + DEPLOY_MS,
     )
     if (!other) return true
     const names = [calendar, other].map(({ cron, timeZone }) => `"${cron}" (${timeZone})`).join(' and ')
@@ -226,7 +230,8 @@ export class Registrar {
     const deadlines = { next, due: windowEnd(schedule, next), laterDue: windowEnd(schedule, calendar.next(next)) }
     const queued = this.#stillQueued(own?.confirmed?.queued, next, slots)
     const givenUp = this.#givenUp(record, wallMs)
-    const confirmed = { ...this.#confirm(own?.confirmed, wallMs, deadlines.due), queued, givenUp }
+    const shared = this.#keys.hasSeveral(schedule.key) || undefined
+    const confirmed = { ...this.#confirm(own?.confirmed, wallMs, deadlines.due), queued, givenUp, shared }
     const { cron, timeZone } = calendar
     record.register({ cron, timeZone, since, through, ...deadlines, confirmed }, wallMs)
   }
