@@ -95,6 +95,7 @@ export function memoryStore(options: AllowUndefined<MemoryOptions> = {}): Store 
  * ```
  */
 export function memoryServer(options: AllowUndefined<MemoryOptions> = {}): MemoryServer {
+  check.notBuiltIn('memoryServer', options)
   const { environment = systemEnvironment(), fencing = memoryTraits.fencing, detachable = false } = options
   check.boolean('detachable', detachable)
   const table = new LeaseTable(environment.clock)

@@ -56,16 +56,14 @@ test(`a month that ${previous.name} has run does not run again after the upgrade
   }
 })
 
-test('neither repeats a slot that has failed in the other, and the current version refuses it', async () => {
+test('neither repeats a slot that has failed in the other', async () => {
   const { fleet, older, newer } = await setup()
   await assert.rejects(newer('a', {}, fail), RangeError)
   await assert.rejects(older('b', {}, fail), RangeError)
   for (const ms of [MINUTE, 300 * DAY]) {
     await fleet.env.advance(ms)
-    for (const slot of ['a', 'b']) {
-      assert.equal((await older(slot)).reason, 'done')
-      await assert.rejects(newer(slot), { code: 'ERR_LEASE_SLOT_FAILED' })
-    }
+    for (const slot of ['a', 'b'])
+      for (const call of [older, newer]) await assert.rejects(call(slot), { code: 'ERR_LEASE_SLOT_FAILED' })
   }
 })
 

@@ -219,7 +219,7 @@ export const JOBS: CommandSpec = {
 }
 
 export const HISTORY_FLAGS = {
-  isClear: { name: 'clear', help: 'delete the history of a retired job; slots that have run stay used' },
+  isClear: { name: 'clear', help: 'delete the history; slots that have run stay used, and failed ones count as done' },
   futureSlots: {
     name: 'future-slots',
     needs: ['clear'],

@@ -74,6 +74,7 @@ export interface TestLeases extends AsyncDisposable {
  * ```
  */
 export function testLeases(options: AllowUndefined<TestLeasesOptions> = {}): TestLeases {
+  check.notBuiltIn('testLeases', options)
   const { now = START_TIME, label = 'test', ...leasesOptions } = options
   if ('environment' in options)
     throw new TypeError('testLeases: unknown option "environment". To supply a clock, use createLeases')

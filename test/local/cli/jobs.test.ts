@@ -4,11 +4,14 @@ import { existsSync, readFileSync } from 'node:fs'
 import { describe } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
 import { coreOf } from '../../../src/core/lease.js'
+import { createLeases } from '../../../src/index.js'
+import { sqliteStore } from '../../../src/stores/sqlite.js'
 import { checkKilledJob } from '../../support/checks/blocked-job.js'
 import { isolatedTest } from '../../support/cli/fixture.js'
+import { fillBucket } from '../../support/simulation/full-bucket.js'
 
 describe('jobs and history', { concurrency: 2 }, () => {
-  isolatedTest('a failed slot is reported by a repeat, show and jobs --check, and outlasts --clear', async (cli) => {
+  isolatedTest('a failed slot is reported by a repeat, show and jobs --check, until --clear', async (cli) => {
     const run = (...flags) => cli.run(['run', ...flags, '--slot', 'march', '--label', 'web-1', 'k', '-c', 'exit 3'])
     assert.equal((await cli.run(['jobs', '--check'])).code, 1)
     assert.ok(!existsSync(cli.db))
@@ -25,7 +28,21 @@ describe('jobs and history', { concurrency: 2 }, () => {
     assert.match(check.stderr, /"k": the last run, on web-1, failed \(exit status 3\); see holdfast history k/)
     assert.equal((await cli.run(['history', '--clear', 'k'])).code, 0)
     const [cleared, used] = await Promise.all([cli.run(['history', '--json', 'k']), run()])
-    assert.deepEqual([cleared.code, cleared.stdout, used.code], [1, 'null\n', 1])
+    assert.deepEqual([cleared.code, cleared.stdout, used.code], [1, 'null\n', 75])
+  })
+
+  isolatedTest('a name beyond about a million is refused until --retain is given', async (cli) => {
+    const store = sqliteStore({ path: `${cli.directory}/names.db` })
+    const leases = createLeases(store)
+    for (let n = 0; n < 64; n++) await leases.once('k', { slot: `name ${n}` }, () => {})
+    await fillBucket(store, 'k', 'name 0', Date.now() + 86_400_000)
+    await leases.close()
+    await store.close()
+    const run = (...flags) => cli.run(['run', '--store=sqlite:names.db', ...flags, '--slot=new', 'k', '-c', 'echo ran'])
+    const refused = await run()
+    assert.deepEqual([refused.code, refused.stdout], [64, ''])
+    assert.match(refused.stderr, /about a million slot names.*Set --retain /s)
+    assert.equal((await run('--retain=30d')).stdout.trim(), 'ran')
   })
 
   isolatedTest('-E 0 hides a slot that has succeeded, but one that has failed only with --no-retry', async (cli) => {

@@ -35,13 +35,18 @@ function isRecorded({ call, hasReturned, loss, attempt }: Hold, isCalm: boolean)
   )
 }
 
-const retainedUntil = ({ options: { retainMs = Number.POSITIVE_INFINITY, everyMs = 0 }, startedAt }: Call) =>
-  startedAt + atLeast(Math.max(retainMs, 2 * everyMs))
+/** A `retainMs` that any call sets for a name replaces the default for the key's names. */
+function retainedUntil(world: World, { call, slot }: Hold): number {
+  const naming = world.calls.filter((each) => typeof each.options.slot === 'string' && sharesKey(each, call))
+  const setMs = typeof slot === 'string' ? naming.flatMap(({ options }) => options.retainMs ?? []) : []
+  const { retainMs = Math.min(...setMs), everyMs = 0 } = call.options
+  return call.startedAt + atLeast(Math.max(retainMs, 2 * everyMs))
+}
 
 function checkRepetition(world: World, run: Hold, earlier: readonly Hold[]): void {
   const { call, attempt } = run
   const first = earlier.find(
-    (each) => isRecorded(each, world.isCalm && !world.revokes(call)) && run.from < retainedUntil(each.call),
+    (each) => isRecorded(each, world.isCalm && !world.revokes(call)) && run.from < retainedUntil(world, each),
   )
   const promise = first?.call.options.retainMs ? 'retainMs' : 'once per slot'
   world.tally.expect(promise, call, !first, () => `it ran the slot ${run.slot}, as ${nameOf(first.call)} had`)

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { StoreError } from '../../../src/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
-import { createFleet, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 import { callTo, holdBack } from '../../support/simulation/held-calls.js'
 
 const START = '2030-01-01T00:00:30Z'
@@ -54,7 +54,7 @@ test('the warning about a miss names its cause', async () => {
   assert.match(fleet.messages.join(), /missed its run .*limit on running jobs: 1/)
 })
 
-test('a second function for a key is refused while the first is scheduled', async () => {
+test('a second function for the same times of a key is refused while the first is scheduled', async () => {
   const fleet = createFleet(START)
   const { leases } = fleet.replica()
   const runs = { first: 0, second: 0 }
@@ -73,6 +73,37 @@ test('a second function for a key is refused while the first is scheduled', asyn
   schedule(leases, 'job', MINUTELY, second)
   await fleet.env.advance(2 * MINUTE)
   assert.ok(runs.second > 0)
+})
+
+test('two functions share a key if their times differ, and that is no conflict', async () => {
+  const fleet = createFleet('2030-01-05T00:30Z')
+  const runs = []
+  for (const { leases } of [fleet.replica(), fleet.replica()])
+    for (const [name, cron] of Object.entries({ full: '0 2 * * SUN', incremental: '0 2 * * MON-SAT' }))
+      schedule(leases, 'job', { cron }, (_, { plannedAt }) => void runs.push(`${name} ${plannedAt.getUTCDate()}`))
+  for (let n = 0; n < 5; n++) {
+    await fleet.env.advance(12 * HOUR)
+    assert.equal((await fleet.history()).problem, undefined)
+  }
+  assert.deepEqual([runs, fleet.warnings], [['incremental 5', 'full 6', 'incremental 7'], []])
+})
+
+test('whether two functions have a time in common depends on neither the date nor their order', () => {
+  for (const [crons, isRefused] of [
+    [['0 2 1 * *', '0 2 * * MON'], true],
+    [['0 0 29 2 *', '0 0 * * FRI'], true],
+    [['@every 7m', '30 4 * * *'], true],
+    [['CRON_TZ=Europe/Berlin 0 4 * * *', '0 2 * * *'], true],
+    [['CRON_TZ=Europe/Berlin 0 2 * * *', '0 2 * * *'], false],
+    [['@every 2h', '0 1-23/2 * * *'], false],
+  ] as const)
+    for (const now of ['2026-12-01', '2031-07-01'])
+      for (const order of [crons, crons.toReversed()]) {
+        const { leases } = createFleet(now).replica()
+        const add = () => order.map((cron) => schedule(leases, 'job', { cron }, () => {}))
+        if (isRefused) assert.throws(add, /TypeError.*another function/, `${order}`)
+        else assert.equal(add().length, 2)
+      }
 })
 
 test("the default of UTC causes a warning if the host's zone would give other times", (t) => {
