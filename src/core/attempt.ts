@@ -18,8 +18,6 @@ export class Owner implements ClaimRef {
   retired = false
   /** The store may have a lease or queue entry for this token, so it must be released when it is discarded. */
   needsRelease = false
-  /** Set once the token is discarded and released. Resolves with whether the store has confirmed that. */
-  released: Promise<boolean> | undefined
   /** The token of the accepted grant. A property named `fence` would make stores take a waiter for a holder. */
   grantedFence: bigint | undefined
   constructor(key: Key, owner: string) {

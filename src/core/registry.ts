@@ -51,6 +51,8 @@ export class Registry<L> {
   tracer: LeaseTracer | undefined
   readonly #maxWaitersPerKey: number
   readonly #keys = new Map<string, LocalKey>()
+  /** Whether the release of a retired token is confirmed. An `Owner` is sent to threads, so it can hold no promise. */
+  readonly releases = new WeakMap<Owner, Promise<boolean>>()
   readonly #background = new Set<Promise<unknown>>()
   #isClosed = false
 
@@ -94,7 +96,7 @@ export class Registry<L> {
     owner.retired = true
     const now = this.dispatcher.clock.now()
     const release = new Release(this.dispatcher, owner, callTimeoutMs, now, now, ({ kind }) => kind !== 'unknown')
-    owner.released = release.done
+    this.releases.set(owner, release.done)
     // The store is probably closed too, and retries would keep the process running.
     release.mayRetry = !this.#isClosed
     release.submit(now)
