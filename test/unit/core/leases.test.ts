@@ -184,4 +184,5 @@ onFixture('heldKeys() respects maxHoldMs before its timer has fired', async ({ e
   assert.deepEqual(leases.heldKeys(), [lease.key])
   blockedMs = 100
   assert.deepEqual(leases.heldKeys(), [])
+  assert.equal(await lease.release(), 'lost')
 })
