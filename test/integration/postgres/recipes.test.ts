@@ -103,15 +103,23 @@ describe('a holder that is paused until its lease expires', () => {
   const reset = () => server.sql('TRUNCATE accounts; INSERT INTO accounts VALUES (1, 0), (2, 0), (7, 0)')
   const balanceOf = async (id: number) => Number(await server.sql(`SELECT balance FROM accounts WHERE id = ${id}`))
 
-  test('between its read and its update loses no update', async () => {
-    await reset()
-    const { pause, expire, resumeAfter } = pausePoint()
-    const code = edited(addOne, /(?=await trx.*update)/, 'await pause();')
-    const holder = runExample(code, { leases, knex, checkFence, pause }).catch(({ name }) => name)
-    await expire('account:7')
-    await resumeAfter(addTen(7))
-    assert.deepEqual([await holder, await balanceOf(7)], ['LeaseLostError', 11])
-  })
+  /** A holder can also pause after its last check, so the fence alone must keep the data right. */
+  const withoutLastCheck = (code: string) => edited(code, /\w+\.assertHeld\(\)/, '')
+
+  for (const [result, recipe, balance] of [
+    ['writes nothing once it knows of the loss', addOne, 10],
+    ['loses no update, even without its last check', withoutLastCheck(addOne), 11],
+  ] as const)
+    test(`between its read and its update ${result}`, async () => {
+      await reset()
+      const { pause, expire, resumeAfter } = pausePoint()
+      const code = edited(recipe, /(?=await trx.*update)/, 'await pause();')
+      const holder = runExample(code, { leases, knex, checkFence, pause }).catch(({ name }) => name)
+      await expire('account:7')
+      if (recipe === addOne) await until('the holder notices', async () => !leases.heldKeys().includes('account:7'))
+      await resumeAfter(addTen(7))
+      assert.deepEqual([await holder, await balanceOf(7)], ['LeaseLostError', balance])
+    })
 
   test("past its transaction's timeout finds the loss in its signal, and writes nothing", async () => {
     await reset()
@@ -155,7 +163,7 @@ describe('a holder that is paused until its lease expires', () => {
     await holder
     return (await balanceOf(1)) + (await balanceOf(2))
   }
-  const severalKeys = () => example('guides/locks', 'Several keys', 'js')
+  const severalKeys = () => withoutLastCheck(example('guides/locks', 'Several keys', 'js'))
 
   test('in a transfer loses no deposit under either key', async () => {
     for (const id of [1, 2]) assert.equal(await transferDuringDeposit(severalKeys(), id), 10)

@@ -17,9 +17,10 @@ test("the guide's run function for Drizzle passes the type check", (t) => {
   writeFileSync(
     join(directory, 'example.mts'),
     `import type { NodePgDatabase } from 'drizzle-orm/node-postgres'
-    import { checkFence, type Fenced } from ${JSON.stringify(join(root, 'dist/src/fencing/index.js'))}
+    import type { Lease } from ${JSON.stringify(join(root, 'dist/src/index.js'))}
+    import { checkFence } from ${JSON.stringify(join(root, 'dist/src/fencing/index.js'))}
     declare const db: NodePgDatabase
-    declare const lease: Fenced
+    declare const lease: Lease
     ${example('guides/orms', 'Drizzle', 'ts')}`,
   )
   const tsc = join(root, 'node_modules/typescript/bin/tsc')

@@ -41,7 +41,8 @@ function add({ scope, invoices }: Orm, request: InvoiceRequest, lease: Fenced): 
   const { code, amount = 1, timeout, pause } = request
   return runExample(edited(code, /\/\/ (?:Read and write through|Pass \{) (\w+).*/, 'await work($1)'), {
     ...scope,
-    lease,
+    // Most of these tests pass only a token, for which the example's last check always passes.
+    lease: 'assertHeld' in lease ? lease : { assertHeld() {} },
     async checkFence(_: Fenced, options: CheckFenceOptions) {
       if (timeout) await options.run({ sql: timeout, strings: [timeout], params: [] })
       await checkFence(lease, options)
