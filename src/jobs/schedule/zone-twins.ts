@@ -17,9 +17,12 @@ export class ZoneTwins {
   /** Set once a replica with other data has written the registration of this expression and zone. */
   #shift: Registration['zoneShift']
   readonly #calendar: Calendar
+  readonly #isClaimed: (time: number) => boolean
 
-  constructor(calendar: Calendar) {
+  /** `isClaimed` returns whether any of the key's schedules in this replica plans a time. */
+  constructor(calendar: Calendar, isClaimed: (time: number) => boolean) {
     this.#calendar = calendar
+    this.#isClaimed = isClaimed
   }
 
   /** Call this with each version of the schedule's registration. Returns a time in it that this replica lacks. */
@@ -68,9 +71,11 @@ export class ZoneTwins {
   }
 
   /** Returns whether a replica with other data has started the time's twin. `through` is that of the registration. */
-  isCovered(time: number, slots: SlotRecord, hasStarted: (time: number) => boolean, through = time): boolean {
+  isCovered(time: number, slots: SlotRecord, isUsed: (time: number) => boolean, through = time): boolean {
     if (!this.#shift) return false
     const [shiftMs, planned] = this.#shift
+    // Another schedule of the key may have used the slot. Only the registration then shows that this one has.
+    const hasStarted = (at: number) => isUsed(at) && (at === through || this.#plans(at) || !this.#isClaimed(at))
     // Both windows are open at once if this one has been extended.
     if (this.delayOf(time) > 0 && !this.#plans(time + SHIFT_MS) && hasStarted(time + SHIFT_MS)) return true
     if ((shiftMs > 0 && !slots.twins.has(time)) || this.#plans(time + SHIFT_MS)) return false

@@ -5,7 +5,7 @@ import { createFleet, HOUR } from './fleet.js'
  * Each pair of names stands for one zone with two versions of its rules. In winter, 02:30 is 08:30 UTC for an `early`
  * replica, and 09:30 for a `late` one. They agree from 10 March to 3 November 2030.
  */
-const ZONES = { early: 'America/Regina', late: 'America/Denver' }
+export const ZONES = { early: 'America/Regina', late: 'America/Denver' }
 const STORED = '"timeZone":"Etc/GMT+7"'
 
 /** `createLeases` is given a store that shows the stored zone under the replica's own name. */

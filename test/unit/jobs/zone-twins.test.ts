@@ -6,7 +6,7 @@ import * as cron from '../../../src/jobs/schedule/index.js'
 import { SlotRecord } from '../../../src/jobs/slot-record.js'
 import { HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 import { zoneChecks } from '../../support/simulation/zone-checks.js'
-import { zoneFleet } from '../../support/simulation/zone-data.js'
+import { ZONES, zoneFleet } from '../../support/simulation/zone-data.js'
 
 const code = { ...core, ...cron }
 const codes = { early: code, late: code }
@@ -46,6 +46,32 @@ test('a call of once() an hour earlier takes the place of no planned time', asyn
   await until('10T12:00')
   assert.deepEqual((await result()).started, ['10T09:30'])
 })
+
+for (const [kinds, hours] of [
+  ['early, then late', ['09', '10']],
+  ['late, then early', ['08', '09']],
+  ['early and late', ['08', '09']],
+  ['late and early', ['08', '09']],
+] as const)
+  test(`two schedules of one key that are an hour apart each run once, with replicas that are ${kinds}`, async () => {
+    const { join, until, result } = zoneFleet(codes)
+    const ran: string[] = []
+    const start = (kind: string) => {
+      const replica = join(kind, {}, () => void ran.push('first'))
+      const options = { cron: '30 3 * * *', timeZone: ZONES[kind], idlePollMs: HOUR / 4 }
+      replica.schedule(options, () => void ran.push('second'))
+      return replica
+    }
+    const [before, after] = kinds.match(/early|late/g)
+    const first = start(before)
+    await until('10T06:30')
+    if (kinds.includes('then')) await first.leave()
+    start(after)
+    await until('11T12:00')
+    const started = ['10', '11'].flatMap((day) => hours.map((hour) => `${day}T${hour}:30`))
+    assert.deepEqual(await result(), { started, amiss: [] })
+    assert.deepEqual(ran, ['first', 'second', 'first', 'second'])
+  })
 
 test('a run that outlasts the window of its twin causes no miss', async () => {
   for (const retries of [0, 1]) {
