@@ -161,9 +161,8 @@ describe('the standby thread', { concurrency: 4 }, () => {
   })
 
   test('without the permission for workers, the warning names the flag', async () => {
-    const flag = process.allowedNodeEnvironmentFlags.has('--permission') ? '--permission' : '--experimental-permission'
     const file = program(`const leases = await connect(url, { ttlMs: 2000, onWarning }); ${BLOCK}`)
-    const output = await node([flag, '--allow-fs-read=*', '--allow-fs-write=*', file])
+    const output = await node(['--permission', '--allow-fs-read=*', '--allow-fs-write=*', file])
     assert.match(output, /No standby thread .* it could not start .*; pass --allow-worker.*\nexpired$/)
   })
 })

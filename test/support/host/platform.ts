@@ -12,11 +12,5 @@ export const IMITATIONS = { macOS: preloading('macos.js'), Windows: preloading('
 /** The environment variables that hide `/bin/sh` from a Node.js process. */
 export const WITHOUT_SHELL = preloading('no-shell.js')
 
-const hasFlag = (flag: string) => process.allowedNodeEnvironmentFlags.has(flag)
-
 /** The flags that turn on the permission model of Node.js, and allow only the network. */
-export const RESTRICTED = [
-  '--no-warnings',
-  hasFlag('--permission') ? '--permission' : '--experimental-permission',
-  ...(hasFlag('--allow-net') ? ['--allow-net'] : []),
-]
+export const RESTRICTED = ['--no-warnings', '--permission', '--allow-net']

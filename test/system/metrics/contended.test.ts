@@ -16,9 +16,7 @@ describe(`metrics of ${PROCESSES} processes that compete on one SQLite file and 
 
   before(async () => {
     const runs = Array.from({ length: PROCESSES }, (_, index) =>
-      runChild(new URL('./worker.js', import.meta.url), [join(directory, 'leases.db'), `w${index}`], {
-        flags: ['--disable-warning=ExperimentalWarning'],
-      }),
+      runChild(new URL('./worker.js', import.meta.url), [join(directory, 'leases.db'), `w${index}`]),
     )
     all = (await Promise.all(runs)).map(({ code, stdout, stderr }) => {
       assert.deepEqual([code, stderr], [0, ''])
