@@ -182,6 +182,32 @@ for (const [name, enter] of Object.entries(JOBS))
       assert.equal(payments(), 1)
     })
 
+const INNER_LEASES = {
+  'is accepted inside a slot that the retry would skip': [
+    1,
+    ({ leases }, work) => leases.once('charge', { slot: 'b' }, () => leases.run('account', work)),
+  ],
+  'is refused if it belongs to another instance': [0, ({ other }, work) => other.run('account', work)],
+}
+
+for (const [name, [expected, enter]] of Object.entries(INNER_LEASES))
+  test(`during close(), the inner lease of a retried job ${name}`, async (t) => {
+    const kit = setUp(t)
+    const started = Promise.withResolvers()
+    const work = async (lease) => {
+      started.resolve()
+      await once(lease.signal, 'abort')
+      kit.pay(lease)
+    }
+    const ended = assert.rejects(
+      kit.leases.once('fees', { slot: 'a', retry: true }, () => enter(kit, work)),
+      LOST,
+    )
+    await kit.runUntil(started.promise)
+    await kit.runUntil(Promise.all([kit.other.close(), kit.leases.close(), ended]))
+    assert.equal(kit.payments(), expected)
+  })
+
 test('a guarded write does not count as noticing stopJob()', async (t) => {
   const { leases, other, advance, runUntil, pay, payments } = setUp(t)
   const proceed = Promise.withResolvers()
