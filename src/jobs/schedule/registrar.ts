@@ -106,11 +106,18 @@ export class Registrar {
     return time <= this.#since || this.#schedule.calendar.latest(time) !== time
   }
 
+  /** Returns whether the time is that of another schedule of this instance, which decides about its retries. */
+  isOfSibling(time: number): boolean {
+    const { key, calendar } = this.#schedule
+    return calendar.latest(time) !== time && this.#keys.plans(key, time)
+  }
+
   /** Returns the time for which the history promises a retry, if this schedule will not start it. */
   #givenUp(record: HistoryRecord, wallMs: number): number | undefined {
     const last = record.runs.find(({ attempt, slot }) => attempt > 0 && typeof slot === 'number')
     if (!Array.isArray(last?.retry) || wallMs > last.retry[1]) return undefined
     const time = Number(last.slot)
+    if (this.isOfSibling(time)) return undefined
     const closesAt = windowEnd(this.#schedule, time, last.endedAt ?? last.aliveAt ?? last.startedAt)
     return this.isForeign(time) || last.attempt > this.#schedule.retries || wallMs > closesAt ? time : undefined
   }

@@ -88,6 +88,29 @@ test('two functions share a key if their times differ, and that is no conflict',
   assert.deepEqual([runs, fleet.warnings], [['incremental 5', 'full 6', 'incremental 7'], []])
 })
 
+for (const retries of [0, 2])
+  test(`a schedule with ${retries} retries does not give up a time that another schedule of its key retries`, async () => {
+    const fleet = createFleet('2030-01-05T05:45Z')
+    const { leases, sleep } = fleet.replica()
+    const [attempts, alerts] = [[], []]
+    let isGivenUp = false
+    fleet.intercept = ({ method, args }) => {
+      isGivenUp ||= method === 'writeRecord' && args[1].value.includes('"givenUp"')
+    }
+    const listeners = { onError() {}, onAlert: ({ attempt }) => void alerts.push(attempt) }
+    schedule(leases, 'job', { cron: '*/10 1-23 * * *', retries, ...listeners }, () => {})
+    const options = { cron: '5 6 * * *', retries: 1, retryDelayMs: 5 * MINUTE, catchUpMs: HOUR, ...listeners }
+    schedule(leases, 'job', options, async (_, { attempt }) => {
+      attempts.push(attempt)
+      await sleep(MINUTE)
+      throw new Error('disk full')
+    })
+    await fleet.until('2030-01-05T06:10:30Z')
+    assert.deepEqual([attempts, alerts, isGivenUp], [[1], [], false])
+    await fleet.until('2030-01-05T06:30Z')
+    assert.deepEqual([attempts, alerts], [[1, 2], [2]])
+  })
+
 test('whether two functions have a time in common depends on neither the date nor their order', () => {
   for (const [crons, isRefused] of [
     [['0 2 1 * *', '0 2 * * MON'], true],
