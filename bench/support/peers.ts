@@ -1,8 +1,9 @@
 import { spawnSync } from 'node:child_process'
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { hasPinnedPackages } from '../../test/support/host/toolchains.js'
 
 /** The libraries of a locked package in `path`. Neither holdfast nor its tests depend on them. */
 export function peersIn(path: string) {
@@ -14,9 +15,9 @@ export function peersIn(path: string) {
     /** Loads a peer library. The caller supplies the type, so that the benchmarks compile without the peers. */
     load: <T>(name: string): T => fromPeers(name) as T,
 
-    /** Installs the peer libraries if any is missing. */
+    /** Installs the peer libraries if any is missing or outdated. */
     installPeers(): void {
-      if (Object.keys(dependencies).every((name) => existsSync(join(directory, 'node_modules', name)))) return
+      if (hasPinnedPackages(directory)) return
       const args = ['ci', '--prefix', directory, '--no-audit', '--no-fund']
       console.error(`installing the libraries to compare with: npm ci --prefix ${path}`)
       const { status } = spawnSync('npm', args, { stdio: ['ignore', 2, 2] })
