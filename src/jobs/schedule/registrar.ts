@@ -106,7 +106,7 @@ export class Registrar {
     return time <= this.#since || this.#schedule.calendar.latest(time) !== time
   }
 
-  /** Returns whether the time is that of another schedule of this instance, which decides about its retries. */
+  /** Returns whether the time is that of another schedule of this instance, which retries and reruns it. */
   isOfSibling(time: number): boolean {
     const { key, calendar } = this.#schedule
     return calendar.latest(time) !== time && this.#keys.plans(key, time)

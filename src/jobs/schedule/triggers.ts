@@ -23,15 +23,15 @@ export class Triggers {
     return this.#finishedIds
   }
 
-  /** Returns the oldest trigger that may still start. */
+  /** Returns the oldest trigger that may still start, and does not name a time of another schedule of the key. */
   next(): StoredTrigger | undefined {
-    const { jobs, key } = this.#context
+    const { jobs, key, registrar } = this.#context
     const { triggers } = jobs.controls.known(key)
     for (const id of this.#finishedIds ?? []) if (!triggers.some((each) => each.id === id)) this.#finished.delete(id)
     for (const { id, withdrawn } of triggers) if (withdrawn) this.#finished.add(id)
     const open = triggers.filter((trigger) => !this.#finished.has(trigger.id) && !this.#hasExpired(trigger))
     this.#awaited = open
-    return open[0]
+    return open.find(({ plannedAt }) => !registrar.isOfSibling(plannedAt))
   }
 
   /** Returns whether an expired trigger may have run since the last success, and died without a history entry. */

@@ -88,8 +88,22 @@ test('two functions share a key if their times differ, and that is no conflict',
   assert.deepEqual([runs, fleet.warnings], [['incremental 5', 'full 6', 'incremental 7'], []])
 })
 
+test('a trigger with a planned time runs the function whose schedule has that time', async () => {
+  const fleet = createFleet('2030-01-08T12:00Z')
+  const { leases } = fleet.replica()
+  const runs = []
+  for (const [name, cron] of Object.entries({ full: '0 2 * * SUN', incremental: '0 2 * * MON-SAT' }))
+    schedule(leases, 'job', { cron }, (_, { plannedAt }) => void runs.push(`${name} ${plannedAt.getUTCDate()}`))
+  await fleet.env.advance(MINUTE)
+  for (const day of [7, 6, 5]) {
+    const triggered = leases.triggerJob('job', { plannedAt: new Date(`2030-01-0${day}T02:00Z`) })
+    await Promise.all([triggered, fleet.env.advance(MINUTE)])
+  }
+  assert.deepEqual([runs, fleet.warnings], [['incremental 7', 'full 6', 'incremental 5'], []])
+})
+
 for (const retries of [0, 2])
-  test(`a schedule with ${retries} retries does not give up a time that another schedule of its key retries`, async () => {
+  test(`a schedule with ${retries} retries does not give up a time that another one of its key retries`, async () => {
     const fleet = createFleet('2030-01-05T05:45Z')
     const { leases, sleep } = fleet.replica()
     const [attempts, alerts] = [[], []]
