@@ -89,7 +89,7 @@ test('two functions share a key if their times differ, and that is no conflict',
 })
 
 for (const retries of [0, 2])
-  test(`a schedule with ${retries} retries does not give up a time that another schedule of its key retries`, async () => {
+  test(`a schedule with ${retries} retries leaves a failed time to the schedule that retries it`, async () => {
     const fleet = createFleet('2030-01-05T05:45Z')
     const { leases, sleep } = fleet.replica()
     const [attempts, alerts] = [[], []]
