@@ -19,7 +19,11 @@ after(() => server.close().closeAllConnections())
 const url = `http://127.0.0.1:${server.address().port}/`
 
 const nodeFetch = load('node-fetch')
-const PACKAGES = { 'Node.js': globalThis, undici: load('undici'), 'node-fetch': { ...nodeFetch, fetch: nodeFetch } }
+const PACKAGES = {
+  'Node.js': globalThis,
+  undici: load('undici'),
+  'node-fetch': { ...nodeFetch, fetch: nodeFetch.default },
+}
 const lease = (fence: bigint) => ({ key: 'report', fence })
 
 for (const [name, { fetch, Request, Headers }] of Object.entries(PACKAGES)) {

@@ -124,6 +124,7 @@ test('B068: a prefix is text of 1 to 64 bytes without braces', () => {
     isReady: false,
     isOpen: false,
     connect() {},
+    destroy() {},
     options: {},
   }
   for (const prefix of ['', 'x'.repeat(65), '{a}', '€'.repeat(22), '\ud800', 'a\nb', '\u0085'])
