@@ -109,7 +109,7 @@ export class Registrar {
   /** Returns whether the time is that of another schedule of this instance, which retries and reruns it. */
   isOfSibling(time: number): boolean {
     const { key, calendar } = this.#schedule
-    return calendar.latest(time) !== time && this.#keys.plans(key, time)
+    return this.#keys.plans(key, time) && calendar.latest(time) !== time
   }
 
   /** Returns the time for which the history promises a retry, if this schedule will not start it. */
