@@ -4,9 +4,7 @@
  */
 import { createTable, type FenceTableName, qualifiedName } from './fence-table.js'
 import { extractRows } from './results.js'
-import type { Statement } from './statement.js'
-
-type Run = (statement: Pick<Statement, 'sql' | 'params'>) => Promise<unknown>
+import { type Fragment, type Run, sql, text, toStatement } from './statement.js'
 
 const API_ROLES = ['anon', 'authenticated']
 const NAMES = API_ROLES.map((role) => `'${role}'`).join(', ')
@@ -16,26 +14,27 @@ const ROLES_TO_REVOKE = `SELECT name FROM unnest(ARRAY[${NAMES}]) AS roles (name
   WHERE to_regrole(name) IS NOT NULL AND current_user NOT IN (${NAMES})`
 
 /** Reads only the catalog, so it waits for no lock on the table. */
-const WRITERS = `SELECT DISTINCT CAST(rolname AS TEXT) AS name
+const writersOf = ({ schema, table }: FenceTableName): Fragment => sql`SELECT DISTINCT CAST(rolname AS TEXT) AS name
   FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace, aclexplode(relacl), pg_get_userbyid(grantee) AS rolname
-  WHERE nspname = $1 AND relname = $2 AND NOT relrowsecurity AND privilege_type IN ('INSERT', 'UPDATE', 'DELETE')
-    AND rolname IN (${NAMES}) AND rolname <> current_user AND has_schema_privilege(grantee, n.oid, 'usage')
+  WHERE nspname = ${schema} AND relname = ${table} AND NOT relrowsecurity
+    AND privilege_type IN ('INSERT', 'UPDATE', 'DELETE')
+    AND rolname IN (${text(NAMES)}) AND rolname <> current_user AND has_schema_privilege(grantee, n.oid, 'usage')
   ORDER BY name`
 
-const selectRoles = async (run: Run, sql: string, params: unknown[] = []): Promise<string> =>
-  extractRows(await run({ sql, params }))
+const selectRoles = async (run: Run, query: Fragment): Promise<string> =>
+  extractRows(await run(toStatement('postgres', query)))
     .map(({ name }) => name)
     .join(', ')
 
 const revokeAll = (table: string, roles: string): string => `REVOKE ALL ON ${table} FROM ${roles};`
 
-/** Returns the SQL that creates the table. It must be sent as one query, which the server runs as one transaction. */
-export async function createClosedTable(run: Run, tableName: FenceTableName): Promise<string> {
-  const roles = await selectRoles(run, ROLES_TO_REVOKE)
-  if (roles === '') return createTable('postgres', tableName)
+/** Returns the statements that create the table. They must run in one transaction. */
+export async function createClosedTable(run: Run, tableName: FenceTableName): Promise<string[]> {
+  const roles = await selectRoles(run, text(ROLES_TO_REVOKE))
+  if (roles === '') return [createTable('postgres', tableName)]
   // If the table exists by now, the CREATE must fail, so that the table keeps its grants.
   const create = createTable('postgres', tableName, { mayExist: false })
-  return `${create}; ${revokeAll(qualifiedName('postgres', tableName), roles)}`
+  return [create, revokeAll(qualifiedName('postgres', tableName), roles)]
 }
 
 /** Does the same in one statement, for a migration. `tableName` must contain neither quotes nor backslashes. */
@@ -70,7 +69,7 @@ export function checkOnce(run: Run, pool: object, tableName: FenceTableName): Pr
 
 async function warnIfOpen(run: Run, tableName: FenceTableName): Promise<void> {
   const name = qualifiedName('postgres', tableName)
-  const roles = await selectRoles(run, WRITERS, [tableName.schema, tableName.table])
+  const roles = await selectRoles(run, writersOf(tableName))
   if (roles === '') return
   process.emitWarning(
     `the roles of Supabase's Data API (${roles}) may change the fence table ${name}, so anyone who can call that API ` +

@@ -1,9 +1,16 @@
 import type { AllowUndefined } from '../../util/allow-undefined.js'
 import * as check from '../../util/validate.js'
 import { assertNotLost, hasEnded } from '../ended.js'
-import { checkName, type Fenced, type GuardOptions, validateGuardOptions } from '../fenced.js'
+import {
+  checkName,
+  type Fenced,
+  type GuardOptions,
+  type PresentedFence,
+  type StoredFence,
+  validateGuardOptions,
+} from '../fenced.js'
 import { type Claim, type FencedGroup, presentAll } from '../group.js'
-import { assertResultAccepted, FENCE_TABLE, type FenceTableName, fenceStatements } from './fence-table.js'
+import { assertClaimAccepted, FENCE_TABLE, type FenceTableName, fenceStatements, storedFences } from './fence-table.js'
 import { checkDialect, type Run, type SqlDialect } from './statement.js'
 import { assertInTransaction, type FenceResults } from './transaction-check.js'
 
@@ -24,7 +31,8 @@ export interface CheckFenceOptions extends GuardOptions {
 
 /**
  * Checks and records a fencing token in your own transaction, with any client or query builder. Call it first in the
- * transaction. Other holders are blocked until the transaction ends. Given a group, it checks every key.
+ * transaction. Other holders are blocked until the transaction ends. Given a group, it checks every key. Use it for a
+ * client that has no {@link Transactions | adapter}, or for a transaction that a framework opens.
  *
  * Unlike a guard, this function cannot check the lease again when you commit. If the lease is lost meanwhile, your
  * transaction still commits, and a retry would repeat it. Call `lease.assertHeld()` as its last step.
@@ -81,27 +89,33 @@ export async function checkFence(
 /** Each token has three parameters, and SQLite may allow only 999 in a statement. */
 const TOKENS_PER_STATEMENT = 300
 
-/** Checks and records the tokens in the given order. Returns the client's results for the last of them. */
+/**
+ * Checks and records the tokens in the given order. Returns the client's results for the last of them.
+ * @param markers Rows that follow the tokens, normally in the same statement. What is stored for them is not checked.
+ */
 export async function raiseFences(
   dialect: SqlDialect,
   run: Run,
   tableName: FenceTableName,
   claims: readonly Claim[],
-): Promise<FenceResults> {
-  for (let start = 0; ;) {
-    const next = claims.slice(start, start + TOKENS_PER_STATEMENT)
+  markers: readonly PresentedFence[] = [],
+): Promise<FenceResults & { readonly markers: readonly StoredFence[] }> {
+  const all = [...claims.map(({ presented }) => presented), ...markers]
+  const found: (StoredFence | null)[] = []
+  for (;;) {
+    const start = found.length
     // An ended lease needs a statement of its own.
-    const ended = next.findIndex(({ lease }) => hasEnded(lease))
-    const batch = ended < 0 ? next : next.slice(0, Math.max(ended, 1))
+    const ended = claims.slice(start, start + TOKENS_PER_STATEMENT).findIndex(({ lease }) => hasEnded(lease))
+    const end = start + (ended < 0 ? TOKENS_PER_STATEMENT : Math.max(ended, 1))
     const mayInsert = ended !== 0
-    const tokens = batch.map(({ presented }) => presented)
+    const tokens = all.slice(start, end)
     const { raise, read } = fenceStatements(dialect, tableName, tokens, mayInsert)
     const raised = await run(raise)
     const stored = read ? await run(read) : raised
-    assertResultAccepted(dialect, batch, stored, mayInsert)
-    start += batch.length
-    if (start < claims.length) continue
+    found.push(...storedFences(dialect, tokens, stored, mayInsert))
+    for (const [index, claim] of claims.slice(start, end).entries()) assertClaimAccepted(claim, found[start + index])
+    if (found.length < all.length) continue
     for (const { lease } of claims) assertNotLost(lease)
-    return { raised, stored }
+    return { raised, stored, markers: found.slice(claims.length) as StoredFence[] }
   }
 }

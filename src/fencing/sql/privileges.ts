@@ -18,7 +18,7 @@ function privileges({ dialect, table, schema }: AllowUndefined<MigrationOptions>
     return [
       dialect === 'postgres' ? onSchema : `  GRANT CREATE ON ${fences} TO migration_user;`,
       'After the migration:',
-      `  GRANT SELECT, INSERT, UPDATE ON ${fences} TO application_user;`,
+      `  GRANT SELECT, INSERT, UPDATE, DELETE ON ${fences} TO application_user;`,
     ]
   }
   const target = `${schema === undefined ? '' : `${quoteName(dialect, schema)}.`}${quoteName(dialect, table)}`

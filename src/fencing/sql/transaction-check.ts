@@ -30,7 +30,10 @@ async function hasCommitted(dialect: SqlDialect, run: Run, { raised, stored }: F
     const status = ([raised].flat()[0] as { serverStatus?: unknown } | null | undefined)?.serverStatus
     return typeof status === 'number' && (status & SERVER_STATUS_IN_TRANS) === 0
   }
-  const startOf = (result: unknown) => extractRows(result)[0]?.began
-  const began = startOf(raised)
-  return began !== undefined && began !== startOf(await run(toStatement(dialect, sql`SELECT ${TRANSACTION_START}`)))
+  // Prisma 8 returns only the columns that the caller has declared, which are `scope` and `fence`.
+  const ask = async () => {
+    const statement = sql`SELECT began AS scope, began AS fence FROM (SELECT ${TRANSACTION_START}) AS t`
+    return extractRows(await run(toStatement(dialect, statement)))[0]?.scope
+  }
+  return (extractRows(raised)[0]?.began ?? (await ask())) !== (await ask())
 }

@@ -1,0 +1,114 @@
+/** The methods of the PostgreSQL and MySQL guards, on top of the transactions of a pool or an ORM. */
+import type { AllowUndefined } from '../../util/allow-undefined.js'
+import * as check from '../../util/validate.js'
+import { checkName, type Fenced, type GuardOptions, validateGuardOptions } from '../fenced.js'
+import { type FencedGroup, presentAll } from '../group.js'
+import { advance } from '../reader.js'
+import { FENCE_TABLE, type FenceTable, type FenceTableName } from './fence-table.js'
+import { type GuardOnceResult, Marker, type WorkId } from './once/marker.js'
+import { writeOnce } from './once/write.js'
+import { recordOnly, type Transact } from './transaction.js'
+
+/** The options that the SQL guards share. */
+export interface SqlGuardOptions extends GuardOptions {
+  /** The fence table, which is created if it is missing. Default: `holdfast_fences`. */
+  readonly table?: string
+}
+
+/** Runs transactions on a pool or in an ORM, and refuses a holder with an old fencing token. */
+export interface SqlGuard<Client> {
+  /**
+   * Records the lease's token. Call it before the first read: otherwise a former holder's delayed write can land
+   * between your read and your write, and be overwritten. A read lease needs `fencedReads`.
+   * @throws {StaleFenceError} If a higher token has been recorded, unless this is a read lease. Nothing is changed.
+   */
+  advance(lease: Fenced | FencedGroup): Promise<void>
+  /**
+   * Checks the token and runs `write` in one transaction. Resolves with its result after the commit. On failure the
+   * transaction is rolled back, unless the error has `effect: 'unknown'`: then the commit was not confirmed, and may
+   * have succeeded. That error keeps the driver's `code`. Given a group, it checks every key.
+   *
+   * Only statements that `write` sends through `client` are protected. If `write` returns while statements are
+   * running, the commit waits for them, and for those that follow them at once. If new ones still arrive after
+   * `idleMs`, the write fails. Once the write has ended, `client` refuses statements.
+   *
+   * With an ORM, `client` is the ORM's transaction, and {@link Transactions} has the details. The rest of this
+   * description applies to a driver's pool, where `client` is a view of the driver's client.
+   *
+   * Each write normally gets a new view, so setup that you do once for each `client` object is repeated. On PostgreSQL,
+   * a connection keeps its view after a callback has left a listener or a property on it, or has sent `PREPARE` or
+   * `CREATE TEMPORARY` without `ON COMMIT DROP`. Do other setup that cannot be repeated in the pool's `connect` event.
+   * A view that is kept refuses statements from a timer or queue that an earlier write has started. If your writes
+   * share one, call `AsyncResource.bind()` in each callback, on a function that sends only that write's statements.
+   *
+   * After a successful write, a late statement is not refused in these cases, so await every statement:
+   *
+   * - It bypasses the view, as through mysql2's `connection` or a prepared statement.
+   * - A callback has stored something on the view, which the connection's later users may need.
+   * - A later write's callback on the same connection sends it, for example by calling a listener.
+   * - The connection has kept its view for a later write, and the statement is sent from outside the async context of
+   *   its own callback, as from an event handler.
+   *
+   * After a failure, the connection normally stays in the pool. The guard closes it in these cases:
+   *
+   * - The callback may have changed the session in a way that the rollback does not undo. On MySQL, that is any
+   *   statement that does more than read or change rows, such as `SET`, `CALL`, `GET_LOCK()` or an assignment to a
+   *   variable. On PostgreSQL, the main cases are a session's advisory lock, `PREPARE`, `EXECUTE`, `CALL` and `DO`.
+   * - A callback has stored something on the view or bypassed it, for example through mysql2's `connection` or
+   *   `prepare()`, or through a member that you have added to the client.
+   * - A running statement delays the rollback for `idleMs`.
+   *
+   * The view cannot stop a statement that it has already passed on, such as one that your own wrapper around the
+   * driver's `query()` delays or repeats.
+   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
+   */
+  write<T>(lease: Fenced | FencedGroup, write: (client: Client) => PromiseLike<T> | T): Promise<T>
+  /**
+   * Like `write()`, but also commits a marker for `id`, and skips the callback if that marker exists. However often
+   * the work is retried or rerun, its transaction commits at most once, and it has committed if the call resolves.
+   *
+   * If the reply to the commit is lost, the guard looks for the marker on another connection. If the call still fails
+   * with `effect: 'unknown'`, it is safe to repeat. For the same reason, the guard accepts a lease while `close()`
+   * holds its key, even if the run will be retried.
+   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
+   * @throws {RangeError} If the planned time is so old that its marker may have been deleted. See {@link WorkId}.
+   */
+  once<T>(
+    lease: Fenced | FencedGroup,
+    id: WorkId,
+    write: (client: Client) => PromiseLike<T> | T,
+  ): Promise<GuardOnceResult<T>>
+}
+
+/** Validates a guard's options, and returns the name of its table. */
+export function resolveTable(
+  caller: string,
+  schema: string | undefined,
+  options: AllowUndefined<SqlGuardOptions>,
+): FenceTableName {
+  validateGuardOptions(caller, options, ['table', 'schema', 'idleMs'])
+  const { table = FENCE_TABLE } = options
+  checkName('table', table)
+  return { table, schema }
+}
+
+export function sqlGuard<Client>(
+  transact: Transact<Client>,
+  table: FenceTable,
+  options: AllowUndefined<GuardOptions>,
+): SqlGuard<Client> {
+  return {
+    advance: (lease) => advance(lease, async (token) => transact(presentAll(token, options), [], recordOnly)),
+    async write(lease, work) {
+      const claims = presentAll(lease, options)
+      check.callable('write', work)
+      return transact(claims, [], (client) => work(client))
+    },
+    async once(lease, id, work) {
+      const claims = presentAll(lease, options)
+      const marker = new Marker(lease, claims, id)
+      check.callable('write', work)
+      return writeOnce(transact, table, marker, work)
+    },
+  }
+}

@@ -1,0 +1,139 @@
+/**
+ * The marker of `guard.once()`. It is a row of the fence table, so it needs no table or ORM setting of its own, and the
+ * statement that checks the token also inserts it. That statement never changes a row that has another scope. Each
+ * call therefore presents a random scope, and has inserted the marker only if it gets that scope back.
+ */
+import { createHash } from 'node:crypto'
+import { isDate } from 'node:util/types'
+import { systemEnvironment } from '../../../runtime/environment.js'
+import { quoteInput } from '../../../util/redact.js'
+import * as check from '../../../util/validate.js'
+import { withStateOf } from '../../ended.js'
+import type { Fenced, PresentedFence, StoredFence } from '../../fenced.js'
+import type { Claim, FencedGroup } from '../../group.js'
+
+/**
+ * Identifies work that must commit only once. It is one of these:
+ *
+ * - The `run` of a scheduled job, or `{ plannedAt }`. Only the planned time counts, so all attempts share one marker.
+ * - `{ ...run, step }`, for one of several transactions in a run. A step is an integer, or text of up to 512 bytes.
+ * - A name of up to 512 bytes that you never use for other work, such as `invoice-2031`.
+ *
+ * A marker belongs to the lease's namespace and key, and to the guard's `resource`. If you change one of them, work
+ * that has committed can run again. For the same reason, do not pass a permit of a semaphore, whose key can differ in
+ * the next attempt.
+ *
+ * The marker of a name is kept forever. That of a planned time is deleted 90 days after both that time and the commit.
+ * From then on, every time up to that one throws a `RangeError` unless it still has a marker, even if it never ran.
+ */
+export type WorkId = string | { readonly plannedAt: Date; readonly step?: string | number | bigint }
+
+/** The result of a guard's `once()`. `ran` is false if the work has committed before. Its value is not stored. */
+export type GuardOnceResult<T> = { readonly ran: true; readonly value: T } | { readonly ran: false }
+
+/** With these limits, a marker's name fits into the 1,024 bytes that MySQL's table allows. */
+const MAX_STEP_BYTES = 512
+const MAX_OWNER_BYTES = 256
+
+/** For each lease, the last run for which it has committed without a step. */
+const wholeRuns = new WeakMap<object, string>()
+
+export class Marker {
+  /** The lease or the group that the caller has passed. */
+  readonly holder: object
+  /** The claims to check. Unlike those of `write()`, they are valid during `close()` even if a retry follows. */
+  readonly claims: readonly Claim[]
+  /** The start of the names of all markers that have the same owner. */
+  readonly prefix: string
+  readonly row: PresentedFence
+  /** The planned time, or `undefined` for a name. */
+  readonly time: number | undefined
+  /** The value of the row {@link floorName}, once this call has inserted the marker of a time. */
+  floor: number | undefined
+  readonly #hasStep: boolean
+
+  constructor(holder: Fenced | FencedGroup, claims: readonly Claim[], id: WorkId) {
+    const { time, step } = parseId(id)
+    const name = time === undefined ? `name:${step}` : `time:${new Date(time).toISOString()}:${step ?? ''}`
+    const wallMs = BigInt(Math.floor(systemEnvironment().clock.wall()))
+    const key = claims.map(({ presented }) => presented.key).join(', ')
+    this.holder = holder
+    this.claims = claims.map(({ lease, presented }) => ({ lease: withStateOf(lease, presented, true), presented }))
+    this.prefix = `holdfast:once:${ownerOf(claims)}:`
+    this.row = { resource: this.prefix + name, key, scope: crypto.randomUUID(), fence: wallMs }
+    this.time = time
+    this.#hasStep = step !== undefined
+  }
+
+  /**
+   * The row that holds the latest planned time whose marker has been pruned. Until one has, it holds the earliest time
+   * with a minus sign, which shows without a further statement when pruning is due.
+   */
+  get floorName(): string {
+    return `${this.prefix}pruned`
+  }
+
+  /** The rows to present after the tokens. */
+  get rows(): readonly PresentedFence[] {
+    if (this.time === undefined) return [this.row]
+    return [{ resource: this.floorName, key: '', scope: '', fence: -BigInt(this.time) }, this.row]
+  }
+
+  /** Tells from what is stored for {@link rows} whether this call has inserted the marker. */
+  isNew(stored: readonly StoredFence[]): boolean {
+    if (stored.at(-1)?.scope !== this.row.scope) return false
+    if (this.time === undefined) return true
+    this.floor = Number(stored[0]?.fence)
+    if (this.time > this.floor) return true
+    throw new RangeError(
+      `once: the markers of ${quoteInput(this.row.key)} up to ${new Date(this.floor).toJSON()} have ` +
+        `been deleted, so the work for ${new Date(this.time).toJSON()} may have been done. Nothing was written. ` +
+        'If you know that it was not done, use write()',
+    )
+  }
+
+  /** Warns of a loop that lacks a `step`, and so does only its first item. A caller's own retry looks the same. */
+  noteResult({ ran }: GuardOnceResult<unknown>): void {
+    if (this.#hasStep) return
+    if (ran) wholeRuns.set(this.holder, this.row.resource)
+    else if (wholeRuns.get(this.holder) === this.row.resource && wholeRuns.delete(this.holder))
+      process.emitWarning(
+        `once() skipped its work for ${quoteInput(this.row.key)}, because this attempt has already ` +
+          'committed for the same run. If the work differs, give each transaction a step, as in ' +
+          'once(lease, { ...run, step: customer.id }, work)',
+        { type: 'HoldfastWarning', code: 'HOLDFAST_ONCE_STEP' },
+      )
+  }
+}
+
+/** Unlike a token, a marker depends on the namespace and the key. Otherwise one job could make another skip its work. */
+function ownerOf(claims: readonly Claim[]): string {
+  const names = claims.map(({ presented: { key, resource } }) => (resource === key ? key : [key, resource]))
+  const owner = JSON.stringify([claims[0]?.lease.namespace ?? 'default', ...names])
+  return Buffer.byteLength(owner) <= MAX_OWNER_BYTES ? owner : createHash('sha256').update(owner).digest('hex')
+}
+
+function parseId(id: WorkId): { readonly time?: number; readonly step?: string } {
+  if (typeof id === 'string') return { step: checkStep('id', id) }
+  if (!isDate(id?.plannedAt))
+    throw new TypeError(
+      "once: id must be a job's run, { ...run, step }, { plannedAt } with a Date, or a name, " +
+        `but got ${check.describeValue(id)}`,
+    )
+  // A misspelt or undefined step would give every item the same marker. NestJS adds `lease` to a run.
+  check.knownOptions('once', id, ['plannedAt', 'attempt', 'triggered', 'lease', 'step'])
+  const time = id.plannedAt.getTime()
+  if (!(time > 0 && time < Date.UTC(10_000, 0)))
+    throw new RangeError(`once: plannedAt must be in the years 1970 to 9999, but got ${id.plannedAt.toJSON()}`)
+  if (!('step' in id)) return { time }
+  const isInteger = typeof id.step === 'bigint' || Number.isSafeInteger(id.step)
+  if (!isInteger && typeof id.step !== 'string')
+    throw new TypeError(`once: step must be a string or an integer, but got ${check.describeValue(id.step)}`)
+  return { time, step: checkStep('step', String(id.step)) }
+}
+
+function checkStep(option: string, value: string): string {
+  check.text(option, value, MAX_STEP_BYTES)
+  if (value.includes('\0')) throw new RangeError(`${option} must not contain a NUL character`)
+  return value
+}

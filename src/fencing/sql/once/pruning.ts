@@ -1,0 +1,92 @@
+/** Deletes the markers of old planned times, after a call of `once()` has committed. */
+import { LeaseError } from '../../../errors.js'
+import { errorMessage } from '../../../util/error-message.js'
+import type { Claim } from '../../group.js'
+import { type FenceTable, qualifiedName, sqlInteger, sqlString } from '../fence-table.js'
+import { extractRows } from '../results.js'
+import { type Fragment, list, type Statement, sql, text, toStatement } from '../statement.js'
+import type { Marker } from './marker.js'
+
+const DAY_MS = 86_400_000
+/** How long the marker of a planned time is kept, counted both from that time and from its commit. */
+const RETAIN_MS = 90 * DAY_MS
+const BATCH_SIZE = 500
+const ISO_LENGTH = 24
+
+/** The last owner that each lease has pruned. If nothing can be deleted, a run's other steps would search again. */
+const prunedBy = new WeakMap<object, string>()
+/** The tables that have had a warning. */
+const reported = new Set<string>()
+
+export class Pruning {
+  readonly #table: FenceTable
+  readonly #marker: Marker
+  /** Only earlier times are deleted. It follows the call's own time, so that a backfill keeps its markers. */
+  readonly #cutoff: number
+  #isLeft: boolean
+  #firstDeleted: string | undefined
+
+  constructor(table: FenceTable, marker: Marker) {
+    const { holder, prefix, floor, time = 0, row } = marker
+    this.#table = table
+    this.#marker = marker
+    this.#cutoff = Math.min(time, Number(row.fence)) - RETAIN_MS
+    // The extra day makes this true about once a day for each key.
+    this.#isLeft = floor !== undefined && Math.abs(floor) < this.#cutoff - DAY_MS && prunedBy.get(holder) !== prefix
+    if (this.#isLeft) prunedBy.set(holder, prefix)
+  }
+
+  /** Whether to run another batch. */
+  get isDue(): boolean {
+    return this.#isLeft && !this.#marker.claims.some(({ lease }) => (lease as { signal?: AbortSignal }).signal?.aborted)
+  }
+
+  /** The bare tokens. A lease that has reported its loss here would assume that the caller has been told. */
+  get claims(): readonly Claim[] {
+    return this.#marker.claims.map(({ presented }) => ({ lease: presented, presented }))
+  }
+
+  /** Yields the statements of one transaction, and takes the result of each. */
+  *batch(): Generator<Statement, void, unknown> {
+    const { dialect, tableName } = this.#table
+    const table = text(qualifiedName(dialect, tableName))
+    const string = (value: string): Fragment => sqlString(dialect, value)
+    const start = `${this.#marker.prefix}time:`
+    const end = start + new Date(this.#cutoff).toISOString()
+    const isMysql = dialect === 'mysql'
+    const clauses = [
+      sql`SELECT ${text(isMysql ? 'HEX(resource)' : 'resource')} AS marker FROM ${table}`,
+      sql`WHERE resource > ${string(`${start}0`)} AND resource < ${string(end)}`,
+      // A collation can put the rows of a similar key into the range.
+      sql`AND SUBSTR(resource, 1, LENGTH(${string(start)})) = ${string(start)}`,
+      sql`AND fence < ${sqlInteger(dialect, Number(this.#marker.row.fence) - RETAIN_MS)}`,
+      text(`ORDER BY resource LIMIT ${BATCH_SIZE}`),
+    ]
+    const names = extractRows(yield toStatement(dialect, list(clauses, ' ')))
+      .map(({ marker }) => (isMysql ? Buffer.from(String(marker), 'hex').toString() : String(marker)))
+      .filter((name) => name < end)
+    // Row security can make a DELETE do nothing.
+    const hasProgress = names.length > 0 && names[0] !== this.#firstDeleted
+    this.#isLeft = hasProgress && names.length === BATCH_SIZE
+    this.#firstDeleted = names[0]
+    if (!hasProgress) return
+    const times = names.map((name) => Date.parse(name.slice(start.length, start.length + ISO_LENGTH)))
+    const latest = sqlInteger(dialect, Math.max(...times))
+    // This ignores the scope, which an operator may have changed in all rows.
+    const isFloor = sql`resource = ${string(this.#marker.floorName)}`
+    yield toStatement(dialect, sql`UPDATE ${table} SET fence = ${latest} WHERE ${isFloor} AND fence < ${latest}`)
+    yield toStatement(dialect, sql`DELETE FROM ${table} WHERE resource IN (${list(names.map(string), ', ')})`)
+  }
+
+  /** A marker that stays costs only space, so the call still succeeds. */
+  warn(error: unknown): void {
+    const { table } = this.#table.tableName
+    if (error instanceof LeaseError || reported.has(table)) return
+    reported.add(table)
+    process.emitWarning(
+      `old markers of once() could not be deleted from ${table}: ${errorMessage(error)}. The next run tries again. ` +
+        'If this user lacks DELETE on the table, grant it, or the table will grow',
+      { type: 'HoldfastWarning', code: 'HOLDFAST_TABLE_ACCESS' },
+    )
+  }
+}

@@ -1,0 +1,49 @@
+/** What the adapters share. They import no ORM, and take the type of a transaction from the client that they get. */
+
+// biome-ignore lint/suspicious/noExplicitAny: an adapter's types describe only the members that it calls
+export type Any = any
+export type Callback<Transaction> = (transaction: Transaction) => Promise<Any>
+
+/** A transaction in place of the root client would nest, and the guard would report a commit that has not happened. */
+export function expectRoot(caller: string, expected: string, isRoot: unknown): void {
+  if (!isRoot) throw new TypeError(`${caller}: pass ${expected}, and not a transaction or another object`)
+}
+
+/** Without the internal, a late statement could commit without a check. */
+export function expectInternal(caller: string, name: string, isPresent: unknown): void {
+  if (!isPresent)
+    throw new TypeError(
+      `${caller}: this version of the ORM lacks ${name}, which the adapter relies on. ` +
+        'Use the latest versions of the ORM and of holdfast, or use checkFence',
+    )
+}
+
+/** Only version 4 has `stats`. */
+export function expectPostgresJs4(caller: string, client: object): void {
+  if (!('stats' in client))
+    throw new TypeError(
+      `${caller}: postgres.js must be version 4 or later. On version 3, a holder that resumes after the idle ` +
+        "timeout can overwrite the next holder's write. Upgrade it, or use checkFence without that timeout",
+    )
+}
+
+const listenedTo = new WeakSet<object>()
+
+function ignoreErrors(emitter: Any): void {
+  if (!listenedTo.has(emitter)) emitter.on('error', () => {})
+  listenedTo.add(emitter)
+}
+
+/** Returns the name of a pool's driver if it is a known one, and makes the pool fit for the idle timeout. */
+export function preparePool(caller: string, pool: Any): 'pg' | 'mysql2' | 'postgres.js' | undefined {
+  if (typeof pool?.getConnection === 'function') return 'mysql2'
+  if (typeof pool?.begin === 'function' && typeof pool.unsafe === 'function' && 'CLOSE' in pool) {
+    expectPostgresJs4(caller, pool)
+    return 'postgres.js'
+  }
+  if (typeof pool?.totalCount !== 'number') return undefined
+  // If the server closes a connection of `pg` that has no listener, the process crashes.
+  if (!listenedTo.has(pool)) pool.on('acquire', ignoreErrors)
+  ignoreErrors(pool)
+  return 'pg'
+}

@@ -1,0 +1,57 @@
+import { type Any, type Callback, expectInternal, expectRoot, preparePool } from './clients.js'
+import type { Gate } from './gate.js'
+import { transactionsOf } from './transact.js'
+import type { Transactions } from './transactions.js'
+
+/**
+ * Lets `postgresGuard()` or `mysqlGuard()` use the transactions of Drizzle, on a pool of `pg` or mysql2, or on
+ * postgres.js 4.
+ * @param options The options of `db.transaction()`.
+ * @example
+ * ```ts
+ * import { drizzle } from 'drizzle-orm/node-postgres'
+ * import { drizzleTransactions, postgresGuard } from 'holdfast/fencing'
+ *
+ * const db = drizzle('postgres://postgres@localhost:5432/postgres')
+ * const guard = postgresGuard(drizzleTransactions(db))
+ * ```
+ */
+export function drizzleTransactions<Transaction extends { execute(sql: string): PromiseLike<unknown> }, Options>(
+  db: { transaction(work: Callback<Transaction>, options?: Options): Promise<Any> },
+  options?: NoInfer<Options>,
+): Transactions<Transaction> {
+  const caller = 'drizzleTransactions'
+  expectRoot(caller, 'the result of drizzle()', typeof db?.transaction === 'function' && !('rollback' in db))
+  const { session } = db as Any
+  expectInternal(caller, 'session.client', session?.client)
+  const database = preparePool(caller, session.client)
+  // On a single connection, the rollback of one transaction would undo a part of another.
+  if (!database)
+    throw new TypeError(
+      `${caller}: give drizzle() a pool of pg or mysql2, or postgres.js. With a single connection or another driver, ` +
+        'use checkFence',
+    )
+  return transactionsOf<Transaction>({
+    client: db,
+    database,
+    open: (work, gate) =>
+      db.transaction((tx) => {
+        const own = (tx as Any).session
+        expectInternal(caller, 'a session for each transaction', own !== session)
+        if (database !== 'postgres.js') own.client = gated(own.client, gate)
+        return work(tx)
+      }, options),
+    query: (tx, sql) => tx.execute(sql),
+  })
+}
+
+/** The connection outlives the transaction, so it is not changed. A prepared statement keeps this proxy. */
+const gated = (connection: Any, gate: Gate): unknown =>
+  new Proxy(connection, {
+    get(_, name) {
+      const member = connection[name]
+      if (typeof member !== 'function') return member
+      if (name !== 'query' && name !== 'execute') return member.bind(connection)
+      return (...args: unknown[]) => gate.pass(() => member.apply(connection, args))
+    },
+  })

@@ -1,0 +1,82 @@
+/**
+ * Stands between a write's callback and its ORM's connection. Without it, some ORMs send a late statement after the
+ * end of the transaction, where it commits without a check. Others send it just before the commit, and if it fails
+ * there, PostgreSQL rolls back and the ORM reports a success.
+ */
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { RunningStatements } from '../view/running.js'
+import { classifyError } from './errors.js'
+
+/** The gate whose guard or ORM is running the current code. A write's callback has none. */
+const owner = new AsyncLocalStorage<Gate | undefined>()
+
+export class Gate {
+  readonly #statements = new RunningStatements()
+  readonly #isMysql: boolean
+  readonly #running = new Set<Promise<unknown>>()
+  #last: Promise<unknown> = Promise.resolve()
+  #isOpen = true
+  /** The error with which MySQL has rolled back the whole transaction. */
+  #deadlock: unknown
+
+  constructor(isMysql: boolean) {
+    this.#isMysql = isMysql
+  }
+
+  /** Runs code whose statements always pass, which are those of the guard, the ORM and its hooks. */
+  asOwner<T>(work: () => T): T {
+    return owner.run(this, work)
+  }
+
+  /** Runs the callback, waits for the statements that it has not awaited, and refuses any further ones. */
+  async runCallback<T>(work: () => Promise<T>, limitMs: number): Promise<T> {
+    try {
+      const result = await owner.run(undefined, work)
+      await this.#statements.drain(limitMs)
+      return result
+    } finally {
+      this.#isOpen = false
+      // A statement that has passed may not have reached the driver yet, and must not follow the rollback.
+      await Promise.allSettled(this.#running)
+    }
+  }
+
+  /** Sends the statements of `target[method]` through the gate. The target must belong to this transaction alone. */
+  watch<Method extends string>(target: Record<Method, (...args: unknown[]) => unknown>, method: Method): void {
+    const send = target[method]
+    if (typeof send !== 'function')
+      throw new TypeError(`this version of the ORM has no ${method}() where its adapter expects it; use checkFence`)
+    target[method] = (...args) => this.pass(() => send.apply(target, args))
+  }
+
+  pass(send: () => unknown): unknown {
+    if (owner.getStore() === this) return send()
+    // After a deadlock, MySQL would commit each statement that the driver has already queued.
+    const reply = this.#isMysql ? this.#last.then(() => this.#send(send)) : this.#send(send)
+    this.#last = reply.catch(() => {})
+    this.#running.add(reply)
+    const onAnswer = this.#statements.add()
+    // The caller gets the derived promise, so that a rejection which it does not handle is still reported.
+    return reply.finally(() => {
+      this.#running.delete(reply)
+      onAnswer()
+    })
+  }
+
+  async #send(send: () => unknown): Promise<unknown> {
+    if (!this.#isOpen || this.#deadlock)
+      throw new Error(
+        this.#deadlock
+          ? 'a deadlock has rolled back the transaction, so this statement was not sent'
+          : "the write has ended, so this statement was not sent; await every statement in the write's callback",
+        this.#deadlock ? { cause: this.#deadlock } : {},
+      )
+    try {
+      // A hook of this statement may send another, which must not wait for it.
+      return await this.asOwner(async () => send())
+    } catch (error) {
+      if (this.#isMysql && classifyError(error) === 'conflict') this.#deadlock = error
+      throw error
+    }
+  }
+}

@@ -1,0 +1,52 @@
+import * as check from '../../../util/validate.js'
+import { type Any, type Callback, expectInternal, expectRoot, preparePool } from './clients.js'
+import { transactionsOf } from './transact.js'
+import type { Transactions } from './transactions.js'
+
+interface Builder<Transaction, Level> {
+  setIsolationLevel(level: Level): { execute(work: Callback<Transaction>): Promise<Any> }
+  execute(work: Callback<Transaction>): Promise<Any>
+}
+
+/**
+ * Lets `postgresGuard()` or `mysqlGuard()` use the transactions of Kysely.
+ * @param pool The pool of Kysely's dialect. The guard listens to its errors, so that a broken connection does not end
+ * the process.
+ * @example
+ * ```ts
+ * import { kyselyTransactions, postgresGuard } from 'holdfast/fencing'
+ * import { Kysely, PostgresDialect } from 'kysely'
+ * import pg from 'pg'
+ *
+ * const pool = new pg.Pool()
+ * const db = new Kysely({ dialect: new PostgresDialect({ pool }) })
+ * const guard = postgresGuard(kyselyTransactions(db, pool))
+ * ```
+ */
+export function kyselyTransactions<Transaction extends { executeQuery(query: Any): Promise<unknown> }, Level>(
+  db: { readonly isTransaction: boolean; transaction(): Builder<Transaction, Level> },
+  pool: object,
+  options: { readonly isolationLevel?: NoInfer<Level> | undefined } = {},
+): Transactions<Transaction> {
+  const caller = 'kyselyTransactions'
+  expectRoot(caller, 'a Kysely instance', db?.isTransaction === false)
+  expectInternal(caller, 'getExecutor()', (db as Any).getExecutor?.().executeQuery)
+  const database = preparePool(caller, pool)
+  if (!database)
+    throw new TypeError(`${caller}: also pass the dialect's pool of pg, mysql2 or postgres.js, which Kysely hides`)
+  check.knownOptions(caller, options, ['isolationLevel'])
+  const { isolationLevel } = options
+  return transactionsOf<Transaction>({
+    client: db,
+    database,
+    open: (work, gate) =>
+      (isolationLevel ? db.transaction().setIsolationLevel(isolationLevel) : db.transaction()).execute((trx) => {
+        gate.watch((trx as Any).getExecutor(), 'executeQuery')
+        return work(trx)
+      }),
+    query(trx, sql) {
+      const query = { kind: 'RawNode', sqlFragments: [sql], parameters: [] }
+      return trx.executeQuery({ sql, parameters: [], query, queryId: { queryId: 'holdfast' } })
+    },
+  })
+}

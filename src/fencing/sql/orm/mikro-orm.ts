@@ -1,0 +1,52 @@
+import { type Any, type Callback, expectInternal, expectRoot } from './clients.js'
+import { transactionsOf } from './transact.js'
+import type { Transactions } from './transactions.js'
+
+interface EntityManager {
+  flush(): Promise<void>
+  execute(sql: string): Promise<unknown>
+  transactional(work: Callback<Any>, options?: Any): Promise<Any>
+}
+
+/**
+ * Lets `postgresGuard()` or `mysqlGuard()` use the transactions of MikroORM 7. The callback gets an empty fork of the
+ * entity manager, which is flushed before the commit. Load the entities through that fork.
+ * @param options The options of `em.transactional()`.
+ * @example
+ * ```ts
+ * import { mikroOrmTransactions, postgresGuard } from 'holdfast/fencing'
+ *
+ * declare const orm: any // the result of MikroORM.init()
+ * const guard = postgresGuard(mikroOrmTransactions(orm))
+ * ```
+ */
+export function mikroOrmTransactions<Manager extends EntityManager>(
+  orm: { readonly em: Manager },
+  options?: Parameters<Manager['transactional']>[1],
+): Transactions<Manager> {
+  const caller = 'mikroOrmTransactions'
+  const root: Any = orm?.em
+  expectRoot(caller, 'the result of MikroORM.init()', typeof root?.fork === 'function' && !Object(options).ctx)
+  expectInternal(caller, 'getKysely()', root.getKysely && root.getEventManager().getSubscribers)
+  const noTransaction = () =>
+    new TypeError(`${caller}: the option disableTransactions or propagation keeps MikroORM from opening a transaction`)
+  if (root.config.get('disableTransactions')) throw noTransaction()
+  return transactionsOf<Manager>({
+    client: orm,
+    database: /postgres|mysql|maria|sqlite|mssql/i.exec(root.getPlatform().constructor.name)?.[0],
+    open: (work, gate) =>
+      root.fork().transactional(
+        (em: Any) => {
+          const transaction = em.getTransactionContext()
+          if (!transaction) throw noTransaction()
+          gate.watch(transaction, 'executeQuery')
+          return work(em)
+        },
+        { ...options },
+      ),
+    query: (em, sql) => em.execute(sql),
+    flush: (em) => em.flush(),
+    hasCommitHook: (em) =>
+      [...(em as Any).getEventManager().getSubscribers()].some((each) => each.beforeTransactionCommit),
+  })
+}

@@ -1,0 +1,46 @@
+import { type Any, expectInternal, expectRoot } from './clients.js'
+import type { Gate } from './gate.js'
+import { transactionsOf } from './transact.js'
+import type { Transactions } from './transactions.js'
+
+const gates = new WeakMap<object, Gate>()
+const hooked = new WeakSet<object>()
+
+/** A savepoint is a transaction that has a parent. */
+const gateOf = (transaction: Any): Gate | undefined =>
+  transaction ? (gates.get(transaction) ?? gateOf(transaction.parent)) : undefined
+
+/**
+ * Lets `postgresGuard()` or `mysqlGuard()` use the transactions of Sequelize. Pass `{ transaction }` to every call in
+ * the callback, because any other statement commits by itself.
+ * @param options The options of `sequelize.transaction()`.
+ * @example
+ * ```ts
+ * import { postgresGuard, sequelizeTransactions } from 'holdfast/fencing'
+ *
+ * declare const sequelize: any // your Sequelize instance
+ * const guard = postgresGuard(sequelizeTransactions(sequelize))
+ * ```
+ */
+export function sequelizeTransactions<Transaction, Options>(
+  sequelize: { transaction(options?: Options): Promise<Transaction>; query(sql: string, options: Any): Promise<Any> },
+  options?: NoInfer<Options>,
+): Transactions<Transaction> {
+  const caller = 'sequelizeTransactions'
+  const client: Any = sequelize
+  expectRoot(caller, 'a Sequelize instance', typeof client?.getDialect === 'function' && !Object(options).transaction)
+  expectInternal(caller, 'the hook beforeQuery', client.beforeQuery && client.dialect?.Query?.prototype.run)
+  if (!hooked.has(client))
+    client.beforeQuery(({ transaction }: Any, query: Any) => gateOf(transaction)?.watch(query, 'run'))
+  hooked.add(client)
+  return transactionsOf<Transaction>({
+    client,
+    database: client.getDialect(),
+    open: (work, gate) =>
+      client.transaction({ ...options }, (transaction: Transaction & object) => {
+        gates.set(transaction, gate)
+        return work(transaction)
+      }),
+    query: (transaction, sql) => sequelize.query(sql, { transaction }),
+  })
+}

@@ -1,0 +1,110 @@
+/** The statements that a guard sends in an ORM's transaction, on each kind of database. */
+import { errorMessage } from '../../../util/error-message.js'
+import { unknownOutcomeError, wrapDriverError } from '../errors.js'
+import { TRANSACTION_START } from '../fence-table.js'
+import { extractRows } from '../results.js'
+import type { Statement } from '../statement.js'
+import { hasState, isRefusedCommit } from './errors.js'
+
+/** Sends a statement that has no parameters. */
+export type Query = (sql: string) => Promise<unknown>
+
+/** Serves one transaction. */
+export interface OrmSession {
+  /** Runs a statement. The first one also sets the idle timeout. */
+  run(statement: Statement): Promise<unknown>
+  /** Throws unless the transaction that `run` has used is still open, and can commit. */
+  verify(): Promise<void>
+  /** Commits, if the idle timeout would otherwise not last until the commit. The ORM's own commit then does nothing. */
+  commit?(): Promise<void>
+  /** Undoes the changes to the connection. Never rejects. */
+  restore?(): Promise<void>
+}
+
+/** Each ORM has its own placeholders. Hexadecimal text needs none, and no setting changes its meaning. */
+const inline = ({ strings, params }: Statement, literal: (value: string) => string): string =>
+  strings.reduce((all, next, index) => all + literal(params[index - 1]) + next)
+
+export const endedError = (): Error =>
+  new Error(
+    'the transaction was ended early by a deadlock, or by DDL, COMMIT or ROLLBACK in the callback: ' +
+      'earlier statements may have been committed, and later ones were not guarded',
+  )
+
+const notCommittedError = (cause: unknown): Error =>
+  wrapDriverError(
+    `the write was not committed: ${errorMessage(cause)}. This can happen if the callback has caught the error of a ` +
+      'statement or has ended the transaction, and if the connection is lost, as after idleMs',
+    cause,
+  )
+
+export function postgresSession(query: Query, idleMs: number): OrmSession {
+  const literal = (value: string) => `convert_from(decode('${Buffer.from(value).toString('hex')}', 'hex'), 'UTF8')`
+  const idle = `set_config('idle_in_transaction_session_timeout', '${idleMs}', true) AS idle`
+  /** All rows arrive in one column, because Prisma 8 must know a result's columns in advance. */
+  async function rowsOf(sql: string): Promise<readonly Record<string, unknown>[]> {
+    const [row] = extractRows(await query(`WITH r AS (${sql}) SELECT json_agg(r)::text AS value, ${idle} FROM r`))
+    // A plugin may have parsed the JSON.
+    return (typeof row?.value === 'string' ? JSON.parse(row.value) : row?.value) ?? []
+  }
+  let began: unknown
+  return {
+    async run(statement) {
+      const returning = /^(?:DELETE|UPDATE)/.test(statement.sql) ? ' RETURNING 1' : ''
+      const rows = await rowsOf(inline(statement, literal) + returning)
+      began ??= rows[0]?.began
+      return rows
+    },
+    // In a transaction that has failed, COMMIT rolls back without an error, and most ORMs report a success.
+    async verify() {
+      const [row] = await rowsOf(`SELECT ${TRANSACTION_START.strings[0]}`).catch((cause: unknown) => {
+        throw notCommittedError(cause)
+      })
+      if (began === undefined || row?.began !== began) throw endedError()
+    },
+  }
+}
+
+/** The variable is still set if an ORM has ended a transaction before the guard could restore the timeout. */
+const configureSession = (idleMs: number): string =>
+  'SET @holdfast_orm_wait = CAST(COALESCE(@holdfast_orm_wait, @@SESSION.wait_timeout) AS UNSIGNED), ' +
+  `SESSION wait_timeout = ${Math.ceil(idleMs / 1000)}`
+const RESTORE_SESSION = 'SET SESSION wait_timeout = @holdfast_orm_wait, @holdfast_orm_wait = NULL'
+
+export function mysqlSession(query: Query, idleMs: number): OrmSession {
+  let isConfigured = false
+  async function begin(): Promise<void> {
+    await query(configureSession(idleMs))
+    isConfigured = true
+    await query('SAVEPOINT holdfast').catch((cause: unknown) => {
+      if (!hasState(cause, /^1295$/)) throw cause
+      throw new Error(
+        'MySQL cannot prepare SAVEPOINT, which the guard needs. With Prisma, pass { useTextProtocol: true } as the ' +
+          'second argument of PrismaMariaDb',
+        { cause },
+      )
+    })
+  }
+  return {
+    async run(statement) {
+      if (!isConfigured) await begin()
+      // Every parameter is an integer, or text in hexadecimal.
+      return query(inline(statement, (value) => `'${value}'`))
+    },
+    async verify() {
+      await query('RELEASE SAVEPOINT holdfast').catch((cause: unknown) => {
+        const isGone = /SAVEPOINT holdfast does not exist/.test(errorMessage(cause))
+        throw isGone ? Object.assign(endedError(), { cause }) : notCommittedError(cause)
+      })
+    },
+    async commit() {
+      await query('COMMIT').catch((cause: unknown) => {
+        throw isRefusedCommit(cause) ? cause : unknownOutcomeError(cause)
+      })
+    },
+    async restore() {
+      if (isConfigured) await query(RESTORE_SESSION).catch(() => {})
+      isConfigured = false
+    },
+  }
+}

@@ -1,0 +1,150 @@
+/** Runs a guard's transactions through an ORM. */
+import { systemEnvironment } from '../../../runtime/environment.js'
+import { within } from '../../../util/within.js'
+import { assertNotLost } from '../../ended.js'
+import { waitToRetry } from '../../retry.js'
+import { checkOnce, createClosedTable } from '../api-roles.js'
+import { raiseFences } from '../check-fence.js'
+import { creationError, unknownOutcomeError } from '../errors.js'
+import { createTable } from '../fence-table.js'
+import { finishResult } from '../returned.js'
+import type { Run, Statement } from '../statement.js'
+import { AFTER_COMMIT_WAIT_MS, enclose, recordOnly, type Transact, watchOf } from '../transaction.js'
+import { classifyError, isRefusedCommit } from './errors.js'
+import { Gate } from './gate.js'
+import { endedError, mysqlSession, type OrmSession, postgresSession, type Query } from './sessions.js'
+import { type OrmSettings, TRANSACT, type Transactions } from './transactions.js'
+
+/** What an adapter knows about its ORM. */
+export interface Orm<Transaction> {
+  /** The root client. */
+  readonly client: object
+  /** The ORM's name for its database or driver, if it reveals one. */
+  readonly database: string | undefined
+  /** Runs `work` in a new transaction, whose statements pass through `gate`. Commits unless `work` rejects. */
+  open(work: (transaction: Transaction) => Promise<void>, gate: Gate): PromiseLike<unknown>
+  /** Runs a statement without parameters in the transaction. On PostgreSQL, only the text column `value` is needed. */
+  query(transaction: Transaction, sql: string): PromiseLike<unknown>
+  /** Writes the changes that the ORM has only noted. */
+  flush?(transaction: Transaction): Promise<void>
+  /** Whether the application has a hook that must run in the transaction, just before its commit. */
+  hasCommitHook?(transaction: Transaction): boolean
+}
+
+/** How far one transaction has got. It bypasses the ORM, which may wrap an error or replace it with that of ROLLBACK. */
+interface Progress {
+  hasWorkStarted?: true
+  /** Set once the transaction may commit. */
+  success?: { readonly value: unknown }
+  /** Set if the guard has sent the commit itself, and the server has confirmed it. */
+  isCommitted?: true
+  failure?: { readonly error: unknown }
+}
+
+const DATABASES = { postgres: /postgres|^pg|cockroach/i, mysql: /mysql|maria/i }
+
+export const transactionsOf = <Transaction>(orm: Orm<Transaction>): Transactions<Transaction> => ({
+  [TRANSACT]: (settings) => ormTransact(orm, settings),
+})
+
+function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings): Transact<Transaction> {
+  const { dialect, tableName, idleMs } = settings
+  const caller = `${dialect}Guard`
+  if (orm.database !== undefined && !DATABASES[dialect].test(orm.database))
+    throw new TypeError(
+      `${caller}: the ORM uses ${orm.database}. Use postgresGuard for PostgreSQL, mysqlGuard for MySQL and MariaDB, ` +
+        'and checkFence for SQLite',
+    )
+  const watch = watchOf(orm.client, settings, classifyError)
+  const sessionOf = (query: Query) => (dialect === 'postgres' ? postgresSession : mysqlSession)(query, idleMs)
+
+  async function open(work: (transaction: Transaction, query: Query, gate: Gate) => Promise<void>): Promise<void> {
+    const gate = new Gate(dialect === 'mysql')
+    const queryOf = (transaction: Transaction) => (sql: string) => gate.asOwner(async () => orm.query(transaction, sql))
+    await gate.asOwner(async () => orm.open((transaction) => work(transaction, queryOf(transaction), gate), gate))
+  }
+
+  async function create(): Promise<void> {
+    await open(async (_transaction, query) => {
+      const statements =
+        dialect === 'postgres'
+          ? await createClosedTable(sessionOf(query).run, tableName)
+          : [createTable(dialect, tableName)]
+      for (const sql of statements) await query(sql)
+    }).catch((error: unknown) => {
+      // Another connection may have created the table concurrently.
+      if (classifyError(error) !== 'conflict') throw creationError(dialect, tableName, error)
+    })
+  }
+
+  /** Runs a statement in a transaction of its own. */
+  const runAlone: Run = async (statement) => {
+    let result: unknown
+    await open(async (_transaction, query) => {
+      result = await sessionOf(query).run(statement)
+    })
+    return result
+  }
+
+  async function attempt(progress: Progress, ...[claims, markers, work]: Parameters<Transact<Transaction>>) {
+    const inside = enclose(orm.client, tableName, claims)
+    async function guarded(transaction: Transaction, session: OrmSession, gate: Gate): Promise<void> {
+      const run = (statement: Statement) => watch.observe(caller, statement.sql, session.run(statement))
+      const stored = (await raiseFences(dialect, run, tableName, claims, markers)).markers
+      progress.hasWorkStarted = true
+      let value: unknown
+      if (work !== recordOnly) {
+        const callback = async () => {
+          const result = await finishResult(work(transaction, stored, run))
+          await orm.flush?.(transaction)
+          return result
+        }
+        value = await inside(gate, () => gate.runCallback(callback, idleMs))
+        await session.verify()
+      }
+      for (const claim of claims) assertNotLost(claim.lease)
+      if (session.commit && !orm.hasCommitHook?.(transaction)) {
+        await session.commit()
+        progress.isCommitted = true
+      }
+      progress.success = { value }
+    }
+    try {
+      await open(async (transaction, query, gate) => {
+        const session = sessionOf(query)
+        try {
+          await guarded(transaction, session, gate)
+        } catch (error) {
+          progress.failure = { error }
+          throw error
+        } finally {
+          await session.restore?.()
+        }
+      })
+    } catch (error) {
+      if (!progress.success) throw progress.failure ? progress.failure.error : error
+      throw !progress.isCommitted && isRefusedCommit(error) ? error : unknownOutcomeError(error)
+    }
+    // Knex resolves as soon as the callback has ended the transaction.
+    if (!progress.success) throw progress.failure ? progress.failure.error : endedError()
+    return progress.success.value
+  }
+
+  const transact = async (...args: Parameters<Transact<Transaction>>): Promise<unknown> => {
+    for (let count = 1; ; count++) {
+      const progress: Progress = {}
+      try {
+        const value = await attempt(progress, ...args)
+        const checking = dialect === 'postgres' && checkOnce(runAlone, orm.client, tableName)?.catch(() => {})
+        if (checking) await within(systemEnvironment().clock, AFTER_COMMIT_WAIT_MS, checking)
+        return value
+      } catch (error) {
+        // At a strict isolation level, concurrent writes under one lease conflict over its token.
+        const kind = progress.hasWorkStarted ? null : classifyError(error)
+        if (kind === null || !(await waitToRetry(count))) throw error
+        if (kind === 'missing-table') await create()
+      }
+    }
+  }
+  return transact as Transact<Transaction>
+}

@@ -1,0 +1,48 @@
+/** The object that joins an ORM to a guard. It carries its own code, so that a bundle without an ORM leaves that out. */
+import type { AllowUndefined } from '../../../util/allow-undefined.js'
+import type { FenceTableName } from '../fence-table.js'
+import { resolveTable, type SqlGuard, type SqlGuardOptions, sqlGuard } from '../guard.js'
+import type { Transact } from '../transaction.js'
+
+export type OrmDialect = 'postgres' | 'mysql'
+
+export interface OrmSettings {
+  readonly dialect: OrmDialect
+  readonly tableName: FenceTableName
+  readonly idleMs: number
+}
+
+/** A global symbol, because the adapter and the guard can come from different builds of this package. */
+export const TRANSACT: unique symbol = Symbol.for('holdfast.transact')
+
+/**
+ * An ORM's transactions, for `postgresGuard()` or `mysqlGuard()`. Create it with an adapter such as
+ * {@link kyselyTransactions}. The guard's callbacks then get the ORM's own transaction, at the isolation level that the
+ * ORM would use anyway.
+ *
+ * A callback may return a query that runs when it is awaited, or an array of promises. If it returns query builders in
+ * an array, or a builder that needs `execute()`, the write is rolled back with a `TypeError`. A builder that is neither
+ * awaited nor returned does nothing.
+ *
+ * On postgres.js and Prisma 8, the client itself decides what becomes of statements that you have not awaited.
+ *
+ * On MySQL, the guard limits idle time with the session's `wait_timeout`, which it restores after its commit. If you
+ * have a TypeORM or MikroORM subscriber for `beforeTransactionCommit`, the guard leaves the commit to the ORM, and must
+ * restore the setting first. A holder that pauses in between blocks the next one until it resumes.
+ */
+export interface Transactions<Transaction> {
+  /** Not for use outside holdfast. */
+  readonly [TRANSACT]: (settings: OrmSettings) => Transact<Transaction>
+}
+
+export const isTransactions = <Transaction>(value: unknown): value is Transactions<Transaction> =>
+  TRANSACT in Object(value)
+
+export function ormGuard<Transaction>(
+  transactions: Transactions<Transaction>,
+  { dialect, schema, idleMs }: Omit<OrmSettings, 'tableName'> & Pick<FenceTableName, 'schema'>,
+  options: AllowUndefined<SqlGuardOptions>,
+): SqlGuard<Transaction> {
+  const tableName = resolveTable(`${dialect}Guard`, schema, options)
+  return sqlGuard(transactions[TRANSACT]({ dialect, tableName, idleMs }), { dialect, tableName }, options)
+}

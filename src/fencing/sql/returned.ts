@@ -1,0 +1,56 @@
+/** Refuses the result of a callback whose statements would never run, so that no marker commits without its work. */
+import { isGeneratorObject, isPromise, isProxy, isSet } from 'node:util/types'
+
+const ITERATOR_HELPER: object = Object.getPrototypeOf([].values().drop(0))
+
+const isObject = (value: unknown): value is Record<string, unknown> => typeof value === 'object' && value !== null
+
+const itemsOf = (value: unknown): unknown[] | undefined =>
+  Array.isArray(value) ? Object.values(value) : isSet(value) ? [...value] : undefined
+
+/** Returns the value itself, or the items of its arrays and Sets at any depth. */
+function leavesOf(result: unknown): unknown[] {
+  const values = new Set([result])
+  for (const value of values) for (const item of itemsOf(value) ?? []) if (isObject(item)) values.add(item)
+  return [...values].filter((value) => !Array.isArray(value) && !isSet(value))
+}
+
+/** A strict proxy throws for a member that it lacks. */
+function hasMethod(value: Record<string, unknown>, name: string): boolean {
+  try {
+    return typeof value[name] === 'function'
+  } catch {
+    return false
+  }
+}
+
+function describe(value: unknown): string | undefined {
+  if (!isObject(value)) return undefined
+  if (isGeneratorObject(value) || (!isProxy(value) && Object.prototype.isPrototypeOf.call(ITERATOR_HELPER, value)))
+    return 'a generator or a lazy iterator. Run its statements in the callback'
+  // Such a builder runs each time that it is awaited, so awaiting it here could repeat it.
+  if (hasMethod(value, 'then'))
+    return isPromise(value)
+      ? undefined
+      : 'query builders in an array. Return Promise.all(items), or nothing if they have run'
+  // These are the builders of Kysely, TypeORM and MikroORM.
+  const isBuilder = hasMethod(value, 'execute') && (hasMethod(value, 'compile') || hasMethod(value, 'getQuery'))
+  return isBuilder ? 'a query builder. Call its execute()' : undefined
+}
+
+function assertLeavesHaveRun(leaves: readonly unknown[]): void {
+  const what = leaves.values().map(describe).find(Boolean)
+  if (what) throw new TypeError(`the write was rolled back, because its callback returned ${what}`)
+}
+
+export const assertHasRun = (result: unknown): void => assertLeavesHaveRun(leavesOf(result))
+
+/** Like {@link assertHasRun}, but also waits for the promises in an array, as `items.map(async ...)` returns them. */
+export async function finishResult<T>(work: PromiseLike<T> | T): Promise<T> {
+  const result = await work
+  const leaves = leavesOf(result)
+  const rests = await Promise.allSettled(leaves.filter(isPromise).map(finishResult))
+  for (const rest of rests) if (rest.status === 'rejected') throw rest.reason
+  assertLeavesHaveRun(leaves)
+  return result
+}

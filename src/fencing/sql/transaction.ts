@@ -1,0 +1,84 @@
+/** What a guard's transactions have in common, whether they run on a driver's pool or in an ORM. */
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { quoteInput } from '../../util/redact.js'
+import { TableWatch } from '../../util/table-watch.js'
+import { emitProcessWarning } from '../../util/warnings.js'
+import type { PresentedFence, StoredFence } from '../fenced.js'
+import type { Claim } from '../group.js'
+import { type FenceTable, type FenceTableName, qualifiedName } from './fence-table.js'
+import type { Run } from './statement.js'
+import type { Origin } from './view/access.js'
+
+/**
+ * Runs `work` in a transaction that first checks the claims and presents the markers' rows. `stored` has what the table
+ * then holds for each of those rows, and `run` sends a statement of the guard's own.
+ */
+export type Transact<Client> = <T>(
+  claims: readonly Claim[],
+  markers: readonly PresentedFence[],
+  work: (client: Client, stored: readonly StoredFence[], run: Run) => PromiseLike<T> | T,
+) => Promise<T>
+
+/** A missing fence table, a conflict between transactions that a retry can cure, or null for any other error. */
+export type ErrorKind = 'missing-table' | 'conflict' | null
+
+/**
+ * A write returns its connection before it resolves, so that the caller's next query does not need a second one. The
+ * wait is limited, because a pooler can queue further work behind a transaction that is waiting for the write.
+ */
+export const AFTER_COMMIT_WAIT_MS = 500
+
+/** The writes that enclose the current call. A nested write to the same resource would deadlock. */
+const enclosingWrites = new AsyncLocalStorage<readonly EnclosingWrite[]>()
+interface EnclosingWrite {
+  readonly pool: object
+  readonly resourceIds: ReadonlySet<string>
+  readonly view: object
+}
+
+const originFor = (latest: EnclosingWrite) => (): Origin => {
+  const writes = enclosingWrites.getStore() ?? []
+  if (writes.includes(latest)) return 'latest'
+  return writes.some(({ view }) => view === latest.view) ? 'earlier' : 'other'
+}
+
+/** Refuses a nested write to the same resource. Returns a function that runs the callback of this write. */
+export function enclose(
+  pool: object,
+  { schema, table }: FenceTableName,
+  claims: readonly Claim[],
+): <T>(view: object, work: (origin: () => Origin) => T) => T {
+  const idOf = ({ presented }: Claim) => JSON.stringify([schema, table, presented.resource])
+  const outer = enclosingWrites.getStore() ?? []
+  const nested = claims.find((claim) => outer.some((each) => each.pool === pool && each.resourceIds.has(idOf(claim))))
+  if (nested)
+    throw new Error(
+      `a nested write to ${quoteInput(nested.presented.resource)} would deadlock; ` +
+        'use the client passed to the outer write',
+    )
+  return (view, work) => {
+    const enclosing = { pool, resourceIds: new Set(claims.map(idOf)), view }
+    return enclosingWrites.run([...outer, enclosing], work, originFor(enclosing))
+  }
+}
+
+/** The fence tables of each pool. A program may create a guard for each write. */
+const watches = new WeakMap<object, Map<string, TableWatch>>()
+
+export function watchOf(
+  pool: object,
+  { dialect, tableName }: FenceTable,
+  classifyError: (error: unknown) => ErrorKind,
+): TableWatch {
+  const sql = qualifiedName(dialect, tableName)
+  const known = watches.get(pool)?.get(sql)
+  if (known) return known
+  const isMissing = (error: unknown) => classifyError(error) === 'missing-table'
+  const watch = new TableWatch([{ sql, name: tableName.table, contents: 'guard' }], isMissing)
+  watch.warnings.subscribe(emitProcessWarning)
+  watches.set(pool, (watches.get(pool) ?? new Map()).set(sql, watch))
+  return watch
+}
+
+/** The callback of `advance()`. */
+export const recordOnly = (): undefined => undefined
