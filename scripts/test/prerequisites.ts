@@ -107,6 +107,7 @@ export const pendingStepLists = (): InstallStep[][] => [
   debianSteps(),
   condaSteps(),
   npmSteps('tools/consumers'),
+  npmSteps('tools/orms'),
   npmSteps('tools/runtimes'),
   npmSteps('tools/site'),
 ]

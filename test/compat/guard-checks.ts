@@ -43,9 +43,12 @@ interface Database {
   transaction?(work: (run: Fencing.Run) => Promise<void>): Promise<void>
   /** Runs a statement under the dialect's own guard. */
   guarded(fencing: typeof Fencing, lease: Fencing.Fenced, statement: string): unknown
+  /** The same under `once()`. */
+  once(fencing: typeof Fencing, lease: Fencing.Fenced, id: Fencing.WorkId, statement: string): unknown
 }
 
-export function sqlGuardChecks({ dialect, sql, run, guarded, transaction = (work) => work(run) }: Database): void {
+export function sqlGuardChecks(database: Database): void {
+  const { dialect, sql, run, guarded, once, transaction = (work) => work(run) } = database
   const openTable = async (table: string, columns = '') => {
     await sql(`CREATE TABLE IF NOT EXISTS ${table} (id INTEGER PRIMARY KEY, value TEXT${columns})`)
     const isNew = (await sql(`SELECT id FROM ${table}`)).length === 0
@@ -57,6 +60,23 @@ export function sqlGuardChecks({ dialect, sql, run, guarded, transaction = (work
     ...(await openTable(table)),
     write: (lease, value) => guarded(fencing, lease, `UPDATE ${table} SET value = '${value}'`),
   }))
+
+  test(`${previous.name} works in a table that has markers, and leaves them alone`, async () => {
+    const [now, before] = [await current.load('./fencing'), await previous.load('./fencing')]
+    const { read } = await openTable('marked')
+    const lease = (fence: bigint) => ({ key: 'marked', fence })
+    const append = (mark: string) =>
+      `UPDATE marked SET value = ${dialect === 'mysql' ? `CONCAT(value, '${mark}')` : `value || '${mark}'`}`
+    const ids = [{ plannedAt: new Date() }, 'a name']
+    await guarded(before, lease(1n), "UPDATE marked SET value = 'a'")
+    for (const id of ids) await once(now, lease(2n), id, append('b'))
+    await assert.rejects(async () => guarded(before, lease(1n), append('stale')), before.isStaleFence)
+    await guarded(before, lease(3n), append('c'))
+    await transaction((run) => before.checkFence(lease(4n), { dialect, run }))
+    await assert.rejects(async () => once(now, lease(3n), 'another name', append('stale')), now.isStaleFence)
+    for (const id of ids) await once(now, lease(5n), id, append('repeated'))
+    assert.equal(await read(), 'abbc')
+  })
 
   guardChecks('checkFence', async ({ checkFence, fenceMigration }, table) => {
     await sql(...fenceMigration({ dialect }).up)

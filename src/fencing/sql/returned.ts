@@ -1,5 +1,5 @@
 /** Refuses the result of a callback whose statements would never run, so that no marker commits without its work. */
-import { isGeneratorObject, isPromise, isProxy, isSet } from 'node:util/types'
+import { isGeneratorObject, isPromise, isSet } from 'node:util/types'
 
 const ITERATOR_HELPER: object = Object.getPrototypeOf([].values().drop(0))
 
@@ -15,27 +15,24 @@ function leavesOf(result: unknown): unknown[] {
   return [...values].filter((value) => !Array.isArray(value) && !isSet(value))
 }
 
-/** A strict proxy throws for a member that it lacks. */
-function hasMethod(value: Record<string, unknown>, name: string): boolean {
-  try {
-    return typeof value[name] === 'function'
-  } catch {
-    return false
-  }
-}
-
 function describe(value: unknown): string | undefined {
   if (!isObject(value)) return undefined
-  if (isGeneratorObject(value) || (!isProxy(value) && Object.prototype.isPrototypeOf.call(ITERATOR_HELPER, value)))
-    return 'a generator or a lazy iterator. Run its statements in the callback'
-  // Such a builder runs each time that it is awaited, so awaiting it here could repeat it.
-  if (hasMethod(value, 'then'))
-    return isPromise(value)
-      ? undefined
-      : 'query builders in an array. Return Promise.all(items), or nothing if they have run'
-  // These are the builders of Kysely, TypeORM and MikroORM.
-  const isBuilder = hasMethod(value, 'execute') && (hasMethod(value, 'compile') || hasMethod(value, 'getQuery'))
-  return isBuilder ? 'a query builder. Call its execute()' : undefined
+  const has = (...names: string[]) => names.every((name) => typeof value[name] === 'function')
+  try {
+    if (isGeneratorObject(value) || Object.prototype.isPrototypeOf.call(ITERATOR_HELPER, value))
+      return 'a generator or a lazy iterator. Run its statements in the callback'
+    // Such a builder runs each time that it is awaited, so awaiting it here could repeat it.
+    if (has('then') && !isPromise(value))
+      return 'query builders in an array. Return Promise.all(items), or nothing if they have run'
+    // The builders of Kysely, and those of TypeORM and MikroORM.
+    if (has('execute', 'compile') || has('execute', 'getQuery')) return 'a query builder. Call its execute()'
+    // The builders of Prisma 8, and the plans that they build.
+    if (has('build', 'annotate') || (Object.hasOwn(value, 'ast') && Object(value.meta).storageHash))
+      return 'a query plan or its builder. Pass the plan to execute()'
+  } catch {
+    // A strict proxy refuses unknown members.
+  }
+  return undefined
 }
 
 function assertLeavesHaveRun(leaves: readonly unknown[]): void {

@@ -1,4 +1,5 @@
 /** Reads the server's error out of an ORM's. Each ORM wraps it in its own way. */
+import { errorMessage } from '../../../util/error-message.js'
 import type { ErrorKind } from '../transaction.js'
 
 // These are SQLSTATEs, and the numbers of MySQL's errors, because Prisma reports only those.
@@ -22,3 +23,11 @@ export const classifyError = (error: unknown): ErrorKind =>
   hasState(error, MISSING_TABLE) ? 'missing-table' : hasState(error, CONFLICT) ? 'conflict' : null
 
 export const isRefusedCommit = (error: unknown): boolean => hasState(error, REFUSED_COMMIT)
+
+/** The codes and messages that report a connection which the server or a pooler has closed. */
+const CLOSED = /^(?:08...|57P0[125]|25P03|ECONNRESET|EPIPE|PROTOCOL_CONNECTION_LOST)$/
+const CLOSED_MESSAGE = /Connection terminated unexpectedly|is not queryable|connection is in closed state/
+
+/** An ORM can return such a connection to its pool, and hand it out again before the driver has noticed. */
+export const isClosedConnection = (error: unknown): boolean =>
+  hasState(error, CLOSED) || CLOSED_MESSAGE.test(errorMessage(error))

@@ -48,13 +48,15 @@ function prisma7(client: Any, options: unknown): Orm<Any> {
 function prisma8(client: Any, options: unknown): Orm<Any> {
   expectRoot(CALLER, "Prisma's client", typeof client?.close === 'function' && typeof client.transaction === 'function')
   expectInternal(CALLER, 'raw.sql()', client.raw?.sql)
+  function query(on: Any, sql: string): PromiseLike<unknown> {
+    const template = Object.assign([sql], { raw: [sql] })
+    return on.query(on.raw.sql(template).returnsRow({ value: 'pg/text@1' }).build())
+  }
   return {
     client,
     database: 'postgres',
     open: (work) => client.transaction(work, options),
-    query(tx, sql) {
-      const template = Object.assign([sql], { raw: [sql] })
-      return tx.query(tx.raw.sql(template).returnsRow({ value: 'pg/text@1' }).build())
-    },
+    query,
+    queryAlone: (sql) => query(client, sql),
   }
 }

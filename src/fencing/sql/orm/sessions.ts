@@ -17,6 +17,8 @@ export interface OrmSession {
   verify(): Promise<void>
   /** Commits, if the idle timeout would otherwise not last until the commit. The ORM's own commit then does nothing. */
   commit?(): Promise<void>
+  /** Throws unless the transaction that `verify` has seen is committed. `query` runs outside it. */
+  confirm?(query: Query): Promise<void>
   /** Undoes the changes to the connection. Never rejects. */
   restore?(): Promise<void>
 }
@@ -48,6 +50,7 @@ export function postgresSession(query: Query, idleMs: number): OrmSession {
     return (typeof row?.value === 'string' ? JSON.parse(row.value) : row?.value) ?? []
   }
   let began: unknown
+  let id: unknown
   return {
     async run(statement) {
       const returning = /^(?:DELETE|UPDATE)/.test(statement.sql) ? ' RETURNING 1' : ''
@@ -57,10 +60,22 @@ export function postgresSession(query: Query, idleMs: number): OrmSession {
     },
     // In a transaction that has failed, COMMIT rolls back without an error, and most ORMs report a success.
     async verify() {
-      const [row] = await rowsOf(`SELECT ${TRANSACTION_START.strings[0]}`).catch((cause: unknown) => {
-        throw notCommittedError(cause)
-      })
+      const [row] = await rowsOf(`SELECT ${TRANSACTION_START.strings[0]}, txid_current()::text AS id`).catch(
+        (cause: unknown) => {
+          throw notCommittedError(cause)
+        },
+      )
       if (began === undefined || row?.began !== began) throw endedError()
+      id = row.id
+    },
+    async confirm(queryAlone) {
+      if (id === undefined) return
+      const result = await queryAlone(`SELECT txid_status(${BigInt(String(id))}) AS value`).catch((cause: unknown) => {
+        throw unknownOutcomeError(cause)
+      })
+      const status = extractRows(result)[0]?.value
+      if (status === 'aborted') throw new Error('nothing was written: a statement that was not awaited has failed')
+      if (status !== 'committed') throw unknownOutcomeError(new Error(`the transaction's status is ${status}`))
     },
   }
 }

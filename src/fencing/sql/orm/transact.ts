@@ -10,7 +10,7 @@ import { createTable } from '../fence-table.js'
 import { finishResult } from '../returned.js'
 import type { Run, Statement } from '../statement.js'
 import { AFTER_COMMIT_WAIT_MS, enclose, recordOnly, type Transact, watchOf } from '../transaction.js'
-import { classifyError, isRefusedCommit } from './errors.js'
+import { classifyError, isClosedConnection, isRefusedCommit } from './errors.js'
 import { Gate } from './gate.js'
 import { endedError, mysqlSession, type OrmSession, postgresSession, type Query } from './sessions.js'
 import { type OrmSettings, TRANSACT, type Transactions } from './transactions.js'
@@ -29,18 +29,21 @@ export interface Orm<Transaction> {
   flush?(transaction: Transaction): Promise<void>
   /** Whether the application has a hook that must run in the transaction, just before its commit. */
   hasCommitHook?(transaction: Transaction): boolean
+  /** Like `query`, outside a transaction. Set it if the ORM has no gate, and takes a rollback at COMMIT for a success. */
+  queryAlone?(sql: string): PromiseLike<unknown>
 }
 
 /** How far one transaction has got. It bypasses the ORM, which may wrap an error or replace it with that of ROLLBACK. */
 interface Progress {
   hasWorkStarted?: true
   /** Set once the transaction may commit. */
-  success?: { readonly value: unknown }
+  success?: { readonly value: unknown; readonly session: OrmSession }
   /** Set if the guard has sent the commit itself, and the server has confirmed it. */
   isCommitted?: true
   failure?: { readonly error: unknown }
 }
 
+const ATTEMPTS = 5
 const DATABASES = { postgres: /postgres|^pg|cockroach/i, mysql: /mysql|maria/i }
 
 export const transactionsOf = <Transaction>(orm: Orm<Transaction>): Transactions<Transaction> => ({
@@ -107,7 +110,7 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
         await session.commit()
         progress.isCommitted = true
       }
-      progress.success = { value }
+      progress.success = { value, session }
     }
     try {
       await open(async (transaction, query, gate) => {
@@ -127,24 +130,36 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
     }
     // Knex resolves as soon as the callback has ended the transaction.
     if (!progress.success) throw progress.failure ? progress.failure.error : endedError()
-    return progress.success.value
+    const { value, session } = progress.success
+    if (orm.queryAlone) await session.confirm?.(async (sql) => orm.queryAlone?.(sql))
+    return value
   }
 
-  const transact = async (...args: Parameters<Transact<Transaction>>): Promise<unknown> => {
+  /** Throws the error of a transaction whose callback has not started, unless another attempt can succeed. */
+  async function prepareRetry(error: unknown, count: number): Promise<void> {
+    const kind = classifyError(error)
+    if (kind === null && !isClosedConnection(error)) throw error
+    // At a strict isolation level, concurrent writes under one lease conflict over its token, and take turns.
+    if (!(await waitToRetry(count, kind === 'conflict' ? undefined : ATTEMPTS))) throw error
+    if (kind === 'missing-table') await create()
+  }
+
+  async function checkGrants(): Promise<void> {
+    const checking = checkOnce(runAlone, orm.client, tableName)?.catch(() => {})
+    if (checking) await within(systemEnvironment().clock, AFTER_COMMIT_WAIT_MS, checking)
+  }
+
+  return async (claims, markers, work) => {
     for (let count = 1; ; count++) {
       const progress: Progress = {}
       try {
-        const value = await attempt(progress, ...args)
-        const checking = dialect === 'postgres' && checkOnce(runAlone, orm.client, tableName)?.catch(() => {})
-        if (checking) await within(systemEnvironment().clock, AFTER_COMMIT_WAIT_MS, checking)
-        return value
+        const value = await attempt(progress, claims, markers, work)
+        if (dialect === 'postgres') await checkGrants()
+        return value as never
       } catch (error) {
-        // At a strict isolation level, concurrent writes under one lease conflict over its token.
-        const kind = progress.hasWorkStarted ? null : classifyError(error)
-        if (kind === null || !(await waitToRetry(count))) throw error
-        if (kind === 'missing-table') await create()
+        if (progress.hasWorkStarted) throw error
+        await prepareRetry(error, count)
       }
     }
   }
-  return transact as Transact<Transaction>
 }

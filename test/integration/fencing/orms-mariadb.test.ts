@@ -1,0 +1,4 @@
+import { clientContract } from '../../support/orms/contract.js'
+import { mysqlWithAccounts } from '../../support/orms/databases.js'
+
+clientContract(await mysqlWithAccounts('mariadb'))

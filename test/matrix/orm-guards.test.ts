@@ -1,0 +1,22 @@
+/** The contract of the guards' clients on the latest servers. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { mysqlGuard, prismaTransactions } from '../../src/fencing/index.js'
+import { IS_SAMPLE } from '../support/host/sample.js'
+import { prismaClient } from '../support/host/sql-clients.js'
+import { clientContract } from '../support/orms/contract.js'
+import { mysqlWithAccounts, postgresWithAccounts } from '../support/orms/databases.js'
+
+const [postgres, mysql] = await Promise.all([
+  postgresWithAccounts('PostgreSQL 18', { toolchain: 'postgres18' }),
+  mysqlWithAccounts('mysql9'),
+])
+
+for (const database of [postgres, mysql]) clientContract(database, IS_SAMPLE ? ['the driver', 'Drizzle'] : undefined)
+
+test('Prisma on MySQL without useTextProtocol is told of that option', async (t) => {
+  const prisma = prismaClient(mysql.url)
+  t.after(() => prisma.$disconnect())
+  const advancing = mysqlGuard(prismaTransactions(prisma as never)).advance({ key: 'job', fence: 1n })
+  await assert.rejects(advancing, /useTextProtocol/)
+})
