@@ -1,4 +1,5 @@
 /** What the adapters share. They import no ORM, and take the type of a transaction from the client that they get. */
+import type { Gate } from './gate.js'
 
 // biome-ignore lint/suspicious/noExplicitAny: an adapter's types describe only the members that it calls
 export type Any = any
@@ -46,4 +47,14 @@ export function preparePool(caller: string, pool: Any): 'pg' | 'mysql2' | 'postg
   if (!listenedTo.has(pool)) pool.on('acquire', ignoreErrors)
   ignoreErrors(pool)
   return 'pg'
+}
+
+/** Gates the executor of a Kysely transaction, and those that `withSchema()` and its relatives derive from it. */
+export function watchExecutor(executor: Any, gate: Gate): unknown {
+  gate.watch(executor, 'executeQuery')
+  for (const name of ['withPlugin', 'withPlugins', 'withPluginAtFront', 'withoutPlugins']) {
+    const derive = executor[name]
+    executor[name] = (...args: unknown[]) => watchExecutor(derive.apply(executor, args), gate)
+  }
+  return executor
 }

@@ -34,15 +34,41 @@ export function drizzleTransactions<Transaction extends { execute(sql: string): 
   return transactionsOf<Transaction>({
     client: db,
     database,
-    open: (work, gate) =>
-      db.transaction((tx) => {
-        const own = (tx as Any).session
-        expectInternal(caller, 'a session for each transaction', own !== session)
-        if (database !== 'postgres.js') own.client = gated(own.client, gate)
-        return work(tx)
-      }, options),
+    async open(work, gate) {
+      let unused: Any
+      const root = database === 'pg' ? reportingConnections(db, (connection) => { unused = connection }) : db
+      try {
+        await root.transaction((tx: Transaction) => {
+          unused = undefined
+          const own = (tx as Any).session
+          expectInternal(caller, 'a session for each transaction', own !== session)
+          if (database !== 'postgres.js') own.client = gated(own.client, gate)
+          return work(tx)
+        }, options)
+      } finally {
+        // If BEGIN fails, Drizzle keeps the connection, and the pool would shrink until every call hangs.
+        try {
+ unused?.release(true)
+ } catch {
+ // A later version of Drizzle has released it.
+ }
+      }
+    },
     query: (tx, sql) => tx.execute(sql),
   })
+}
+
+/** Returns a copy of `db`, or of the primary of `withReplicas()`, that reports what it takes from its pool of `pg`. */
+function reportingConnections(db: Any, report: (connection: unknown) => void): Any {
+  const primary = db.$primary ?? db
+  const pool = primary.session.client
+  const derive = (base: object, name: string, value: unknown) => Object.create(base, { [name]: { value } })
+  async function connect(): Promise<unknown> {
+    const connection = await pool.connect()
+    report(connection)
+    return connection
+  }
+  return derive(primary, 'session', derive(primary.session, 'client', derive(pool, 'connect', connect)))
 }
 
 /** The connection outlives the transaction, so it is not changed. A prepared statement keeps this proxy. */

@@ -4,24 +4,21 @@
  * there, PostgreSQL rolls back and the ORM reports a success.
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { wrapDriverError } from '../errors.js'
 import { RunningStatements } from '../view/running.js'
-import { classifyError } from './errors.js'
 
 /** The gate whose guard or ORM is running the current code. A write's callback has none. */
 const owner = new AsyncLocalStorage<Gate | undefined>()
 
 export class Gate {
   readonly #statements = new RunningStatements()
-  readonly #isMysql: boolean
   readonly #running = new Set<Promise<unknown>>()
   #last: Promise<unknown> = Promise.resolve()
   #isOpen = true
-  /** The error with which MySQL has rolled back the whole transaction. */
-  #deadlock: unknown
-
-  constructor(isMysql: boolean) {
-    this.#isMysql = isMysql
-  }
+  /** Set on MySQL, where an error such as a deadlock ends the transaction, and later statements commit by themselves. */
+  #isInTransaction: (() => Promise<boolean>) | undefined
+  /** The error of the last statement, until the transaction is known to have survived it. */
+  #failure: { readonly error: unknown } | undefined
 
   /** Runs code whose statements always pass, which are those of the guard, the ORM and its hooks. */
   asOwner<T>(work: () => T): T {
@@ -29,7 +26,8 @@ export class Gate {
   }
 
   /** Runs the callback, waits for the statements that it has not awaited, and refuses any further ones. */
-  async runCallback<T>(work: () => Promise<T>, limitMs: number): Promise<T> {
+  async runCallback<T>(work: () => Promise<T>, limitMs: number, isInTransaction?: () => Promise<boolean>): Promise<T> {
+    this.#isInTransaction = isInTransaction
     try {
       const result = await owner.run(undefined, work)
       await this.#statements.drain(limitMs)
@@ -52,7 +50,7 @@ export class Gate {
   pass(send: () => unknown): unknown {
     if (owner.getStore() === this) return send()
     // After a deadlock, MySQL would commit each statement that the driver has already queued.
-    const reply = this.#isMysql ? this.#last.then(() => this.#send(send)) : this.#send(send)
+    const reply = this.#isInTransaction ? this.#last.then(() => this.#send(send)) : this.#send(send)
     this.#last = reply.catch(() => {})
     this.#running.add(reply)
     const onAnswer = this.#statements.add()
@@ -64,18 +62,19 @@ export class Gate {
   }
 
   async #send(send: () => unknown): Promise<unknown> {
-    if (!this.#isOpen || this.#deadlock)
-      throw new Error(
-        this.#deadlock
-          ? 'a deadlock has rolled back the transaction, so this statement was not sent'
-          : "the write has ended, so this statement was not sent; await every statement in the write's callback",
-        this.#deadlock ? { cause: this.#deadlock } : {},
-      )
+    if (this.#isOpen && this.#failure) {
+      const { error } = this.#failure
+      if (!(await this.#isInTransaction?.()))
+        throw wrapDriverError('a deadlock or another error has ended the transaction, so this statement was not sent', error)
+      this.#failure = undefined
+    }
+    if (!this.#isOpen)
+      throw new Error("the write has ended, so this statement was not sent; await every statement in the write's callback")
     try {
       // A hook of this statement may send another, which must not wait for it.
       return await this.asOwner(async () => send())
     } catch (error) {
-      if (this.#isMysql && classifyError(error) === 'conflict') this.#deadlock = error
+      if (this.#isInTransaction) this.#failure = { error }
       throw error
     }
   }

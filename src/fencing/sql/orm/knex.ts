@@ -1,4 +1,5 @@
 import { type Any, type Callback, expectInternal, expectRoot } from './clients.js'
+import type { Gate } from './gate.js'
 import { transactionsOf } from './transact.js'
 import type { Transactions } from './transactions.js'
 
@@ -26,11 +27,21 @@ export function knexTransactions<Transaction extends { raw(sql: string): Promise
   return transactionsOf<Transaction>({
     client: knex,
     database: client.dialect,
-    open: (work, gate) =>
-      knex.transaction((trx) => {
-        gate.watch((trx as Any).client, 'query')
-        return work(trx)
-      }, options),
+    open: (work, gate) => knex.transaction(gated(work, gate), options),
     query: (trx, sql) => trx.raw(sql),
   })
+}
+
+/** Each nested transaction, such as that of `batchInsert()`, has a client of its own. */
+const gated = (work: Callback<Any>, gate: Gate): Callback<Any> => (trx) => {
+  const { client } = trx
+  const nest = client.transaction
+  gate.watch(client, 'query')
+  client.transaction = (inner: Callback<Any>, ...rest: unknown[]) => nest.call(client, gated(inner, gate), ...rest)
+  // Knex takes the transaction for ended as soon as one of these is called, so the gate must not delay or refuse them.
+  for (const name of ['commit', 'rollback']) {
+    const end = trx[name]
+    trx[name] = (value: unknown) => gate.asOwner(() => end(value))
+  }
+  return work(trx)
 }

@@ -1,5 +1,5 @@
 import * as check from '../../../util/validate.js'
-import { type Any, type Callback, expectInternal, expectRoot, preparePool } from './clients.js'
+import { type Any, type Callback, expectInternal, expectRoot, preparePool, watchExecutor } from './clients.js'
 import { transactionsOf } from './transact.js'
 import type { Transactions } from './transactions.js'
 
@@ -41,12 +41,13 @@ export function kyselyTransactions<Transaction extends { executeQuery(query: Any
     database,
     open: (work, gate) =>
       (isolationLevel ? db.transaction().setIsolationLevel(isolationLevel) : db.transaction()).execute((trx) => {
-        gate.watch((trx as Any).getExecutor(), 'executeQuery')
+        watchExecutor((trx as Any).getExecutor(), gate)
         return work(trx)
       }),
     query(trx, sql) {
       const query = { kind: 'RawNode', sqlFragments: [sql], parameters: [] }
-      return trx.executeQuery({ sql, parameters: [], query, queryId: { queryId: 'holdfast' } })
+      // A plugin would get the result of a query that it has not seen, and could change it.
+      return (trx as Any).withoutPlugins().executeQuery({ sql, parameters: [], query, queryId: { queryId: 'holdfast' } })
     },
   })
 }

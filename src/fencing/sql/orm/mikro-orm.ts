@@ -1,4 +1,5 @@
-import { type Any, type Callback, expectInternal, expectRoot } from './clients.js'
+import { type Any, type Callback, expectInternal, expectRoot, watchExecutor } from './clients.js'
+import type { Gate } from './gate.js'
 import { transactionsOf } from './transact.js'
 import type { Transactions } from './transactions.js'
 
@@ -39,7 +40,7 @@ export function mikroOrmTransactions<Manager extends EntityManager>(
         (em: Any) => {
           const transaction = em.getTransactionContext()
           if (!transaction) throw noTransaction()
-          gate.watch(transaction, 'executeQuery')
+          watch(transaction, gate)
           return work(em)
         },
         { ...options },
@@ -49,4 +50,14 @@ export function mikroOrmTransactions<Manager extends EntityManager>(
     hasCommitHook: (em) =>
       [...(em as Any).getEventManager().getSubscribers()].some((each) => each.beforeTransactionCommit),
   })
+}
+
+/** MikroORM uses Kysely, where each savepoint is a transaction with an executor of its own. */
+function watch(transaction: Any, gate: Gate): unknown {
+  const { savepoint } = transaction
+  watchExecutor(transaction.getExecutor(), gate)
+  transaction.savepoint = (name: string) => ({
+    execute: async () => watch(await savepoint.call(transaction, name).execute(), gate),
+  })
+  return transaction
 }

@@ -17,13 +17,15 @@ export interface OrmSession {
   verify(): Promise<void>
   /** Commits, if the idle timeout would otherwise not last until the commit. The ORM's own commit then does nothing. */
   commit?(): Promise<void>
-  /** Throws unless the transaction that `verify` has seen is committed. `query` runs outside it. */
-  confirm?(query: Query): Promise<void>
+  /** Tells after a failed statement whether the transaction is still open. Never rejects. */
+  isInTransaction?(): Promise<boolean>
+  /** Asks what has become of the transaction that `verify` has seen, if any. `query` runs outside it. */
+  status?(query: Query): Promise<unknown>
   /** Undoes the changes to the connection. Never rejects. */
   restore?(): Promise<void>
 }
 
-/** Each ORM has its own placeholders. Hexadecimal text needs none, and no setting changes its meaning. */
+/** Each ORM has its own placeholders. Escaped text contains none, and no setting changes its meaning. */
 const inline = ({ strings, params }: Statement, literal: (value: string) => string): string =>
   strings.reduce((all, next, index) => all + literal(params[index - 1]) + next)
 
@@ -41,7 +43,9 @@ const notCommittedError = (cause: unknown): Error =>
   )
 
 export function postgresSession(query: Query, idleMs: number): OrmSession {
-  const literal = (value: string) => `convert_from(decode('${Buffer.from(value).toString('hex')}', 'hex'), 'UTF8')`
+  // The result of convert_from() would have the collation "C", which keeps the server from using the index.
+  const escaped = (unit: string) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`
+  const literal = (value: string) => `E'${value.toWellFormed().replace(/[^\w-]/g, escaped)}'`
   const idle = `set_config('idle_in_transaction_session_timeout', '${idleMs}', true) AS idle`
   /** All rows arrive in one column, because Prisma 8 must know a result's columns in advance. */
   async function rowsOf(sql: string): Promise<readonly Record<string, unknown>[]> {
@@ -68,14 +72,12 @@ export function postgresSession(query: Query, idleMs: number): OrmSession {
       if (began === undefined || row?.began !== began) throw endedError()
       id = row.id
     },
-    async confirm(queryAlone) {
-      if (id === undefined) return
+    async status(queryAlone) {
+      if (id === undefined) return undefined
       const result = await queryAlone(`SELECT txid_status(${BigInt(String(id))}) AS value`).catch((cause: unknown) => {
         throw unknownOutcomeError(cause)
       })
-      const status = extractRows(result)[0]?.value
-      if (status === 'aborted') throw new Error('nothing was written: a statement that was not awaited has failed')
-      if (status !== 'committed') throw unknownOutcomeError(new Error(`the transaction's status is ${status}`))
+      return extractRows(result)[0]?.value ?? 'unknown'
     },
   }
 }
@@ -112,6 +114,11 @@ export function mysqlSession(query: Query, idleMs: number): OrmSession {
         throw isGone ? Object.assign(endedError(), { cause }) : notCommittedError(cause)
       })
     },
+    // Outside a transaction, a savepoint ends with its own statement.
+    isInTransaction: () =>
+      query('SAVEPOINT holdfast_probe')
+        .then(() => query('RELEASE SAVEPOINT holdfast_probe'))
+        .then(() => true, () => false),
     async commit() {
       await query('COMMIT').catch((cause: unknown) => {
         throw isRefusedCommit(cause) ? cause : unknownOutcomeError(cause)

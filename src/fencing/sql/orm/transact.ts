@@ -37,9 +37,7 @@ export interface Orm<Transaction> {
 interface Progress {
   hasWorkStarted?: true
   /** Set once the transaction may commit. */
-  success?: { readonly value: unknown; readonly session: OrmSession }
-  /** Set if the guard has sent the commit itself, and the server has confirmed it. */
-  isCommitted?: true
+  success?: { readonly value: unknown; readonly session: OrmSession; readonly hasHook: boolean }
   failure?: { readonly error: unknown }
 }
 
@@ -62,7 +60,7 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
   const sessionOf = (query: Query) => (dialect === 'postgres' ? postgresSession : mysqlSession)(query, idleMs)
 
   async function open(work: (transaction: Transaction, query: Query, gate: Gate) => Promise<void>): Promise<void> {
-    const gate = new Gate(dialect === 'mysql')
+    const gate = new Gate()
     const queryOf = (transaction: Transaction) => (sql: string) => gate.asOwner(async () => orm.query(transaction, sql))
     await gate.asOwner(async () => orm.open((transaction) => work(transaction, queryOf(transaction), gate), gate))
   }
@@ -80,14 +78,17 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
     })
   }
 
-  /** Runs a statement in a transaction of its own. */
-  const runAlone: Run = async (statement) => {
-    let result: unknown
-    await open(async (_transaction, query) => {
-      result = await sessionOf(query).run(statement)
-    })
-    return result
+  /** Reads in a transaction of its own. That is rolled back, so that the application's commit hooks do not run. */
+  async function readAlone(read: (query: Query) => Promise<unknown>): Promise<unknown> {
+    let reading: Promise<unknown> | undefined
+    return open(async (_transaction, query) => {
+      reading = read(query)
+      await reading
+      throw new Error('the read is rolled back')
+    }).catch((error: unknown) => reading ?? Promise.reject(error))
   }
+  const runAlone: Run = (statement) => readAlone((query) => sessionOf(query).run(statement))
+  const queryAlone: Query = async (sql) => (orm.queryAlone ? orm.queryAlone(sql) : readAlone((query) => query(sql)))
 
   async function attempt(progress: Progress, ...[claims, markers, work]: Parameters<Transact<Transaction>>) {
     const inside = enclose(orm.client, tableName, claims)
@@ -102,15 +103,13 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
           await orm.flush?.(transaction)
           return result
         }
-        value = await inside(gate, () => gate.runCallback(callback, idleMs))
+        value = await inside(gate, () => gate.runCallback(callback, idleMs, session.isInTransaction))
         await session.verify()
       }
       for (const claim of claims) assertNotLost(claim.lease)
-      if (session.commit && !orm.hasCommitHook?.(transaction)) {
-        await session.commit()
-        progress.isCommitted = true
-      }
-      progress.success = { value, session }
+      const hasHook = orm.hasCommitHook?.(transaction) ?? false
+      if (!hasHook) await session.commit?.()
+      progress.success = { value, session, hasHook }
     }
     try {
       await open(async (transaction, query, gate) => {
@@ -126,12 +125,16 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
       })
     } catch (error) {
       if (!progress.success) throw progress.failure ? progress.failure.error : error
-      throw !progress.isCommitted && isRefusedCommit(error) ? error : unknownOutcomeError(error)
+      // A hook that runs after the commit can fail with the same error as the commit itself.
+      const isRefused = isRefusedCommit(error) && (await progress.success.session.status?.(queryAlone)) === 'aborted'
+      throw isRefused ? error : unknownOutcomeError(error)
     }
     // Knex resolves as soon as the callback has ended the transaction.
     if (!progress.success) throw progress.failure ? progress.failure.error : endedError()
-    const { value, session } = progress.success
-    if (orm.queryAlone) await session.confirm?.(async (sql) => orm.queryAlone?.(sql))
+    const { value, session, hasHook } = progress.success
+    const status = ((orm.queryAlone || hasHook) && (await session.status?.(queryAlone))) || 'committed'
+    if (status === 'aborted') throw new Error('nothing was written: a statement in a hook, or one that was not awaited, has failed')
+    if (status !== 'committed') throw unknownOutcomeError(new Error(`the transaction's status is ${status}`))
     return value
   }
 

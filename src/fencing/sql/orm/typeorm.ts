@@ -1,3 +1,4 @@
+import { nextRealLoopIteration } from '../../../runtime/environment.js'
 import * as check from '../../../util/validate.js'
 import { type Any, type Callback, expectInternal, expectRoot } from './clients.js'
 import { transactionsOf } from './transact.js'
@@ -27,9 +28,18 @@ export function typeormTransactions<Manager extends { query(sql: string): Promis
     client: source,
     database: source.options.type,
     open: (work, gate) =>
-      source.transaction(...(isolationLevel ? [isolationLevel] : []), (manager: Manager) => {
-        gate.watch((manager as Any).queryRunner, 'query')
-        return work(manager)
+      source.transaction(...(isolationLevel ? [isolationLevel] : []), async (manager: Manager) => {
+        const runner = (manager as Any).queryRunner
+        expectInternal(caller, 'transactionDepth', runner.transactionDepth === 1)
+        gate.watch(runner, 'query')
+        try {
+          await work(manager)
+        } finally {
+          // If a nested transaction is still open, TypeORM would end only that, and return the connection to the pool.
+          // It counts a savepoint some promise callbacks after the server's reply.
+          await nextRealLoopIteration()
+          runner.transactionDepth = 1
+        }
       }),
     query: (manager, sql) => manager.query(sql),
     hasCommitHook: () => source.subscribers.some((each: Any) => each.beforeTransactionCommit),
