@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'
 import { describe, type TestContext, test } from 'node:test'
-import { kyselyTransactions, mysqlGuard, postgresGuard } from '../../../src/fencing/index.js'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { kyselyTransactions, mysqlGuard, postgresGuard, prismaTransactions } from '../../../src/fencing/index.js'
 import { watchWarnings } from '../../support/fencing/warnings.js'
 import { relay } from '../../support/network/relay.js'
 import { mysqlWithAccounts, postgresWithAccounts } from '../../support/orms/databases.js'
@@ -118,10 +119,14 @@ describe('a connection that breaks at BEGIN does not keep its place in the pool'
   for (const name of ormsOf('postgres'))
     test(name, { timeout: 120_000 }, async (t) => {
       let faults = 0
-      const proxy = await relay(postgres.server.port, (chunk, socket) => socket.write(chunk), (chunk, upstream) => {
-        if (/begin|start transaction/i.test(chunk.toString('latin1')) && faults-- > 0) upstream.destroy()
-        else upstream.write(chunk)
-      })
+      const proxy = await relay(
+        postgres.server.port,
+        (chunk, socket) => socket.write(chunk),
+        (chunk, upstream) => {
+          if (/begin|start transaction/i.test(chunk.toString('latin1')) && faults-- > 0) upstream.destroy()
+          else upstream.write(chunk)
+        },
+      )
       const url = postgres.url.replace(`:${postgres.server.port}`, `:${proxy.port}`)
       const { guard, lease, add, balance } = await setUp(t, name, { ...postgres, url })
       t.after(() => proxy.close())
@@ -146,6 +151,30 @@ for (const database of [postgres, mariadb])
     assert.equal((await guard.once(lease, run, add)).ran, true)
     assert.equal(await balance(), 1)
   })
+
+describe("on MariaDB, a deadlock leaves the session's timeout as it was", () => {
+  for (const name of ormsOf('mysql'))
+    test(name, async (t) => {
+      const { client, guard, lease, other, add } = await setUp(t, name, mariadb)
+      const steps = [add, (tx) => client.add(tx, other)]
+      const locked = steps.map(() => Promise.withResolvers<void>())
+      const cross = (first: number) =>
+        guard.write({ ...lease, key: `${lease.key}:${first}` }, async (tx) => {
+          await steps[first](tx)
+          locked[first].resolve()
+          await locked[1 - first].promise
+          await steps[1 - first](tx)
+        })
+      const outcomes = await Promise.allSettled([cross(0), cross(1)])
+      assert.deepEqual(outcomes.map(({ status }) => status).sort(), ['fulfilled', 'rejected'])
+      // The sleep gives each statement its own connection.
+      const outside = { Sequelize: () => undefined, MikroORM: (orm) => orm.em.fork() }[name] ?? ((root) => root)
+      const ids = [++accounts, ++accounts]
+      const save = (id) => `INSERT INTO accounts VALUES (${id}, @@SESSION.wait_timeout + SLEEP(0.1))`
+      await Promise.all(ids.map((id) => client.raw(outside(client.root), save(id))))
+      assert.deepEqual(await mariadb.sql(`SELECT balance FROM accounts WHERE id IN (${ids})`), ['28800', '28800'])
+    })
+})
 
 const SUBSCRIBE = {
   TypeORM: (source, event, hook) => source.subscribers.push({ [event]: ({ manager }) => hook(manager) }),
@@ -182,6 +211,35 @@ test("Kysely: plugins do not see the results of the guard's statements", async (
   })
   const guard = postgresGuard(kyselyTransactions(db, new (load('pg').Pool)()))
   await guard.once({ ...lease, key: '["json"]' }, run, add)
+  assert.equal(await balance(), 1)
+})
+
+test('Prisma 7: an extension for row security does not take the marker out of the transaction', async (t) => {
+  const { client, lease, add, balance } = await setUp(t, 'Prisma 7')
+  const { root } = client
+  const $allOperations = async ({ args, query }) =>
+    (await root.$transaction([root.$executeRaw`SELECT set_config('app.tenant', '1', true)`, query(args)]))[1]
+  const guard = postgresGuard(prismaTransactions(root.$extends({ query: { $allOperations } })))
+  const work = async (tx) => {
+    await add(tx)
+    throw new Error('the work failed')
+  }
+  await assert.rejects(guard.once(lease, run, work), /the work failed/)
+  assert.equal((await guard.once(lease, run, add)).ran, true)
+  assert.equal(await balance(), 1)
+})
+
+test('Prisma 7: a timeout between the SELECT and the UPDATE of one call commits nothing', async (t) => {
+  const { client, guard, lease, add, balance } = await setUp(t, 'Prisma 7', mariadb)
+  await guard.write(lease, add)
+  const blocker = await load('mysql2/promise').createConnection(mariadb.url)
+  t.after(() => blocker.end())
+  await blocker.query('LOCK TABLES accounts WRITE')
+  const unlocking = blocker.query('SELECT SLEEP(0.8)').then(() => blocker.query('UNLOCK TABLES'))
+  const hasty = mysqlGuard(prismaTransactions(client.root, { timeout: 300 }))
+  const work = (tx) => Promise.all([add(tx), unlocking, sleep(400)])
+  await assert.rejects(hasty.once(lease, run, work), { code: 'P2028' })
+  await unlocking
   assert.equal(await balance(), 1)
 })
 

@@ -171,6 +171,17 @@ describe('pruning', () => {
     assert.equal(prepare.mock.callCount(), 1)
   })
 
+  test('a lease that is held for months prunes again on a later day', () => {
+    const { ran, age, times } = setUp()
+    const holder = lease()
+    ran(daysAgo(100))
+    ran(daysAgo(2), holder)
+    assert.equal(times(), 2)
+    age()
+    ran(run, holder)
+    assert.equal(times(), 2)
+  })
+
   test('if it fails, the work succeeds with a warning, and the markers still count', (t) => {
     const warnings = watchWarnings(t)
     const { database, ran, age } = setUp()

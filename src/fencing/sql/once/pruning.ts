@@ -13,7 +13,7 @@ const RETAIN_MS = 90 * DAY_MS
 const BATCH_SIZE = 500
 const ISO_LENGTH = 24
 
-/** The last owner that each lease has pruned. If nothing can be deleted, a run's other steps would search again. */
+/** The owner and day of each lease's last pruning. If nothing can be deleted, a run's other steps would search again. */
 const prunedBy = new WeakMap<object, string>()
 /** The tables that have had a warning. */
 const reported = new Set<string>()
@@ -31,9 +31,10 @@ export class Pruning {
     this.#table = table
     this.#marker = marker
     this.#cutoff = Math.min(time, Number(row.fence)) - RETAIN_MS
+    const turn = `${prefix}${Math.floor(this.#cutoff / DAY_MS)}`
     // The extra day makes this true about once a day for each key.
-    this.#isLeft = floor !== undefined && Math.abs(floor) < this.#cutoff - DAY_MS && prunedBy.get(holder) !== prefix
-    if (this.#isLeft) prunedBy.set(holder, prefix)
+    this.#isLeft = floor !== undefined && Math.abs(floor) < this.#cutoff - DAY_MS && prunedBy.get(holder) !== turn
+    if (this.#isLeft) prunedBy.set(holder, turn)
   }
 
   /** Whether to run another batch. */

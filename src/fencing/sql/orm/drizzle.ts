@@ -36,7 +36,12 @@ export function drizzleTransactions<Transaction extends { execute(sql: string): 
     database,
     async open(work, gate) {
       let unused: Any
-      const root = database === 'pg' ? reportingConnections(db, (connection) => { unused = connection }) : db
+      const root =
+        database === 'pg'
+          ? reportingConnections(db, (connection) => {
+              unused = connection
+            })
+          : db
       try {
         await root.transaction((tx: Transaction) => {
           unused = undefined
@@ -48,10 +53,10 @@ export function drizzleTransactions<Transaction extends { execute(sql: string): 
       } finally {
         // If BEGIN fails, Drizzle keeps the connection, and the pool would shrink until every call hangs.
         try {
- unused?.release(true)
- } catch {
- // A later version of Drizzle has released it.
- }
+          unused?.release(true)
+        } catch {
+          // A later version of Drizzle has released it.
+        }
       }
     },
     query: (tx, sql) => tx.execute(sql),

@@ -11,6 +11,8 @@ import { RunningStatements } from '../view/running.js'
 const owner = new AsyncLocalStorage<Gate | undefined>()
 
 export class Gate {
+  /** Undoes the guard's changes to the session. Await it before the ORM returns the connection by itself. */
+  restore: (() => Promise<void>) | undefined
   readonly #statements = new RunningStatements()
   readonly #running = new Set<Promise<unknown>>()
   #last: Promise<unknown> = Promise.resolve()
@@ -65,11 +67,16 @@ export class Gate {
     if (this.#isOpen && this.#failure) {
       const { error } = this.#failure
       if (!(await this.#isInTransaction?.()))
-        throw wrapDriverError('a deadlock or another error has ended the transaction, so this statement was not sent', error)
+        throw wrapDriverError(
+          'a deadlock or another error has ended the transaction, so this statement was not sent',
+          error,
+        )
       this.#failure = undefined
     }
     if (!this.#isOpen)
-      throw new Error("the write has ended, so this statement was not sent; await every statement in the write's callback")
+      throw new Error(
+        "the write has ended, so this statement was not sent; await every statement in the write's callback",
+      )
     try {
       // A hook of this statement may send another, which must not wait for it.
       return await this.asOwner(async () => send())

@@ -33,15 +33,17 @@ export function knexTransactions<Transaction extends { raw(sql: string): Promise
 }
 
 /** Each nested transaction, such as that of `batchInsert()`, has a client of its own. */
-const gated = (work: Callback<Any>, gate: Gate): Callback<Any> => (trx) => {
-  const { client } = trx
-  const nest = client.transaction
-  gate.watch(client, 'query')
-  client.transaction = (inner: Callback<Any>, ...rest: unknown[]) => nest.call(client, gated(inner, gate), ...rest)
-  // Knex takes the transaction for ended as soon as one of these is called, so the gate must not delay or refuse them.
-  for (const name of ['commit', 'rollback']) {
-    const end = trx[name]
-    trx[name] = (value: unknown) => gate.asOwner(() => end(value))
+const gated =
+  (work: Callback<Any>, gate: Gate): Callback<Any> =>
+  (trx) => {
+    const { client } = trx
+    const nest = client.transaction
+    gate.watch(client, 'query')
+    client.transaction = (inner: Callback<Any>, ...rest: unknown[]) => nest.call(client, gated(inner, gate), ...rest)
+    // Knex takes the transaction for ended as soon as one of these is called, so the gate must not delay or refuse them.
+    for (const name of ['commit', 'rollback']) {
+      const end = trx[name]
+      trx[name] = (value: unknown) => gate.asOwner(() => end(value))
+    }
+    return work(trx)
   }
-  return work(trx)
-}

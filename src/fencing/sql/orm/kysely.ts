@@ -47,7 +47,9 @@ export function kyselyTransactions<Transaction extends { executeQuery(query: Any
     query(trx, sql) {
       const query = { kind: 'RawNode', sqlFragments: [sql], parameters: [] }
       // A plugin would get the result of a query that it has not seen, and could change it.
-      return (trx as Any).withoutPlugins().executeQuery({ sql, parameters: [], query, queryId: { queryId: 'holdfast' } })
+      return (trx as Any)
+        .withoutPlugins()
+        .executeQuery({ sql, parameters: [], query, queryId: { queryId: 'holdfast' } })
     },
   })
 }

@@ -38,7 +38,13 @@ export function sequelizeTransactions<Transaction, Options>(
     database: client.getDialect(),
     open: (work, gate) =>
       client.transaction({ ...options }, (transaction: Transaction & object) => {
+        const { rollback } = transaction as Any
         gates.set(transaction, gate)
+        // After a deadlock on MySQL, Sequelize calls this before the statement rejects.
+        Reflect.set(transaction, 'rollback', async () => {
+          await gate.restore?.()
+          return rollback.call(transaction)
+        })
         return work(transaction)
       }),
     query: (transaction, sql) => sequelize.query(sql, { transaction }),

@@ -118,7 +118,10 @@ export function mysqlSession(query: Query, idleMs: number): OrmSession {
     isInTransaction: () =>
       query('SAVEPOINT holdfast_probe')
         .then(() => query('RELEASE SAVEPOINT holdfast_probe'))
-        .then(() => true, () => false),
+        .then(
+          () => true,
+          () => false,
+        ),
     async commit() {
       await query('COMMIT').catch((cause: unknown) => {
         throw isRefusedCommit(cause) ? cause : unknownOutcomeError(cause)

@@ -25,7 +25,7 @@ export interface Orm<Transaction> {
   open(work: (transaction: Transaction) => Promise<void>, gate: Gate): PromiseLike<unknown>
   /** Runs a statement without parameters in the transaction. On PostgreSQL, only the text column `value` is needed. */
   query(transaction: Transaction, sql: string): PromiseLike<unknown>
-  /** Writes the changes that the ORM has only noted. */
+  /** Runs after the callback, for example to write the changes that the ORM has only noted. */
   flush?(transaction: Transaction): Promise<void>
   /** Whether the application has a hook that must run in the transaction, just before its commit. */
   hasCommitHook?(transaction: Transaction): boolean
@@ -114,6 +114,7 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
     try {
       await open(async (transaction, query, gate) => {
         const session = sessionOf(query)
+        gate.restore = session.restore
         try {
           await guarded(transaction, session, gate)
         } catch (error) {
@@ -133,7 +134,8 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
     if (!progress.success) throw progress.failure ? progress.failure.error : endedError()
     const { value, session, hasHook } = progress.success
     const status = ((orm.queryAlone || hasHook) && (await session.status?.(queryAlone))) || 'committed'
-    if (status === 'aborted') throw new Error('nothing was written: a statement in a hook, or one that was not awaited, has failed')
+    if (status === 'aborted')
+      throw new Error('nothing was written: a statement in a hook, or one that was not awaited, has failed')
     if (status !== 'committed') throw unknownOutcomeError(new Error(`the transaction's status is ${status}`))
     return value
   }
