@@ -13,7 +13,7 @@ const RETAIN_MS = 90 * DAY_MS
 const BATCH_SIZE = 500
 const ISO_LENGTH = 24
 
-/** The owner and day of each lease's last pruning. If nothing can be deleted, a run's other steps would search again. */
+/** The owner and day of each lease's last pruning, so that a run's other steps do not search again. */
 const prunedBy = new WeakMap<object, string>()
 /** The tables that have had a warning. */
 const reported = new Set<string>()

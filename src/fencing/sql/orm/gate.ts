@@ -17,7 +17,7 @@ export class Gate {
   readonly #running = new Set<Promise<unknown>>()
   #last: Promise<unknown> = Promise.resolve()
   #isOpen = true
-  /** Set on MySQL, where an error such as a deadlock ends the transaction, and later statements commit by themselves. */
+  /** Set on MySQL, where a deadlock or another error can end the transaction. Later statements would then commit. */
   #isInTransaction: (() => Promise<boolean>) | undefined
   /** The error of the last statement, until the transaction is known to have survived it. */
   #failure: { readonly error: unknown } | undefined

@@ -40,7 +40,7 @@ const gated =
     const nest = client.transaction
     gate.watch(client, 'query')
     client.transaction = (inner: Callback<Any>, ...rest: unknown[]) => nest.call(client, gated(inner, gate), ...rest)
-    // Knex takes the transaction for ended as soon as one of these is called, so the gate must not delay or refuse them.
+    // Knex treats the transaction as ended once one of these is called, so the gate must not delay or refuse them.
     for (const name of ['commit', 'rollback']) {
       const end = trx[name]
       trx[name] = (value: unknown) => gate.asOwner(() => end(value))

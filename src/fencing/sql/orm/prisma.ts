@@ -17,7 +17,7 @@ type Prisma8<Transaction, Options> = {
 /**
  * Lets `postgresGuard()` or `mysqlGuard()` use the transactions of Prisma 7 or 8. On MySQL, but not on MariaDB, pass
  * `{ useTextProtocol: true }` as the second argument of `PrismaMariaDb`.
- * @param options The options of Prisma's transactions. With Prisma 7, one fails after 5 seconds unless you raise `timeout`.
+ * @param options The options of a transaction. With Prisma 7, a write fails after 5 seconds unless you raise `timeout`.
  * @example
  * ```ts
  * import { postgresGuard, prismaTransactions } from 'holdfast/fencing'
