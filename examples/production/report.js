@@ -1,8 +1,10 @@
 /** A nightly job with retries and an alert. Every replica schedules it, and one runs it. */
 import { schedule } from 'holdfast/cron'
+import { postgresGuard } from 'holdfast/fencing'
 import { leases, logger, pool, setting } from './services.js'
 
 const alertUrl = new URL(setting('ALERT_URL'))
+const guard = postgresGuard(pool)
 
 export function scheduleReport() {
   const options = {
@@ -17,18 +19,17 @@ export function scheduleReport() {
   return schedule(leases, 'report', options, writeReport)
 }
 
-/** The input depends only on the planned time, and a second attempt replaces the first one's row. */
-async function writeReport(lease, { plannedAt, attempt }) {
-  const { rows } = await pool.query(
-    "SELECT count(*) FROM orders WHERE confirmed_at < $1 AND confirmed_at >= $1::timestamptz - interval '1 day'",
-    [plannedAt],
-  )
-  lease.assertHeld()
-  await pool.query('INSERT INTO reports VALUES ($1, $2) ON CONFLICT (planned_at) DO UPDATE SET orders = $2', [
-    plannedAt,
-    rows[0].count,
-  ])
-  logger.info({ attempt, plannedAt }, 'wrote the report')
+/** The input depends only on the planned time. If the row has been committed, a retry or a rerun skips the callback. */
+async function writeReport(lease, run) {
+  const { plannedAt, attempt } = run
+  const { ran } = await guard.once(lease, run, async (client) => {
+    const { rows } = await client.query(
+      "SELECT count(*) FROM orders WHERE confirmed_at < $1 AND confirmed_at >= $1::timestamptz - interval '1 day'",
+      [plannedAt],
+    )
+    await client.query('INSERT INTO reports VALUES ($1, $2)', [plannedAt, rows[0].count])
+  })
+  logger.info({ attempt, plannedAt }, ran ? 'wrote the report' : 'found the report written')
 }
 
 /** If this throws, holdfast delivers the alert again. The shutdown waits for it, so it has a timeout. */

@@ -7,6 +7,6 @@ CREATE TABLE IF NOT EXISTS orders (
 );
 
 CREATE TABLE IF NOT EXISTS reports (
-  planned_at timestamptz PRIMARY KEY,
+  planned_at timestamptz NOT NULL,
   orders integer NOT NULL
 );

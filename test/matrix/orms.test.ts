@@ -10,9 +10,11 @@ import type { InvoiceRequest } from '../support/children/orm-requests.js'
 import { cliFixture, MAIN } from '../support/cli/fixture.js'
 import { consumerTool, installTools, writeFiles } from '../support/host/packaging.js'
 import { ORMS } from '../support/orms/clients.js'
+import { checkedWrite, guardedWrite, IDLE_TIMEOUT } from '../support/orms/manual.js'
 import { prismaProject } from '../support/orms/prisma-migrate.js'
 import { JsonChild } from '../support/processes/json-child.js'
 import { edited, example, section } from '../support/repository/manual.js'
+import { codeBlocks } from '../support/repository/markdown.js'
 import { mariadbServer } from '../support/servers/mariadb.js'
 import { postgresServer } from '../support/servers/postgres.js'
 import { until } from '../support/waiting/until.js'
@@ -77,16 +79,23 @@ function createProject(t: TestContext, modules: string): string {
   return directory
 }
 
+function settingsOf(orm: string, index = 0): string {
+  const parts = section('guides/orms', 'Schema tools').split(/^### /m)
+  return codeBlocks(
+    '',
+    parts.find((text) => text.startsWith(`${orm}\n`)),
+  )[index].code
+}
+
 const SCHEMA_TOOLS: Record<string, { actions: Request['action'][]; settings?: string }> = {
-  MikroORM: { actions: ['update', 'migrate'], settings: example('guides/orms', 'MikroORM', 'text') },
+  MikroORM: { actions: ['update', 'migrate'], settings: settingsOf('MikroORM') },
   TypeORM: { actions: ['update', 'migrate'] },
   Sequelize: { actions: ['update'] },
 }
 
-const dialectsOf = (name: string): readonly Dialect[] => (name.includes('postgres.js') ? ['postgres'] : DIALECTS)
+const dialectsOf = (name: string): readonly Dialect[] => (/postgres\.js|Prisma 8/.test(name) ? ['postgres'] : DIALECTS)
 
-const OWN_TRANSACTIONS = section('guides/fencing', 'Your own transactions')
-const TIMEOUT = edited(OWN_TRANSACTIONS.match(/SET LOCAL [^"]+/)[0], /10s/, '2s')
+const TIMEOUT = edited(IDLE_TIMEOUT, /10s/, '2s')
 
 const TRIGGERS = section('reference/fencing', 'Rows and triggers')
 /** The reference's declaration of the token's column, for an ORM that takes it as options. */
@@ -134,7 +143,7 @@ for (const name of Object.keys(ORMS))
           'INSERT INTO invoices (id) VALUES (1)',
         ])
         const update = (fence: number) => ask({ action: 'write', url, fence, total: fence })
-        // These calls of the guide return only rows.
+        // These calls of the reference return only rows.
         if (/Prisma|MikroORM/.test(name)) return assert.match(await update(7), /^ok|row may have changed/)
         assert.deepEqual([await update(7), await update(7), await update(6)], ['ok', 'ok', 'stale'])
         assert.deepEqual(await sql('SELECT total FROM invoices'), ['7'])
@@ -206,10 +215,10 @@ for (const name of Object.keys(ORMS))
   for (const dialect of dialectsOf(name))
     describe(`${name} on ${dialect}, through its own API`, () => {
       const [orm] = name.split(' ')
-      const code = edited(example('guides/orms', orm, 'ts'), /'postgres'/, `'${dialect}'`)
+      const [code, checked] = [guardedWrite(name, dialect), checkedWrite(name, dialect)]
 
-      async function openShop(t: TestContext) {
-        const { url, sql } = await createDatabase(dialect)
+      async function openShop(t: TestContext, statements?: string[]) {
+        const { url, sql } = await createDatabase(dialect, statements)
         await sql('ALTER TABLE invoices ADD total INTEGER NOT NULL DEFAULT 0, ADD note TEXT')
         const columns = `total: { type: 'integer' }, ${declaredColumn(name)}`
         function start(request: Partial<InvoiceRequest>): Application {
@@ -233,8 +242,21 @@ for (const name of Object.keys(ORMS))
           assert.equal(await addTenTimes(t, { readsFirst }), 10)
         })
 
+      test('the guard creates its table, and once() adds only once for each name', async (t) => {
+        const { start, total } = await openShop(t, invoices(dialect))
+        for (const [fence, id] of ['a', 'a', 'b'].entries()) {
+          const once = edited(code, /write\(lease/, `once(lease, '${id}'`)
+          assert.equal(await outcomeOf(start({ action: 'add', fence: String(fence + 1), code: once })), 'ok')
+        }
+        assert.equal(await total(), 2)
+      })
+
       if (orm === 'MikroORM') {
-        const withoutFork = (): string => edited(code, /\.fork\(\)/, '')
+        const withoutFork = (): string => edited(checked, /\.fork\(\)/, '')
+
+        test('with checkFence() on a fork, ten increments give ten after a read before the lock', async (t) => {
+          assert.equal(await addTenTimes(t, { readsFirst: true, code: checked }), 10)
+        })
 
         test('control: without fork(), nine of ten increments are lost', async (t) => {
           assert.equal(await addTenTimes(t, { readsFirst: true, code: withoutFork() }), 1)
@@ -242,22 +264,22 @@ for (const name of Object.keys(ORMS))
 
         test("the request's unsaved change survives, whereas clear: true discards it", async (t) => {
           const clearing = edited(withoutFork(), /^\}\)/m, '}, { clear: true })')
-          for (const recipe of [code, clearing]) {
+          for (const recipe of [code, checked, clearing]) {
             const { start, sql, total } = await openShop(t)
             assert.equal(await outcomeOf(start({ action: 'addWithUnsavedNote', code: recipe })), 'ok')
             assert.equal(await total(), 1)
-            assert.deepEqual(await sql('SELECT count(note) FROM invoices'), [recipe === code ? '1' : '0'])
+            assert.deepEqual(await sql('SELECT count(note) FROM invoices'), [recipe === clearing ? '0' : '1'])
           }
         })
       }
 
       /** Stops a holder that is about to add 1, and resumes it when its successor has added 100 or is waiting to. */
-      async function overtake(t: TestContext, pause: InvoiceRequest['pause'], timeout?: string) {
+      async function overtake(t: TestContext, request: Partial<InvoiceRequest>, hasTimeout: boolean) {
         const { start, sql, total } = await openShop(t)
-        const holder = start({ action: 'add', fence: '1', pause, timeout })
+        const holder = start({ action: 'add', fence: '1', ...request })
         await untilStopped(holder)
         const successor = start({ action: 'add', fence: '2', amount: 100 })
-        if (timeout) await outcomeOf(successor)
+        if (hasTimeout) await outcomeOf(successor)
         else await until('the successor waits', async () => (await sql(BLOCKED_STATEMENTS[dialect])).length > 0)
         holder.resume()
         assert.equal(await outcomeOf(successor), 'ok')
@@ -265,13 +287,21 @@ for (const name of Object.keys(ORMS))
         return [(await outcomeOf(holder)).split(':')[0], await total()]
       }
 
-      const hasTimeout = dialect === 'postgres'
-      for (const pause of name.includes('postgres.js') ? (['busy', 'quiet'] as const) : (['busy'] as const))
-        test(`a paused holder with a ${pause} pool does not overwrite its successor`, async (t) => {
-          if (hasTimeout) assert.deepEqual(await overtake(t, pause, TIMEOUT), ['failed', 100])
-          else assert.deepEqual(await overtake(t, pause), ['ok', 101])
+      for (const pause of name.includes('postgres.js') ? (['busy', 'quiet'] as const) : (['busy'] as const)) {
+        test(`a guard's paused holder with a ${pause} pool neither blocks nor overwrites its successor`, async (t) => {
+          const impatient = edited(code, /(?<=Guard\(.*)\)$/m, ', { idleMs: 2_000 })')
+          assert.deepEqual(await overtake(t, { pause, code: impatient }, true), ['failed', 100])
         })
 
+        test(`after checkFence(), a paused holder with a ${pause} pool does not overwrite its successor`, async (t) => {
+          const timeout = dialect === 'postgres' ? TIMEOUT : undefined
+          const outcome = await overtake(t, { pause, code: checked, timeout }, !!timeout)
+          assert.deepEqual(outcome, timeout ? ['failed', 100] : ['ok', 101])
+        })
+      }
+
+      // These two send only raw statements here.
+      if (name === 'Prisma 8' || name === 'postgres.js') return
       test("a trigger refuses a stale write by the reference's safe call, and accepts the unsafe ones", async (t) => {
         const row = TRIGGERS.match(new RegExp(`^\\|[\\w, ]*${orm}[\\w, ]*\\|(.*)\\|(.*)\\|$`, 'm'))
         assert.ok(row, `the reference names no safe call for ${orm}`)
@@ -332,7 +362,7 @@ for (const dialect of DIALECTS)
   })
 
 describe('Prisma Migrate', () => {
-  const settings = example('guides/orms', 'Prisma', 'text')
+  const settings = settingsOf('Prisma')
   const column = example('reference/fencing', 'Rows and triggers', 'text', 1)
 
   test('Prisma db push drops the fence table, unless it has the settings', async (t) => {
@@ -373,7 +403,7 @@ describe('Prisma Migrate', () => {
   })
 
   test("Prisma's settings for MySQL name every table", async () => {
-    const listed = example('guides/orms', 'Prisma', 'text', 1).match(/holdfast_\w+/g)
+    const listed = settingsOf('Prisma', 1).match(/holdfast_\w+/g)
     assert.deepEqual(listed, await (await createDatabase('mysql')).ourTables())
   })
 })

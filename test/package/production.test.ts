@@ -195,8 +195,30 @@ test('three replicas serve orders and run their job through a deploy, a crash an
     'the outage must cost a planned time',
   )
   // Only a retry may repeat a time, after a fault that came between the write and its record.
-  const attempts = everyReplica.flatMap((replica) => replica.stdout().match(/"attempt":.*"msg":"wrote/g) ?? [])
+  const attempts = everyReplica.flatMap(
+    (replica) => replica.stdout().match(/"attempt":.*"msg":"(?:wrote|found)/g) ?? [],
+  )
   assert.deepEqual(attempts, [...new Set(attempts)])
+
+  // The table has no unique index, so only the marker keeps a repeated run from adding a row.
+  const repeated = new Date(first).toISOString()
+  const store = `postgres://postgres@127.0.0.1:${postgres.port}/postgres`
+  const rerun = await cli.run([
+    'trigger',
+    '--store',
+    store,
+    '--force',
+    '--planned-at',
+    repeated,
+    '--wait',
+    '90s',
+    'report',
+  ])
+  assert.equal(rerun.code, 0, rerun.stderr)
+  const hasSkipped = (replica) =>
+    replica.stdout().includes(`"plannedAt":"${repeated}","msg":"found the report written"`)
+  await eventually('the rerun has skipped its work', () => replicas.some(hasSkipped), PATIENCE_MS)
+  assert.deepEqual(await postgres.sql('SELECT planned_at FROM reports GROUP BY 1 HAVING count(*) > 1'), [])
 
   assert.deepEqual(await postgres.sql('SELECT id FROM writes GROUP BY id HAVING count(*) > 1'), [])
   assert.deepEqual(await postgres.sql('SELECT count(*) FROM writes'), [String(customers.claims.size + 3)])
@@ -220,8 +242,11 @@ test('three replicas serve orders and run their job through a deploy, a crash an
 
   await Promise.all(replicas.map((replica) => terminate(replica)))
   const statements = readSpans(spansFile).filter(({ statement }) => statement)
+  // The guard's statements belong to the job's transaction. Those of the store must not appear.
+  const isGuard = ({ statement, path }) =>
+    path.join() === 'holdfast.hold' && /holdfast_fences|SAVEPOINT holdfast|^ROLLBACK|'anon'/.test(statement)
   assert.deepEqual(
-    statements.filter(({ statement }) => !/\b(?:orders|reports)\b/.test(statement)),
+    statements.filter((span) => !/\b(?:orders|reports)\b/.test(span.statement) && !isGuard(span)),
     [],
   )
   const pathsOf = (pattern) => [

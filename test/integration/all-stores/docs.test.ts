@@ -163,6 +163,7 @@ before(() => {
     'mongodb',
     'fastify',
     'hono',
+    'kysely',
   ]) {
     symlinkSync(join(root, 'node_modules', name), join(directory, 'node_modules', name))
   }

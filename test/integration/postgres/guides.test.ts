@@ -9,8 +9,9 @@ import { promisify } from 'node:util'
 import createKnex from 'knex'
 import pg from 'pg'
 import { connect } from '../../../src/connect/index.js'
-import { checkFence, fenceMigration } from '../../../src/fencing/index.js'
+import { checkFence, fenceMigration, knexTransactions, postgresGuard } from '../../../src/fencing/index.js'
 import type { Lease } from '../../../src/index.js'
+import { CLIENT_LISTENER, IDLE_TIMEOUT } from '../../support/orms/manual.js'
 import { JsonChild } from '../../support/processes/json-child.js'
 import { edited, example, runExample, section } from '../../support/repository/manual.js'
 import { establishedPostgres } from '../../support/servers/postgres.js'
@@ -42,18 +43,20 @@ const untilBlocked = (): Promise<void> =>
     async () => (await server.sql('SELECT 1 FROM pg_locks WHERE NOT granted')).length > 0,
   )
 
+const withKnex = { knex, knexTransactions, postgresGuard }
+
 describe('locks and transactions', () => {
   const code = example('guides/locks', 'Locks and transactions', 'js')
 
   test('the order in the guide loses none of 20 updates', async () => {
     await server.sql('UPDATE accounts SET balance = 0')
-    const add = (_: unknown, n: number) => runExample(code, { knex, checkFence, leases: n % 2 ? leases : rival })
+    const add = (_: unknown, n: number) => runExample(code, { ...withKnex, leases: n % 2 ? leases : rival })
     await Promise.all(Array.from({ length: 20 }, add))
     assert.deepEqual(await server.sql('SELECT balance FROM accounts'), ['20'])
   })
 
-  test('control: inside an open transaction and without its check, the same code loses an update', async () => {
-    const unfenced = edited(code, /await checkFence.*/, '')
+  test('control: inside an open transaction and without its guard, the same code loses an update', async () => {
+    const unfenced = edited(edited(code, /const guard.*/, ''), /guard\.write\(lease, /, 'knex.transaction(')
     await server.sql('UPDATE accounts SET balance = 0')
     const outer = await knex.transaction()
     await runExample(unfenced, { knex: outer, leases })
@@ -62,11 +65,36 @@ describe('locks and transactions', () => {
   })
 })
 
+test('a one-off migration runs once, however many replicas and deploys run it', async () => {
+  await server.sql('CREATE TABLE backfills (id integer)')
+  const code = example('guides/orms', 'Migrations at startup', 'ts', 1)
+  const guard = postgresGuard(knexTransactions(knex))
+  const backfillTotals = (tx) => tx('backfills').insert({ id: 1 })
+  const deploy = (replica) => runExample(code, { leases: replica, guard, backfillTotals })
+  await Promise.all([leases, rival, leases].map(deploy))
+  assert.deepEqual(await server.sql('SELECT id FROM backfills'), ['1'])
+})
+
 describe('a holder that is stopped after checkFence()', () => {
   const program = new URL('../../support/children/pauses-after-check.js', import.meta.url)
   const onPage = example('guides/fencing', 'Your own transactions', 'ts')
-  const code = edited(onPage, /localhost:5432/, `127.0.0.1:${server.port}`)
-  /** The timeout equals the stopped holder's TTL, as on the page. */
+  const code = `const pool = new pg.Pool({ connectionString: '${server.url()}' }).on('error', () => {})
+    ${CLIENT_LISTENER}
+    async function bill(lease) {
+      const tx = await pool.connect()
+      try {
+        await tx.query('BEGIN')
+        await tx.query("${IDLE_TIMEOUT}")
+        ${edited(onPage, /\/\/ Read and write.*/, "await tx.query('UPDATE invoices SET total = total + 5')")}
+        await tx.query('COMMIT')
+      } catch (error) {
+        await tx.query('ROLLBACK').catch(() => {})
+        throw error
+      } finally {
+        tx.release()
+      }
+    }`
+  /** The timeout equals the stopped holder's TTL. */
   const shortened = edited(code, /'10s'/, "'2s'")
   const withoutTimeout = edited(code, /.*SET LOCAL.*/, '')
 

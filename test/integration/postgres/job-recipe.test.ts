@@ -1,14 +1,13 @@
-/** Runs the guide's recipe for retries on three replicas, whose holder is killed or frozen on each night. */
+/** Runs the fencing guide's job on three replicas, whose holder is killed or frozen on each night. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
 import { JsonChild } from '../../support/processes/json-child.js'
-import { recipe } from '../../support/repository/job-recipes.js'
 import { establishedPostgres } from '../../support/servers/postgres.js'
 import { until } from '../../support/waiting/until.js'
 
 const REPLICA = new URL('../../support/children/recipe-replica.js', import.meta.url)
-const [BEGIN, COMMIT] = ['BEGIN ISOLATION', '; COMMIT']
+const [BEGIN, COMMIT] = ['begin', 'commit']
 
 const server = await establishedPostgres()
 const operator = await connect(`${server.url()}?locks=table`, { onWarning() {} })
@@ -18,7 +17,7 @@ let nights = 0
 
 before(async () => {
   await database.connect()
-  await database.query(`${recipe('Retries', 'sql')} CREATE TABLE accounts AS SELECT 0 AS balance`)
+  await database.query('CREATE TABLE accounts AS SELECT 0 AS balance')
 })
 after(async () => {
   await Promise.all([...replicas.map((each) => each.kill()), operator.close(), database.end()])
@@ -72,14 +71,9 @@ test('a rerun of a committed day succeeds and charges nothing', async () => {
     (await operator.history('fees')).runs.some(({ trigger, outcome }) => trigger && outcome === 'succeeded')
   await until('the rerun has succeeded', hasRerun, 60_000)
   assert.equal(await charges(), 1)
-  const { rows } = await database.query('SELECT day::text FROM job_days ORDER BY day')
-  assert.deepEqual(
-    rows.map(({ day }) => day),
-    ['2027-01-01', '2027-01-02', '2027-01-03', '2027-01-04'],
-  )
 })
 
-test('control: without the test of the row, a holder that is killed after its commit leaves two charges', async () => {
-  await runNight({ when: 'after', at: COMMIT, signal: 'SIGKILL' }, { without: 'if (rowCount === 0) return' })
+test('control: with write(), a holder that is killed after its commit leaves two charges', async () => {
+  await runNight({ when: 'after', at: COMMIT, signal: 'SIGKILL' }, { hasNoMarker: true })
   assert.equal(await charges(), 2)
 })

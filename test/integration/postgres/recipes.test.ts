@@ -5,7 +5,7 @@ import { after, describe, type TestContext, test } from 'node:test'
 import createKnex from 'knex'
 import pg from 'pg'
 import { connect } from '../../../src/connect/index.js'
-import { checkFence, fenceMigration, postgresGuard } from '../../../src/fencing/index.js'
+import { fenceMigration, knexTransactions, postgresGuard } from '../../../src/fencing/index.js'
 import { deferred } from '../../../src/util/async.js'
 import { settling } from '../../support/core/fixture.js'
 import { JsonChild } from '../../support/processes/json-child.js'
@@ -97,14 +97,17 @@ describe('recording a payment', () => {
 })
 
 describe('a holder that is paused until its lease expires', () => {
+  const withKnex = { knex, knexTransactions, postgresGuard }
   const addOne = example('guides/locks', 'Locks and transactions', 'js')
   const addTen = (id: number) =>
-    runExample(edited(edited(addOne, /\+ 1\b/, '+ 10'), /\b7\b/g, String(id)), { leases: rival, knex, checkFence })
+    runExample(edited(edited(addOne, /\+ 1\b/, '+ 10'), /\b7\b/g, String(id)), { leases: rival, ...withKnex })
   const reset = () => server.sql('TRUNCATE accounts; INSERT INTO accounts VALUES (1, 0), (2, 0), (7, 0)')
   const balanceOf = async (id: number) => Number(await server.sql(`SELECT balance FROM accounts WHERE id = ${id}`))
 
-  /** A holder can also pause after its last check, so the fence alone must keep the data right. */
-  const withoutLastCheck = (code: string) => edited(code, /\w+\.assertHeld\(\)/, '')
+  /** A holder can also pause after the guard's last check, so the bare tokens must keep the data right. */
+  const withoutLastCheck = (code: string) =>
+    `const bare = ({ key, fence, leases }) => (leases ? { leases: leases.map(bare) } : { key, fence })
+    ${edited(code, /(?<=guard\.write\()\w+/, 'bare($&)')}`
 
   for (const [result, recipe, balance] of [
     ['writes nothing once it knows of the loss', addOne, 10],
@@ -114,7 +117,7 @@ describe('a holder that is paused until its lease expires', () => {
       await reset()
       const { pause, expire, resumeAfter } = pausePoint()
       const code = edited(recipe, /(?=await trx.*update)/, 'await pause();')
-      const holder = runExample(code, { leases, knex, checkFence, pause }).catch(({ name }) => name)
+      const holder = runExample(code, { leases, ...withKnex, pause }).catch(({ name }) => name)
       await expire('account:7')
       if (recipe === addOne) await until('the holder notices', async () => !leases.heldKeys().includes('account:7'))
       await resumeAfter(addTen(7))
@@ -123,7 +126,11 @@ describe('a holder that is paused until its lease expires', () => {
 
   test("past its transaction's timeout finds the loss in its signal, and writes nothing", async () => {
     await reset()
-    const short = edited(edited(addOne, /'10s'/, "'4s'"), /waitMs/, 'ttlMs: 5_000, waitMs')
+    const short = edited(
+      edited(addOne, /Transactions\(knex\)/, '$&, { idleMs: 4_000 }'),
+      /waitMs/,
+      'ttlMs: 5_000, waitMs',
+    )
     // The block stands for a pause of the whole process, in which no thread renews the lease.
     await using leases = await connect(url, { heartbeat: 'event-loop' })
     const code = edited(short, /(?=await trx.*update)/, 'pause(lease);')
@@ -132,7 +139,7 @@ describe('a holder that is paused until its lease expires', () => {
       signal = lease.signal
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5_500)
     }
-    const error = await runExample(code, { leases, knex, checkFence, pause }).catch((thrown) => thrown)
+    const error = await runExample(code, { leases, ...withKnex, pause }).catch((thrown) => thrown)
     assert.match(error.message, /idle-in-transaction timeout|Connection terminated|not queryable|ECONNRESET|EPIPE/)
     assert.deepEqual([signal.reason?.name, await balanceOf(7)], ['LeaseLostError', 0])
   })
@@ -140,8 +147,8 @@ describe('a holder that is paused until its lease expires', () => {
   test('before its transaction writes nothing', async () => {
     await reset()
     const { pause, expire, resumeAfter } = pausePoint()
-    const late = { transaction: (work) => pause().then(() => knex.transaction(work)) }
-    const holder = runExample(addOne, { leases, knex: late, checkFence }).catch(({ name }) => name)
+    const late = edited(addOne, /(?=guard\.write)/, 'pause().then(() => ').replace(/^ {2}\}\)/m, '$&)')
+    const holder = runExample(late, { leases, ...withKnex, pause }).catch(({ name }) => name)
     await expire('account:7')
     await resumeAfter(addTen(7))
     assert.deepEqual([await holder, await balanceOf(7)], ['StaleFenceError', 10])
@@ -157,7 +164,8 @@ describe('a holder that is paused until its lease expires', () => {
       await trx.raw('UPDATE accounts SET balance = ? WHERE id = 1', [from.balance - 1])
       await trx.raw('UPDATE accounts SET balance = ? WHERE id = 2', [to.balance + 1])
     }
-    const holder = assert.rejects(runExample(code, { leases, knex, checkFence, transfer }), { name: 'LeaseLostError' })
+    const guard = postgresGuard(knexTransactions(knex))
+    const holder = assert.rejects(runExample(code, { leases, guard, transfer }), { name: 'LeaseLostError' })
     await expire('account:1', 'account:2')
     await resumeAfter(addTen(id))
     await holder
@@ -170,10 +178,7 @@ describe('a holder that is paused until its lease expires', () => {
   })
 
   test('control: a transfer that checks only its first key loses a deposit', async () => {
-    assert.equal(
-      await transferDuringDeposit(edited(severalKeys(), /checkFence\(group/, "checkFence(group.get('account:1')"), 2),
-      0,
-    )
+    assert.equal(await transferDuringDeposit(edited(severalKeys(), /bare\(group/, "bare(group.get('account:1')"), 2), 0)
   })
 
   test('in the first of three Knex migrations leaves none pending after its successor', async (t) => {

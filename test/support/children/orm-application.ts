@@ -5,7 +5,8 @@ import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promi
 import { type CheckFenceOptions, checkFence, type Fenced, rowGuard } from '../../../src/fencing/index.js'
 import { StaleFenceError } from '../../../src/index.js'
 import { ORMS, type Orm } from '../orms/clients.js'
-import { edited, example, runExample } from '../repository/manual.js'
+import { checkedWrite } from '../orms/manual.js'
+import { runExample } from '../repository/manual.js'
 
 export interface Request {
   readonly action: 'write' | 'update' | 'migrate'
@@ -35,8 +36,7 @@ const readSockets = () => sleep(50).then(nextTurn).then(nextTurn)
 process.on('warning', ({ name, message }) => name === 'HoldfastWarning' && report({ event: 'warning', message }))
 
 function write({ scope }: Orm, { url, fence, hasEnded, statements, total, pause }: Request): Promise<void> {
-  const code = edited(example('guides/orms', name.split(' ')[0], 'ts'), /'postgres'/, `'${url.split(':')[0]}'`)
-  return runExample(code, {
+  return runExample(checkedWrite(name, url.split(':')[0]), {
     ...scope,
     // These tests are about the token, so the example's last check always passes.
     lease: { key: 'billing', fence: BigInt(fence), held: !hasEnded, assertHeld() {} },
@@ -56,8 +56,8 @@ const opened = new Map<string, Orm>()
 for await (const line of createInterface({ input: process.stdin })) {
   const request: Request = JSON.parse(line)
   const { action, url, settings, columns, directory } = request
-  if (!opened.has(url))
-    opened.set(url, await ORMS[name]({ url, directory, settings: parse(settings), columns: parse(columns) }))
+  const setup = { url, directory, settings: parse(settings), columns: parse(columns), hasListeners: true }
+  if (!opened.has(url)) opened.set(url, await ORMS[name](setup))
   const orm = opened.get(url)
   const outcome = await (action === 'write' ? write(orm, request) : orm[action]()).then(
     () => 'ok',

@@ -3,6 +3,7 @@ import { writeSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import { connect } from '../../../src/connect/index.js'
+import * as fencing from '../../../src/fencing/index.js'
 import { type CheckFenceOptions, checkFence, type Fenced, isStaleFence } from '../../../src/fencing/index.js'
 import { ORMS, type Orm } from '../orms/clients.js'
 import { edited, runExample } from '../repository/manual.js'
@@ -12,12 +13,12 @@ export interface InvoiceRequest {
   readonly url: string
   /** The entity's further properties, as the members of an object literal. */
   readonly columns: string
-  /** The guide's fenced write. */
+  /** One of the manual's fenced writes. */
   readonly code: string
   readonly fence?: string
   /** What to add to the total. Default 1. */
   readonly amount?: number
-  /** The statement that sets the idle timeout. */
+  /** The statement that sets the idle timeout before `checkFence()`. */
   readonly timeout?: string
   readonly readsFirst?: boolean
   /** Stops the process between its read and its write. When it resumes, other queries use the pool first, or none. */
@@ -39,10 +40,11 @@ function stop(): void {
 
 function add({ scope, invoices }: Orm, request: InvoiceRequest, lease: Fenced): Promise<void> {
   const { code, amount = 1, timeout, pause } = request
-  return runExample(edited(code, /\/\/ (?:Read and write through|Pass \{) (\w+).*/, 'await work($1)'), {
+  return runExample(edited(code, /\/\/ Read and write through tx.*/, 'await work(tx)'), {
+    ...fencing,
     ...scope,
     // Most of these tests pass only a token, for which the example's last check always passes.
-    lease: 'assertHeld' in lease ? lease : { assertHeld() {} },
+    lease: 'assertHeld' in lease ? lease : { ...lease, assertHeld() {} },
     async checkFence(_: Fenced, options: CheckFenceOptions) {
       if (timeout) await options.run({ sql: timeout, strings: [timeout], params: [] })
       await checkFence(lease, options)
@@ -100,7 +102,8 @@ const ACTIONS = {
 
 for await (const line of createInterface({ input: process.stdin })) {
   const request: InvoiceRequest = JSON.parse(line)
-  const orm = await ORMS[process.argv[2]]({ url: request.url, columns: new Function(`return {${request.columns}}`)() })
+  const columns = new Function(`return {${request.columns}}`)()
+  const orm = await ORMS[process.argv[2]]({ url: request.url, columns, hasListeners: !!request.timeout })
   const outcome = await ACTIONS[request.action](orm, request).then(
     () => 'ok',
     (error) => (isStaleFence(error) ? 'stale' : `failed: ${error.stack}`),

@@ -1,4 +1,4 @@
-/** Calls `bill()` of the fencing guide twice, and stops itself after the first `checkFence()`. */
+/** Calls `bill()` of the given code twice, and stops itself after the first `checkFence()`. */
 import { writeSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import pg from 'pg'

@@ -1,14 +1,15 @@
 /**
- * A replica of the recipe for retries. Each line of input schedules it for one time, which stands for a night. The
- * first attempt at that time sends `signal` to its own process, before or after the statement that matches `at`.
+ * A replica of the fencing guide's job. Each line of input schedules it for one time, which stands for a night. The
+ * first attempt at that time sends `signal` to its own process, before or after the statement `at`.
  */
 import { writeSync } from 'node:fs'
 import { createInterface } from 'node:readline'
+import { Kysely, PostgresDialect } from 'kysely'
 import pg from 'pg'
 import { connect } from '../../../src/connect/index.js'
-import { postgresGuard } from '../../../src/fencing/index.js'
+import { kyselyTransactions, postgresGuard } from '../../../src/fencing/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
-import { recipe, runRecipe } from '../repository/job-recipes.js'
+import { edited, example, runExample } from '../repository/manual.js'
 
 const [url] = process.argv.slice(2)
 const report = (event: string, details = {}) => writeSync(1, `${JSON.stringify({ event, ...details })}\n`)
@@ -17,11 +18,10 @@ await leases.check()
 
 let fault: { when: 'before' | 'after'; at: string; signal: NodeJS.Signals } | undefined
 const pool = new pg.Pool({ connectionString: url })
-pool.on('error', () => {})
 pool.on('connect', (client) => {
   const query = client.query.bind(client)
   const strike = (when: string, sql: string) => {
-    if (fault?.when !== when || !sql.includes(fault.at)) return
+    if (fault?.when !== when || sql !== fault.at) return
     const { signal } = fault
     fault = undefined
     report('fault')
@@ -42,10 +42,13 @@ for await (const line of createInterface({ input: process.stdin })) {
   await job?.stop()
   const at = new Date(Date.now() + 2_000)
   const cron = night.cron ?? `${at.getUTCSeconds()} ${at.getUTCMinutes()} ${at.getUTCHours()} * * *`
-  const code = recipe('Retries')
-  runRecipe(night.without ? code.replace(night.without, '') : code, {
+  const code = edited(example('guides/fencing', "Commit a job's work once", 'js'), /^const pool.*/m, '')
+  await runExample(night.hasNoMarker ? edited(code, /once\(lease, run/, 'write(lease') : code, {
     leases,
     pool,
+    Kysely,
+    PostgresDialect,
+    kyselyTransactions,
     postgresGuard: (given) => postgresGuard(given, { idleMs: 3_000 }),
     schedule(_leases, key, options, work) {
       job = schedule(leases, key, { ...options, cron, timeZone: 'UTC', ttlMs: 3_000 }, async (lease, run) => {

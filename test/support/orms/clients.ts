@@ -10,10 +10,13 @@ import {
   knexInvoices,
   kyselyInvoices,
   mikroOrmInvoices,
+  postgresJsInvoices,
+  prisma8Invoices,
   prismaInvoices,
   sequelizeInvoices,
   typeOrmInvoices,
 } from './invoices.js'
+import { CLIENT_LISTENER } from './manual.js'
 
 export interface Setup {
   readonly url: string
@@ -23,6 +26,8 @@ export interface Setup {
   readonly columns?: object
   /** The directory for generated migrations. */
   readonly directory?: string
+  /** Gives a `pg` pool the listeners that `checkFence()` needs. A guard must do without them. */
+  readonly hasListeners?: boolean
 }
 
 export interface Orm {
@@ -39,12 +44,10 @@ const load = createRequire(join(ROOT, 'tools/orms/package.json'))
 const loadConsumer = createRequire(consumerTool('@prisma'))
 const isPostgres = (url: string): boolean => url.startsWith('postgres:')
 
-/** A `pg` pool gets the listeners of the fencing guide. */
-async function openPool(url: string): Promise<object> {
+async function openPool({ url, hasListeners }: Setup): Promise<object> {
   if (!isPostgres(url)) return load('mysql2').createPool(url)
   const pool = new (load('pg').Pool)({ connectionString: url })
-  const listeners = example('guides/fencing', 'Your own transactions', 'ts').match(/^pool\.on\(.*/gm) ?? []
-  return runExample(listeners.join('\n'), { pool }, 'pool')
+  return hasListeners ? runExample(`${CLIENT_LISTENER}.on('error', () => {})`, { pool }, 'pool') : pool
 }
 
 async function mikroOrm({ url, settings, columns, directory }: Setup): Promise<Orm> {
@@ -77,12 +80,27 @@ async function mikroOrm({ url, settings, columns, directory }: Setup): Promise<O
 function drizzleOrm(from: NodeJS.Require, driver: string, client: unknown): Orm {
   const db = from(`drizzle-orm/${driver}`).drizzle(client)
   const core = from(driver === 'mysql2' ? 'drizzle-orm/mysql-core' : 'drizzle-orm/pg-core')
-  return { scope: { db, sql: from('drizzle-orm').sql }, invoices: drizzleInvoices(db, from('drizzle-orm'), core) }
+  return {
+    scope: { db, drizzleSql: from('drizzle-orm').sql },
+    invoices: drizzleInvoices(db, from('drizzle-orm'), core),
+  }
 }
 
-async function drizzleOnPostgresJs({ url }: Setup): Promise<Orm> {
+function openPostgresJs(url: string): unknown {
   const postgres = loadConsumer('postgres')
-  return drizzleOrm(loadConsumer, 'postgres-js', (postgres.default ?? postgres)(url))
+  return (postgres.default ?? postgres)(url, { onnotice() {} })
+}
+
+async function prisma8({ url }: Setup): Promise<Orm> {
+  const { defineContract, postgres15, postgresDriver } = load('@prisma/orm-postgres/contract-builder')
+  const contract = defineContract(
+    { requiredCapabilities: [...postgres15, ...postgresDriver] },
+    ({ field, model, type }) => ({
+      models: { Unused: model('Unused', { fields: { id: field.column(type.Int()).id() } }) },
+    }),
+  )
+  const prisma = load('@prisma/orm-postgres/runtime').default({ contract, url })
+  return { scope: { prisma }, invoices: prisma8Invoices(prisma) }
 }
 
 export const ORMS: Record<string, (setup: Setup) => Promise<Orm>> = {
@@ -91,8 +109,9 @@ export const ORMS: Record<string, (setup: Setup) => Promise<Orm>> = {
     const prisma = prismaClient(url, { Invoice: `id Int @id\ntotal Int\n${column}\n@@map("invoices")` })
     return { scope: { prisma }, invoices: prismaInvoices(prisma) }
   },
-  Drizzle: async ({ url }) => drizzleOrm(load, isPostgres(url) ? 'node-postgres' : 'mysql2', await openPool(url)),
-  'Drizzle with postgres.js': drizzleOnPostgresJs,
+  'Prisma 8': prisma8,
+  Drizzle: async (setup) => drizzleOrm(load, isPostgres(setup.url) ? 'node-postgres' : 'mysql2', await openPool(setup)),
+  'Drizzle with postgres.js': async ({ url }) => drizzleOrm(loadConsumer, 'postgres-js', openPostgresJs(url)),
   MikroORM: mikroOrm,
   async TypeORM({ url, columns: more }) {
     const { DataSource, EntitySchema } = load('typeorm')
@@ -117,15 +136,20 @@ export const ORMS: Record<string, (setup: Setup) => Promise<Orm>> = {
     const model = sequelize.define('Invoice', attributes, { tableName: 'invoices', timestamps: false })
     return { scope: { sequelize }, invoices: sequelizeInvoices(model), update: () => sequelize.sync({ alter: true }) }
   },
-  async Kysely({ url }) {
+  async Kysely(setup) {
     // MikroORM 7 brings another version of Kysely into tools/orms.
     const { Kysely, CompiledQuery, PostgresDialect, MysqlDialect } = createRequire(import.meta.url)('kysely')
-    const dialect = new (isPostgres(url) ? PostgresDialect : MysqlDialect)({ pool: await openPool(url) })
+    const pool = await openPool(setup)
+    const dialect = new (isPostgres(setup.url) ? PostgresDialect : MysqlDialect)({ pool })
     const db = new Kysely({ dialect })
-    return { scope: { db, CompiledQuery }, invoices: kyselyInvoices(db) }
+    return { scope: { db, pool, CompiledQuery }, invoices: kyselyInvoices(db) }
   },
   async Knex({ url }) {
     const knex = load('knex')({ client: isPostgres(url) ? 'pg' : 'mysql2', connection: url })
     return { scope: { knex }, invoices: knexInvoices(knex) }
+  },
+  async 'postgres.js'({ url }) {
+    const sql = openPostgresJs(url)
+    return { scope: { sql }, invoices: postgresJsInvoices(sql) }
   },
 }

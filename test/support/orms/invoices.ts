@@ -47,6 +47,23 @@ export const prismaInvoices = (prisma): Invoices =>
     (_, data, tx: typeof prisma = prisma) => tx.invoice.update({ where, data }),
   )
 
+/** Prisma 8 runs raw statements here, because its models need a generated contract. */
+export const prisma8Invoices = (prisma): Invoices => ({
+  async load(tx: typeof prisma = prisma) {
+    const rows = await tx.query(tx.raw.sql`SELECT total FROM invoices`.returnsRow({ total: 'pg/int4@1' }).build())
+    return rows[0]
+  },
+  save: async (_, { total }, tx: typeof prisma = prisma) =>
+    tx.query(tx.raw.sql`UPDATE invoices SET total = ${total}`.affectedCount().build()),
+  calls: {},
+})
+
+export const postgresJsInvoices = (sql): Invoices => ({
+  load: async (tx: typeof sql = sql) => (await tx`SELECT total FROM invoices`)[0],
+  save: (_, { total }, tx: typeof sql = sql) => tx`UPDATE invoices SET total = ${total}`,
+  calls: {},
+})
+
 export function drizzleInvoices(db, { eq }, core): Invoices {
   const integer = core.integer ?? core.int
   const lockVersion = core.bigint('lock_version', { mode: 'bigint' })
