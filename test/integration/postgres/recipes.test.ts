@@ -106,8 +106,8 @@ describe('a holder that is paused until its lease expires', () => {
 
   /** A holder can also pause after the guard's last check, so the bare tokens must keep the data right. */
   const withoutLastCheck = (code: string) =>
-    `const bare = ({ key, fence, leases }) => (leases ? { leases: leases.map(bare) } : { key, fence })
-    ${edited(code, /(?<=guard\.write\()\w+/, 'bare($&)')}`
+    `${edited(code, /(?<=guard\.write\()\w+/, 'bare($&)')}
+    function bare({ key, fence, leases }) { return leases ? { leases: leases.map(bare) } : { key, fence } }`
 
   for (const [result, recipe, balance] of [
     ['writes nothing once it knows of the loss', addOne, 10],
