@@ -263,7 +263,7 @@ for (const name of Object.keys(ORMS))
         })
 
         test("the request's unsaved change survives, whereas clear: true discards it", async (t) => {
-          const clearing = edited(withoutFork(), /^\}\)/m, '}, { clear: true })')
+          const clearing = edited(withoutFork(), /\}\)$/, '}, { clear: true })')
           for (const recipe of [code, checked, clearing]) {
             const { start, sql, total } = await openShop(t)
             assert.equal(await outcomeOf(start({ action: 'addWithUnsavedNote', code: recipe })), 'ok')

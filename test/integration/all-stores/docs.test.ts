@@ -116,6 +116,7 @@ const postgres = await establishedPostgres()
 const mariadb = await establishedMariadb()
 // The examples of session locks use this database, because the two kinds of locks refuse each other.
 for (const server of [postgres, mariadb]) await server.sql('CREATE DATABASE shop')
+await postgres.sql('CREATE TABLE accounts AS SELECT 7 AS id, 0 AS balance')
 /** Test servers that replace the default addresses in the examples. */
 const SERVERS = [
   ['localhost:6379', await establishedRedis()],
@@ -164,6 +165,8 @@ before(() => {
     'fastify',
     'hono',
     'kysely',
+    'knex',
+    'drizzle-orm',
   ]) {
     symlinkSync(join(root, 'node_modules', name), join(directory, 'node_modules', name))
   }
@@ -260,7 +263,8 @@ function compile(programs: readonly CodeBlock[]): { outputOf(block: CodeBlock): 
   writeFileSync(join(project, 'tsconfig.json'), JSON.stringify({ compilerOptions: options }))
   const tsc = join(root, 'node_modules/typescript/bin/tsc')
   const { stdout } = spawnSync(process.execPath, [tsc, '-p', project], { cwd: project, encoding: 'utf8' })
-  const errors = stdout.split('\n').filter((line) => line.includes('error TS'))
+  // Drizzle's own declarations compile only with skipLibCheck, which would also skip holdfast's.
+  const errors = stdout.split('\n').filter((line) => line.includes('error TS') && !/^\S*\/drizzle-orm\//.test(line))
   return { outputOf: (block) => join(project, 'out', `${nameOf(block)}.mjs`), errors }
 }
 
@@ -404,9 +408,8 @@ test('the tests of the testing guide pass in Vitest', async () => {
 
 describe('the @example blocks in the source', () => {
   let compiled: ReturnType<typeof compile>
-  before(async () => {
+  before(() => {
     compiled = compile(examples)
-    await postgres.sql('CREATE TABLE accounts AS SELECT 7 AS id, 0 AS balance')
   })
 
   test('type-check', () => {

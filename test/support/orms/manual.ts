@@ -11,8 +11,7 @@ function codeFor(name: string, table: string): string {
 
 /** The example of the guide to ORMs, with the adapter from its table. */
 export function guardedWrite(name: string, dialect: string): string {
-  const adapter = codeFor(name, section('guides/orms', 'Fenced writes'))
-  const call = `${dialect}Guard(${name === 'Prisma 8' ? edited(adapter, /, \{ timeout.*\}/, '') : adapter})`
+  const call = `${dialect}Guard(${codeFor(name, section('guides/orms', 'Fenced writes'))})`
   return edited(example('guides/orms', 'Fenced writes', 'ts'), /postgresGuard\(.*/, call)
 }
 
