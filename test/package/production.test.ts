@@ -163,6 +163,7 @@ test('three replicas serve orders and run their job through a deploy, a crash an
   assert.deepEqual(
     [...customers.statuses].filter((status) => ![200, 201, 409].includes(status)),
     [],
+    everyReplica.flatMap((replica) => replica.stdout().match(/^\{"level":50.*/gm) ?? []).join('\n'),
   )
 
   replicas[0].process.kill('SIGKILL')
