@@ -11,11 +11,11 @@ export interface Grant {
   readonly run?: SlotRun
 }
 
-const failure = (summary: string) => ({ error: new Error(summary), summary })
+const failure = (summary: string, isShutdown: boolean) => ({ error: new Error(summary), summary, isShutdown })
 
 /** Releases a lease under which no command has started. `why` is stored in the history. */
-export async function releaseUnstarted({ lease, run }: Grant, why: string): Promise<ReleaseResult> {
-  await run?.end(failure(`not started: ${why}`))
+export async function releaseUnstarted({ lease, run }: Grant, why: string, isShutdown = false): Promise<ReleaseResult> {
+  await run?.end(failure(`not started: ${why}`, isShutdown))
   return releaseUnused(coreOf(lease))
 }
 
@@ -28,17 +28,20 @@ export interface Ending {
 /**
  * Records how the command ended, and releases the lease. `ended` is `null` if holdfast terminated the command.
  * `unfinished` turns a success into a failure that is not retried, since the command has done its own part.
+ * `isShutdown` says that the command ended because holdfast was asked to stop.
  */
 export async function releaseEnded(
   { lease, run }: Grant,
   ended: CommandResult | null,
   unfinished?: string,
   rewriting?: Rewriting,
+  isShutdown = false,
 ): Promise<Ending> {
   if (!run) return { outcome: await lease.release() }
   const own = ended ? summarize(ended) : 'terminated: the lease was not renewed in time'
   const summary = own ?? unfinished ?? null
-  const failed = summary === null ? undefined : { ...failure(summary), isFinal: own === null }
+  const failed =
+    summary === null ? undefined : { ...failure(summary, isShutdown && own !== null), isFinal: own === null }
   const wasHeld = lease.held
   const slotError = await run.end(failed, rewriting).catch((error: unknown) => error)
   const { reason } = lease.signal

@@ -1,5 +1,6 @@
 /** The end of a command that was asked to stop. A shell exits at once on TERM, while its programs still clean up. */
 import { constants } from 'node:os'
+import type { SlotRun } from '../../jobs/run/finish.js'
 import { type Environment, sleep } from '../../runtime/environment.js'
 import { signalExitCode } from '../exit.js'
 import type { CommandResult } from '../process/child.js'
@@ -10,6 +11,7 @@ import type { CommandDeadline } from './command-deadline.js'
 
 interface StopScope {
   readonly mode: string
+  readonly run?: SlotRun
   readonly signals: Signals
   readonly environment: Environment
   say(message: string): void
@@ -57,13 +59,20 @@ function diedOfHup({ mode, signals, environment }: StopScope, tree: ProcessTree,
   return mode === 'run' && environment.clock.now() - sentAt <= REACTION_MS
 }
 
+const diedOfStopSignal = ({ exitCode }: CommandResult): boolean =>
+  STOP_SIGNALS.some((name) => signalExitCode(constants.signals[name]) === exitCode)
+
+/** During a drain, holdfast forwards no signal, but a service manager may have signalled the command too. */
+export const endedByShutdown = ({ interrupted, stopping }: Signals, ended: CommandResult): boolean =>
+  stopping.aborted || (interrupted.aborted && diedOfStopSignal(ended))
+
 /** A service manager can signal every process in turn, so the command may die before holdfast has its own signal. */
 async function waitForOwnSignal(
-  { signals: { interrupted }, environment }: StopScope,
+  { run, signals: { interrupted }, environment }: StopScope,
   tree: ProcessTree,
-  { exitCode }: CommandResult,
+  ended: CommandResult,
 ): Promise<void> {
-  const wasStopped = STOP_SIGNALS.some((name) => signalExitCode(constants.signals[name]) === exitCode)
-  if (wasStopped && !interrupted.aborted && tree.leftBehind().length > 0)
+  const hasRetries = (run?.maxAttempts ?? 1) > 1
+  if (diedOfStopSignal(ended) && !interrupted.aborted && (hasRetries || tree.leftBehind().length > 0))
     await sleep(environment.clock, SIGNAL_LAG_MS, { signal: interrupted, keepAlive: true })
 }

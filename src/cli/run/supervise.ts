@@ -21,7 +21,7 @@ import { releaseEnded, releaseUnstarted } from './grant.js'
 import { STOPPED, type WaitScope, waitForBackground } from './leftovers.js'
 import type { Progress } from './progress.js'
 import type { Report } from './report.js'
-import { waitForStopping } from './stopping.js'
+import { endedByShutdown, waitForStopping } from './stopping.js'
 
 /** `elect` and `cron` continue afterwards, so they keep the store open and terminate the processes left behind. */
 export type RunMode = 'run' | 'elect' | 'cron'
@@ -186,11 +186,12 @@ async function watchCommand(
     await readNotices()
     report.ended(ended)
     await waitForStopping(context, tree, deadline, ended)
+    const isShutdown = endedByShutdown(signals, ended)
     const awaitsBackground = leftovers?.action === 'wait'
     const wasBackgroundKilled = awaitsBackground && wasKilledAfterDrain && ended.exitCode === 0
     const cutShort = wasBackgroundKilled ? STOPPED : await waitForBackground(context, tree, deadline)
     if (awaitsBackground || signals.interrupted.aborted || signals.reloadedAt(tree) !== undefined) await readNotices()
-    return { ended, cutShort, wasProtected: deadline.commandEnded() }
+    return { ended, cutShort, isShutdown, wasProtected: deadline.commandEnded() }
   })
   // Do not wait forever for a command that cannot be killed; report it along with the loss.
   const end = await Promise.race([exited, deadline.terminated.then(() => null)])
@@ -204,10 +205,9 @@ async function watchCommand(
   running.delete(tree)
   const watchdogStopped = watchdog.stop()
   const unfinished = end?.cutShort ? `background work was terminated ${end.cutShort} (leftovers=wait)` : undefined
-  const { outcome, slotError } = await releaseEnded(context, end?.wasProtected ? end.ended : null, unfinished, {
-    onStart: (error) => progress.rewritingSlot(error),
-    signal: signals.cancelled,
-  })
+  const rewriting = { onStart: (error: unknown) => progress.rewritingSlot(error), signal: signals.cancelled }
+  const ended = end?.wasProtected ? end.ended : null
+  const { outcome, slotError } = await releaseEnded(context, ended, unfinished, rewriting, end?.isShutdown)
   await Promise.all([watchdogStopped, mode === 'run' && context.close()])
   if (!end?.wasProtected && tree.missesDescendants) say(DESCENDANTS_UNKNOWN)
   if (isStopped && outcome !== 'lost' && survivors.length === 0) return reportStop(context, outcome)
@@ -278,7 +278,8 @@ async function reportNotStarted(
   ended: CommandResult,
 ): Promise<number> {
   context.report.ended(ended)
-  await Promise.all([watchdog?.stop(), releaseUnstarted(context, `exit status ${ended.exitCode}`)])
+  const isShutdown = endedByShutdown(context.signals, ended)
+  await Promise.all([watchdog?.stop(), releaseUnstarted(context, `exit status ${ended.exitCode}`, isShutdown)])
   if (ended.kind === 'not-started') context.say(ended.why)
   return ended.exitCode
 }

@@ -29,7 +29,8 @@ const FOLLOW_AFTER_MS = 4_000
 
 /** It is called again if the write has to be repeated, and its effect may then already be there. */
 export type ControlChange = (control: Control) => Changes | Promise<Changes>
-type Changes = Partial<Omit<Control, 'order'>>
+/** `order` is a minimum. */
+type Changes = Partial<Control>
 
 /** Returns whether `known` lacks the newest pause, trigger, withdrawal or stop of `control`. */
 function hasNews(control: Control, known: Control): boolean {
@@ -161,8 +162,9 @@ export class Controls {
     const isIntact = (value: string) => tryParse(value) !== null || isFromNewerVersion(value)
     await this.#sideRecords.rewrite(controlRecord(key), async (values) => {
       const control = parseControl(key, values.filter(isIntact))
-      const order = Math.max(control.order + 1, afterOrder + 1, Math.floor(this.#clock.wall()))
-      return { value: encodeControl({ ...control, ...(await change(control)), order }), retainMs: MAX_RETAIN_MS }
+      const changes = await change(control)
+      const order = Math.max(control.order + 1, afterOrder + 1, changes.order ?? 0, Math.floor(this.#clock.wall()))
+      return { value: encodeControl({ ...control, ...changes, order }), retainMs: MAX_RETAIN_MS }
     })
   }
 

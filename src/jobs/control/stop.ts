@@ -87,7 +87,8 @@ async function stopRun(
   if (!entry?.stoppable) return { outcome: 'unsupported', run }
 
   const { fence = '', startedAt = 0 } = entry
-  const plannedAt = entry.retry && Number(entry.slot)
+  // Even the last attempt gets a successor if a shutdown interrupts it.
+  const plannedAt = typeof entry.slot === 'number' && record.attemptsAt(entry.slot) > 0 ? entry.slot : undefined
   const stop = { by, at: Math.floor(jobs.clock.wall()), fence, startedAt }
   // A retry that the previous request cancelled may still be within its window.
   await jobs.controls.update(key, (control) => ({ stop: { ...stop, plannedAt: plannedAt ?? control.stop?.plannedAt } }))

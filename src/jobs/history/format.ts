@@ -60,6 +60,8 @@ export interface StoredRun extends Ordered {
   readonly retry?: readonly [maxAttempts: number, until: number]
   /** The option of the schedule that would retry the run, if it was set. */
   readonly retryDelayMs?: number
+  /** How many attempts at the planned time a shutdown has interrupted at no cost, up to and including this one. */
+  readonly shutdowns?: number
   /** Set if the run has used up a named slot before its work: how long the store must keep it. See `storedMs`. */
   readonly keepMs?: number
   /** The request, if the slot is that of a trigger. */
@@ -232,6 +234,7 @@ export const isRun = objectOf(
     ...{ digest: isText, label: isText, fence: isText, stoppedBy: isText, error: isText, holder: isText },
     ...{ revised: isTime, startedAt: isTime, endedAt: isTime, aliveAt: isTime, twin: isTime },
     ...{ count: isNumber, keepMs: isNumber, retryDelayMs: isNumber, first: isTime, previous: isTime },
+    shutdowns: isNumber,
     retry: tupleOf(isNumber, nullable(isTimeOrNever)),
     trigger: objectOf({ id: isText, by: isText, plannedAt: isTime }),
   },

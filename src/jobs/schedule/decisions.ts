@@ -58,6 +58,8 @@ export function decideStart(time: PlannedTime, facts: StartFacts): Decision {
   if (facts.wasStopped) return { kind: 'finished', reason: 'stopped' }
   if (facts.wasPaused) return { kind: 'finished', reason: 'paused' }
   if (facts.isSkipped && time.state === 'due') return { kind: 'finished', reason: 'skipped' }
+  if (time.isExhausted)
+    return facts.now < time.crashedAt ? { kind: 'wait', reason: 'recovery' } : { kind: 'finished', reason: 'used' }
   if (facts.isScheduleStopped) return { kind: 'wait', reason: 'schedule-stopped' }
   if (facts.leftMs < 0) return { kind: 'wait', reason: 'window-closed' }
   if (time.state === 'due') return { kind: 'start', reason: 'due' }

@@ -3,6 +3,7 @@
 import type { Clock } from '../../runtime/environment.js'
 import { shorten } from '../history/format.js'
 import type { HistoryRecord } from '../history/record.js'
+import { maxAttemptsOf, shutdownsAt, survivesShutdown } from '../shutdowns.js'
 import { type Schedule, windowEnd } from './schedule.js'
 
 /** After an outage, a live runner stores its end within this time, even if a stale lease holds the history for 10 s. */
@@ -19,6 +20,10 @@ class Time {
   state: 'due' | 'attempted' | 'awaiting-retry' | Ending = 'due'
   /** The number of attempts that have started. */
   attempts = 0
+  /** How many of them have cost no retry, because a shutdown interrupted them. */
+  shutdowns = 0
+  /** Whether no attempt is left, unless the latest one turns out to have been interrupted by a shutdown. */
+  isExhausted = false
   /** While a retry is awaited: its earliest start, on the monotonic clock. */
   retryAt = Number.NEGATIVE_INFINITY
   /** The latest time at which an attempt is known to have been alive. The window of a retry counts from it. */
@@ -33,6 +38,8 @@ class Time {
   isHeldByRunner = false
   /** When a try last did so, on the monotonic clock. */
   #heldAt: number | undefined
+  /** When a try first found that the latest attempt no longer held the key, on the monotonic clock. */
+  #freedAt: number | undefined
   /** When the store first answered after it had failed, on the monotonic clock. Infinite while it is failing. */
   #recoveredAt = Number.NEGATIVE_INFINITY
 
@@ -55,8 +62,13 @@ class Time {
   sawAttempt(attempt: number): void {
     if (attempt <= this.attempts) return
     this.attempts = attempt
+    this.#freedAt = undefined
     this.retryAt = Number.NEGATIVE_INFINITY
     if (!this.ending) this.state = 'attempted'
+  }
+
+  sawShutdowns(count: number): void {
+    this.shutdowns = Math.max(this.shutdowns, count)
   }
 
   /** Call this when the last attempt is known to be over. */
@@ -70,6 +82,12 @@ class Time {
     const count = record.attemptsAt(this.at)
     const [run] = record.runsOf(this.at)
     this.sawAttempt(count)
+    this.sawShutdowns(shutdownsAt(record, this.at))
+    const latest = run?.attempt === this.attempts ? run : undefined
+    // An attempt that was the last for its own replica stays the last, even if this one allows more.
+    this.isExhausted = this.attempts >= maxAttemptsOf(retries, this.shutdowns) || (!!latest && !latest.retry)
+    const hasEnded = !!latest && latest.outcome !== 'running'
+    const mayGetAnother = !this.isExhausted || (!hasEnded && survivesShutdown(this.attempts, retries, this.shutdowns))
     this.#runner = count > 0 && run?.outcome === 'running' ? run.label : undefined
     if (count > 0 && run) this.sawAlive(run.endedAt ?? run.aliveAt ?? run.startedAt ?? this.at)
     const isRerun = record.runs.some(
@@ -79,7 +97,7 @@ class Time {
     if (isRerun) this.finish('rerun')
     else if (run?.outcome === 'succeeded') this.finish('succeeded')
     // A run without a count has recorded the slot first.
-    else if ((run && count === 0) || this.attempts > retries) this.finish('used')
+    else if ((run && count === 0) || !mayGetAnother) this.finish('used')
   }
 
   sawAlive(wallMs: number): void {
@@ -104,6 +122,7 @@ class Time {
     this.#recoveredAt = Math.min(this.#recoveredAt, clock.now())
     this.isHeldByRunner = false
     this.isSlotUsed ||= isSlotUsed
+    this.#freedAt ??= clock.now()
   }
 
   get hasRecordedEnd(): boolean {
@@ -119,6 +138,11 @@ class Time {
   /** Until when an attempt that has no recorded end may need to store it after an outage, on the monotonic clock. */
   get recoversBy(): number {
     return this.#runner === undefined ? Number.NEGATIVE_INFINITY : this.#recoveredAt + RECOVERY_MS
+  }
+
+  /** When an attempt without a recorded end counts as crashed. A shutdown can free the key before it stores the end. */
+  get crashedAt(): number {
+    return Math.max(this.recoversBy, (this.#freedAt ?? Number.POSITIVE_INFINITY) + RECOVERY_MS)
   }
 }
 

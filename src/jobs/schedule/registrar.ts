@@ -4,6 +4,7 @@ import { confirmationOf, DEFAULT_SILENCE_MS, DEPLOY_MS, isFromFuture } from '../
 import type { Confirmation, Registration } from '../history/format.js'
 import { type HistoryRecord, MAX_SKEW_MS } from '../history/record.js'
 import { sleepsWhenIdle } from '../idle-poll.js'
+import { maxAttemptsOf, shutdownsAt } from '../shutdowns.js'
 import type { SlotRecord } from '../slot-record.js'
 import { ClockCheck } from './clock-check.js'
 import type { HistoryPoller } from './history-poller.js'
@@ -119,7 +120,8 @@ export class Registrar {
     const time = Number(last.slot)
     if (this.isOfSibling(time)) return undefined
     const closesAt = windowEnd(this.#schedule, time, last.endedAt ?? last.aliveAt ?? last.startedAt)
-    return this.isForeign(time) || last.attempt > this.#schedule.retries || wallMs > closesAt ? time : undefined
+    const maxAttempts = maxAttemptsOf(this.#schedule.retries, shutdownsAt(record, time))
+    return this.isForeign(time) || last.attempt >= maxAttempts || wallMs > closesAt ? time : undefined
   }
 
   /** Returns whether the time was recorded as missed, or a later one has started. */

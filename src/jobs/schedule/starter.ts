@@ -2,11 +2,12 @@
 
 import type { ActiveLease } from '../../core/active-lease.js'
 import { within } from '../../util/within.js'
-import { controlRecord, wasPaused } from '../control/format.js'
+import { controlRecord, stopOf, wasPaused } from '../control/format.js'
 import { historyRecord } from '../history/format.js'
 import { retryPauseMs } from '../retry-delay.js'
 import { type SlotRun, slotText } from '../run/finish.js'
 import { type RunPlan, startRun } from '../run/start.js'
+import { isUsedUp, maxAttemptsOf, survivesShutdown } from '../shutdowns.js'
 import { DAY_MS, DEFAULT_RETAIN_MS, MAX_RETAIN_MS, type SlotRecord } from '../slot-record.js'
 import type { ScheduleContext } from './context.js'
 import { decideStart, START_MS } from './decisions.js'
@@ -67,12 +68,13 @@ function planIfDue(context: ScheduleContext, time: PlannedTime, slots: SlotRecor
   if (time.state === 'attempted') delayRetry(context, time, false)
   const control = jobs.controls.known(key)
   const { state } = time
+  const last = history.record?.runsOf(time.at)[0]
   const decision = decideStart(time, {
     now: jobs.clock.now(),
     leftMs: windowEnd(context, time.at, time.aliveAt) - wallMs,
-    isInSlots: slots.has(time.at) || isCovered,
+    isInSlots: isUsedUp(history.record, slots, time.at) || isCovered,
     isPassed: registrar.isPassed(time.at),
-    wasStopped: control.stop?.plannedAt === time.at,
+    wasStopped: control.stop?.plannedAt === time.at || (!!last && !!stopOf(control, last)),
     wasPaused: wasPaused(control, Math.min(time.aliveAt, wallMs), Number.POSITIVE_INFINITY),
     isSkipped: skips.forbids(time.at),
     isScheduleStopped: stopped.aborted,
@@ -114,9 +116,13 @@ function readHistory(
 }
 
 function planRun(context: ScheduleContext, time: PlannedTime, slots: SlotRecord): RunPlan {
-  const { jobs, calendar, registrar, twins, retries, catchUpMs } = context
+  const { jobs, calendar, registrar, twins, catchUpMs } = context
   const attempt = time.attempts + 1
-  const mayBeRetried = attempt <= retries
+  const { shutdowns } = time
+  // What replaces a last attempt is the last again, even if this replica allows more.
+  const retries = slots.has(time.at) ? Math.min(context.retries, attempt - shutdowns - 1) : context.retries
+  const mayBeRetried = survivesShutdown(attempt, retries, shutdowns)
+  const until = (aliveAt: number) => windowEnd(context, time.at, aliveAt)
   const twoPeriodsMs = calendar.next(calendar.next(time.at)) - time.at
   const { perWindow, minMs, maxMs } = LIFE_REPORT
   const reportLifeMs = Math.min(Math.max(Math.ceil(catchUpMs / perWindow), minMs), maxMs)
@@ -126,8 +132,9 @@ function planRun(context: ScheduleContext, time: PlannedTime, slots: SlotRecord)
     attempt,
     wallMs: jobs.clock.wall(),
     retainMs: Math.min(Math.max(DEFAULT_RETAIN_MS, twoPeriodsMs + DAY_MS), MAX_RETAIN_MS),
-    usesSlotOnSuccess: mayBeRetried,
-    retryTerms: mayBeRetried ? (aliveAt) => [retries + 1, windowEnd(context, time.at, aliveAt)] : undefined,
+    usesSlotOnSuccess: attempt < maxAttemptsOf(retries, shutdowns),
+    survivesShutdown: mayBeRetried,
+    retryTerms: retries > 0 ? { retries, shutdowns, until } : undefined,
     retryDelayMs: context.retryDelayMs,
     countsAttempt: retries > 0,
     repeatsWrites: true,

@@ -1,0 +1,37 @@
+/** An attempt that an orderly shutdown interrupts costs no retry. See `docs/internals/jobs.md`. */
+
+import { wasShutDown } from './history/job-run.js'
+import type { HistoryRecord } from './history/record.js'
+import type { SlotRecord } from './slot-record.js'
+
+/** Further shutdowns count as failures, so that a job which outlasts every process ends with an alert. */
+export const MAX_FREE_SHUTDOWNS = 5
+
+/** Returns how many attempts at a planned time have cost no retry. */
+export function shutdownsAt(record: HistoryRecord | undefined, time: number): number {
+  let count = 0
+  for (const { shutdowns, retry, outcome, error } of record?.runsOf(time).reverse() ?? []) {
+    // An entry of 0.10.0 has no count.
+    count = Math.max(count, shutdowns ?? count + Number(!!retry && wasShutDown(outcome, error)))
+  }
+  return Math.min(count, MAX_FREE_SHUTDOWNS)
+}
+
+/** Returns how many attempts a planned time gets. A job without retries never repeats. */
+export const maxAttemptsOf = (retries: number, shutdowns: number): number => (retries > 0 ? retries + shutdowns : 0) + 1
+
+/** Returns whether another attempt would follow this one if a shutdown interrupted it. */
+export const survivesShutdown = (attempt: number, retries: number, shutdowns: number): boolean =>
+  attempt < maxAttemptsOf(retries, Math.min(shutdowns + 1, MAX_FREE_SHUTDOWNS))
+
+/**
+ * Returns whether the slot record forbids a further attempt at the time. A last attempt records the slot before its work,
+ * with its fencing token. If that token is in the history, no other run has used the slot, and the history decides.
+ */
+export function isUsedUp(record: HistoryRecord | undefined, slots: SlotRecord, time: number): boolean {
+  const fence = slots.fenceOf(time)
+  if (!record || fence === undefined) return slots.has(time)
+  const runs = record.runsOf(time)
+  const isLeftToHistory = runs[0]?.attempt === record.attemptsAt(time) && runs.some((run) => run.fence === fence)
+  return slots.has(time) && !isLeftToHistory
+}
