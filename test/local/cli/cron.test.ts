@@ -41,6 +41,45 @@ describe('cron', { concurrency: 2 }, () => {
     ])
   })
 
+  isolatedTest(
+    'a shutdown costs no retry, even in the last attempt, but a failure during a drain does',
+    async (cli) => {
+      const { cron } = await registerEarlier(cli, 'k')
+      const script = `[ $HOLDFAST_ATTEMPT = 2 ] && trap 'exit 3' TERM
+      echo "ready $$"
+      until [ -e fail$HOLDFAST_ATTEMPT ]; do sleep 0.1; done; exit 1`
+      const fail = (attempt) => writeFileSync(join(cli.directory, `fail${attempt}`), '')
+      const start = async (...flags) => {
+        const options = ['--retries=1', '--retry-delay=10ms', '--on-failure=echo $HOLDFAST_ATTEMPT >> alerts', ...flags]
+        const replica = cli.start(['cron', ...options, 'k', cron, '-c', script])
+        const [, pid] = await replica.waitForOutput(/^ready (\d+)\n/m)
+        replica.process.kill('SIGTERM')
+        return { replica, pid: Number(pid) }
+      }
+      const ending = async ({ replica }) => (await replica.ended).stderr
+
+      const first = await start('--drain=5m')
+      await first.replica.waitForOutput(/waiting up to/)
+      fail(1)
+      assert.match(await ending(first), /\(attempt 1 of 2\) failed .*; it is retried/)
+      assert.match(
+        await ending(await start()),
+        /\(attempt 2 of 2\) failed with exit code 3 .* without using up a retry/,
+      )
+      assert.match((await cli.run(['history', 'k'])).stdout, /attempt 3 of 3/)
+      // A service manager can signal the command as well, although holdfast would let it finish.
+      const third = await start('--drain=5m')
+      await third.replica.waitForOutput(/waiting up to/)
+      process.kill(third.pid, 'SIGTERM')
+      assert.match(await ending(third), /\(attempt 3 of 3\) failed .* without using up a retry/)
+      const last = await start('--drain=5m')
+      await last.replica.waitForOutput(/waiting up to/)
+      fail(4)
+      assert.match(await ending(last), /\(attempt 4 of 4\) failed with exit code 1 after [^;\n]*$/m)
+      assert.equal(readFileSync(join(cli.directory, 'alerts'), 'utf8'), '4\n')
+    },
+  )
+
   isolatedTest('waits for a held key, retries a lost run, and terminates what the command leaves', async (cli) => {
     const { cron } = await registerEarlier(cli, 'k')
     await using leases = await connect(`sqlite:${cli.db}`)

@@ -11,6 +11,7 @@ import { schedule } from '../../../src/jobs/schedule/index.js'
 import { systemEnvironment } from '../../../src/runtime/environment.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { testLeases } from '../../../src/verification/testing/index.js'
+import { createFleet } from '../../support/simulation/fleet.js'
 import { openDatabase } from '../../support/sqlite/database.js'
 
 const LOST = { name: 'LeaseLostError' }
@@ -181,6 +182,39 @@ for (const [name, enter] of Object.entries(JOBS))
       await advance(600_000)
       assert.equal(payments(), 1)
     })
+
+for (const [name, write] of Object.entries({
+  'write()': ({ pay }, lease) => pay(lease),
+  'checkFence()': async ({ database, check }, lease) => {
+    database.exec('BEGIN')
+    try {
+      await check(lease)
+      database.exec('INSERT INTO payments VALUES (1)')
+    } finally {
+      database.exec('COMMIT')
+    }
+  },
+}))
+  test(`during close(), ${name} refuses a last attempt for as long as a shutdown repeats it`, async (t) => {
+    const kit = setUp(t)
+    const fleet = createFleet('2030-01-01T01:59Z')
+    const results = []
+    const boot = () =>
+      fleet.replica().schedule({ cron: '0 2 * * *', retries: 1, onError() {} }, async (lease, { attempt }, self) => {
+        if (attempt === 1) throw new Error('the only retry is used')
+        self.clock.timer(1_000, () => self.leases.close().then(boot, boot))
+        await once(lease.signal, 'abort')
+        results.push(
+          await Promise.try(write, kit, lease).then(
+            () => 'accepted',
+            (error) => error.reason,
+          ),
+        )
+      })
+    boot()
+    await fleet.until('2030-01-01T02:20Z')
+    assert.deepEqual([results, kit.payments()], [[...Array(5).fill('closed'), 'accepted'], 1])
+  })
 
 const INNER_LEASES = {
   'is accepted inside a slot that the retry would skip': [

@@ -1,5 +1,7 @@
 /** The rules for the warning `HOLDFAST_JOB_DIED` in a history of `playJob`. They use none of holdfast's code. */
+
 import { HOUR, MINUTE, SECOND } from './fleet.js'
+import { isLastAttempt } from './job-retries.js'
 import { overlaps, SKEW_MS, TTL_MS, time } from './job-world.js'
 
 const WARNING_MS = 2 * MINUTE
@@ -13,7 +15,7 @@ export function* missingWarnings(world, tally) {
     if (all.some((other) => other.plannedAt === run.plannedAt && other.from > run.from)) continue
     const isTriggered = triggered.includes(run)
     const { calendar } = run.life
-    const isLast = isTriggered || run.attempt > options.retries
+    const isLast = isTriggered || isLastAttempt(world, run)
     // A retry remains possible until the next planned time.
     const finalAt = Math.max(run.to + TTL_MS, isLast ? 0 : run.plannedAt + calendar.periodMs + SKEW_MS + 5 * SECOND)
     const looksAt = (life) =>

@@ -1,5 +1,7 @@
 /** The rules for `holdfast_job_last_run_failed` in a history of `playJob`. They use none of holdfast's code. */
+
 import { MINUTE, SECOND } from './fleet.js'
+import { isLastAttempt } from './job-retries.js'
 import { overlaps, SKEW_MS, TTL_MS, time } from './job-world.js'
 
 /** The time that a replica gets to store the start or the end of a run. */
@@ -14,7 +16,7 @@ function finalAt({ runs, triggered, stops, options }, run): number {
   if (runs.some(({ plannedAt, from }) => plannedAt === run.plannedAt && from > run.from))
     return Number.POSITIVE_INFINITY
   const overAt = run.to + TTL_MS + WRITE_MS
-  if (triggered.includes(run) || run.attempt > options.retries) return overAt
+  if (triggered.includes(run) || isLastAttempt({ runs, options }, run)) return overAt
   const closesAt = Math.min(overAt + options.catchUpMs, run.plannedAt + run.life.calendar.periodMs)
   const stoppedAt = stops.flatMap(({ plannedAt, at }) => (plannedAt === run.plannedAt ? at : []))
   return Math.max(overAt, Math.min(closesAt + 2 * SKEW_MS + WRITE_MS, ...stoppedAt))

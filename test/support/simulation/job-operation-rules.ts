@@ -1,5 +1,7 @@
 /** The rules for pauses, triggers and alerts in a history of `playJob`. They use none of holdfast's code. */
+
 import { MINUTE, SECOND } from './fleet.js'
+import { isLastAttempt } from './job-retries.js'
 import { overlaps, SKEW_MS, TTL_MS, time } from './job-world.js'
 
 /** The time within which a replica hears of what an operator has done. No period is longer than 20 minutes. */
@@ -78,14 +80,14 @@ export function* withdrawalRules({ triggers, triggered, calls, checks, losses },
 
 /** Every planned time or trigger that did not succeed is reported if a replica lives, and without faults only once. */
 export function* alertRules(world, tally) {
-  const { planned, triggered, calls: alerts, lives, pauses, outages, losses, wrongClocks, options, hasVisited } = world
+  const { planned, triggered, calls: alerts, lives, pauses, outages, losses, wrongClocks, hasVisited } = world
   if (wrongClocks.length > 0) return
   const ofTriggers = triggered.map((run) => ({ at: run.plannedAt, closes: 0, runs: [run], begins: run.from }))
   for (const { at, calendar, closes, runs: own, begins = at, mayBeSkipped } of [...planned, ...ofTriggers]) {
     const exact = alerts.filter(({ plannedAt }) => plannedAt === at)
     const hasSucceeded = own.some(({ outcome }) => outcome === 'succeeded')
     const lastEnd = Math.max(0, ...own.map(({ to }) => to))
-    const isLast = !calendar || own.some(({ attempt }) => attempt > options.retries)
+    const isLast = !calendar || own.some((run) => isLastAttempt(world, run))
     const finalAt =
       (isLast ? lastEnd : Math.max(lastEnd, own.length > 0 ? at + calendar.periodMs : closes)) + TTL_MS + SKEW_MS
     const isCalm = !world.isDisturbed(begins - MINUTE, world.to) && outages.length === 0 && world.intended.length === 1

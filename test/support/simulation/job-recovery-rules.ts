@@ -1,5 +1,7 @@
 /** The rules for what follows an outage or a crash in a history of `playJob`. They use none of holdfast's code. */
+
 import { MINUTE, SECOND } from './fleet.js'
+import { hasRetryLeft } from './job-retries.js'
 import { overlaps, SKEW_MS, TTL_MS, time } from './job-world.js'
 
 /** A dead holder's lease, the wait for a late end, the pause before a retry, and a few polls. */
@@ -31,7 +33,7 @@ export function* retryRules(world) {
   if (wrongClocks.length > 0) return
   for (const { at, calendar, runs: own } of planned) {
     const run = own.at(-1)
-    if (!run?.outcome || run.attempt > options.retries || own.some(({ outcome }) => outcome === 'succeeded')) continue
+    if (!run?.outcome || !hasRetryLeft(world, run) || own.some(({ outcome }) => outcome === 'succeeded')) continue
     if (world.stops.some(({ plannedAt }) => plannedAt === at)) continue
     const obstacles = [...outages, ...holds, ...world.neighbours, ...runs, ...triggered]
     // Other replicas go by the recorded end, or else by the last sign of life.

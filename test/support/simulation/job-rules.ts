@@ -16,6 +16,7 @@ import {
   withLostResumes,
 } from './job-operation-rules.js'
 import { retryRules, successRules } from './job-recovery-rules.js'
+import { hasRetryLeft } from './job-retries.js'
 import { overlaps, playJob, SKEW_MS, TTL_MS, time } from './job-world.js'
 
 /** The stated delays: a dead run's lease, a replica's next look at the store, and a withdrawn schedule's silence. */
@@ -335,7 +336,7 @@ function* stalls(world, tally) {
       // If the runner has died, a survivor first looks after its own jitter.
       const looksAt = options.jitterMs && run.outcome === 'died' ? at + SKEW_MS + world.jitterOf(calendar) : 0
       const until = Math.max(run.to, looksAt) + START_MS + 10 * SECOND + world.retryDelayMs
-      const hasRoom = run.attempt <= options.retries && until < at + calendar.periodMs - SKEW_MS
+      const hasRoom = hasRetryLeft(world, run) && until < at + calendar.periodMs - SKEW_MS
       const isAlone = !runs.some((other) => other.plannedAt !== at && overlaps([other], run.to, until))
       if (
         hasRoom &&

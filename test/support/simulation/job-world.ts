@@ -188,8 +188,10 @@ export async function playJob(
       if (willBeStopped) clock.timer(SECOND, () => void stopRun(run))
       run.watches = willBeStopped ? WATCHES[(Math.floor(seed / 8) + truth.runs.length) % WATCHES.length] : 'signal'
       // Reading the lease's signal would count as watching it.
-      const unobserve = self.leases.observe(({ type, key, fence }) => {
-        if (type === 'lost' && key === 'job' && fence === lease.fence) end('lost')
+      const unobserve = self.leases.observe(({ type, key, fence, reason }) => {
+        const isOwnLoss = type === 'lost' && key === 'job' && fence === lease.fence
+        if (isOwnLoss && reason === 'closed' && !run.outcome) run.wasShutDown = true
+        if (isOwnLoss) end('lost')
         if (run.outcome) unobserve()
       })
       void watchForStop(run, lease, self, () => {

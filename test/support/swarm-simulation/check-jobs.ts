@@ -1,4 +1,5 @@
 /** The promises of `once()`, `schedule()` and the history. */
+import { maxAttemptsAfter } from './attempts.js'
 import { slotOf } from './calls.js'
 import { isContended } from './check-calls.js'
 import { atLeast, sharesKey } from './check-holds.js'
@@ -26,11 +27,12 @@ export function checkJobs(world: World): void {
 }
 
 /** Returns whether the slot of a run was recorded. With retries, that is certain only after a success. */
-function isRecorded({ call, hasReturned, loss, attempt }: Hold, isCalm: boolean): boolean {
-  const { retry, retries = 0 } = call.options
+function isRecorded(world: World, hold: Hold, isCalm: boolean): boolean {
+  const { call, hasReturned, loss, attempt } = hold
+  const { retry } = call.options
   if (call.action.pattern === 'once') return !retry || call.result === 'done'
   return (
-    attempt === retries + 1 ||
+    attempt === maxAttemptsAfter(world, hold) ||
     (isCalm && Boolean(hasReturned) && !loss && !call.client.plan.close && !call.options.maxHoldMs)
   )
 }
@@ -46,12 +48,12 @@ function retainedUntil(world: World, { call, slot }: Hold): number {
 function checkRepetition(world: World, run: Hold, earlier: readonly Hold[]): void {
   const { call, attempt } = run
   const first = earlier.find(
-    (each) => isRecorded(each, world.isCalm && !world.revokes(call)) && run.from < retainedUntil(world, each),
+    (each) => isRecorded(world, each, world.isCalm && !world.revokes(call)) && run.from < retainedUntil(world, each),
   )
   const promise = first?.call.options.retainMs ? 'retainMs' : 'once per slot'
   world.tally.expect(promise, call, !first, () => `it ran the slot ${run.slot}, as ${nameOf(first.call)} had`)
   if (!call.options.retries) return
-  const isNew = attempt <= call.options.retries + 1 && earlier.every((each) => (each.attempt ?? 0) < attempt)
+  const isNew = attempt <= maxAttemptsAfter(world, run) && earlier.every((each) => (each.attempt ?? 0) < attempt)
   world.tally.expect('retries', call, isNew, () => `attempt ${attempt} followed ${earlier.length} others`)
 }
 

@@ -1,4 +1,6 @@
 /** The promises of pauses, triggers and alerts. */
+
+import { maxAttemptsAfter } from './attempts.js'
 import { atLeast, atMost, sharesKey } from './check-holds.js'
 import { WALL_START_MS } from './deployment.js'
 import { type Call, type Hold, ms } from './records.js'
@@ -98,14 +100,14 @@ function checkTrigger(world: World, call: Call): void {
 /** A replica reports its own last attempt, unless another one already has. */
 function checkAlerts(world: World, call: Call): void {
   const { tally } = world
-  const { holds, options, action, client } = call
+  const { holds, action, client } = call
   const alerts = world.calls.flatMap((other) => (sharesKey(other, call) ? (other.alerts ?? []) : []))
   const alertsOf = ({ slot }: Hold) =>
     alerts.filter(({ plannedAt, triggered }) => slot === (triggered ? `trigger ${+plannedAt}` : +plannedAt))
   const isOrderly = world.isCalm && !world.revokes(call) && world.plan.clients.every(({ close }) => !close)
   for (const hold of holds) {
     const hasFailed = Boolean(hold.loss || (action.work.throws && hold.endedAt !== undefined))
-    const isLast = hold.isTriggered || hold.attempt > (options.retries ?? 0)
+    const isLast = hold.isTriggered || hold.attempt >= maxAttemptsAfter(world, hold)
     const count = alertsOf(hold).filter(({ outcome }) => outcome !== 'missed').length
     const describe = () => `the run ${hold.slot} ${hasFailed ? 'failed' : 'succeeded'}, and has ${count} alerts`
     if (hasFailed && isLast && !client.isKilled && call.settledAt !== undefined)
