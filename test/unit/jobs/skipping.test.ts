@@ -135,14 +135,14 @@ test('a time that comes while a run is starting on a distant store is skipped to
 test('a run that is triggered for now causes skips, but another holder of the key causes misses', async () => {
   const { fleet, alerts } = setUp({}, (self) => self.sleep(7 * MINUTE))
   const { leases } = fleet.replica()
-  await fleet.until(FIRST - 30 * SECOND)
+  await fleet.until(FIRST - 7_500)
   await fleet.env.runUntil(leases.triggerJob('job'))
   await fleet.until(FIRST + 11 * MINUTE)
   const lease = await fleet.env.runUntil(leases.acquire('job'))
   await fleet.until(FIRST + 21 * MINUTE)
   await fleet.env.runUntil(lease.release())
   await fleet.until(FIRST + 22 * MINUTE)
-  assert.deepEqual([minutesOf(fleet), alerts], [[-0.5, 10, 20], ['missed 15']])
+  assert.deepEqual([minutesOf(fleet), alerts], [[-0.125, 10, 20], ['missed 15']])
   assert.doesNotMatch(fleet.messages.join(), /skipWhileRunning/)
 })
 
