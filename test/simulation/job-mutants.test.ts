@@ -222,7 +222,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'a pending retry ignores it',
     ['stop', 'throw'],
     [
-      cron('starter', '!!stopOf(control, last)', 'false'),
+      cron('starter', '!!stopOf(', 'false && stopOf('),
       { file: 'jobs/control/format.js', from: ' || stop?.plannedAt === run.slot', to: '' },
     ],
     14,

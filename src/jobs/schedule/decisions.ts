@@ -35,6 +35,8 @@ export interface StartFacts {
   /** What is left of the catch-up window. */
   readonly leftMs: number
   readonly isInSlots: boolean
+  /** The latest attempt was the last for its own replica. It stays the last, even if this one allows more. */
+  readonly wasLastAttempt: boolean
   /** The history has the time as missed, or a later one as started. */
   readonly isPassed: boolean
   /** An operator has stopped one of its attempts. */
@@ -58,7 +60,7 @@ export function decideStart(time: PlannedTime, facts: StartFacts): Decision {
   if (facts.wasStopped) return { kind: 'finished', reason: 'stopped' }
   if (facts.wasPaused) return { kind: 'finished', reason: 'paused' }
   if (facts.isSkipped && time.state === 'due') return { kind: 'finished', reason: 'skipped' }
-  if (time.isExhausted)
+  if (time.isExhausted || facts.wasLastAttempt)
     return facts.now < time.crashedAt ? { kind: 'wait', reason: 'recovery' } : { kind: 'finished', reason: 'used' }
   if (facts.isScheduleStopped) return { kind: 'wait', reason: 'schedule-stopped' }
   if (facts.leftMs < 0) return { kind: 'wait', reason: 'window-closed' }

@@ -83,10 +83,8 @@ class Time {
     const [run] = record.runsOf(this.at)
     this.sawAttempt(count)
     this.sawShutdowns(shutdownsAt(record, this.at))
-    const latest = run?.attempt === this.attempts ? run : undefined
-    // An attempt that was the last for its own replica stays the last, even if this one allows more.
-    this.isExhausted = this.attempts >= maxAttemptsOf(retries, this.shutdowns) || (!!latest && !latest.retry)
-    const hasEnded = !!latest && latest.outcome !== 'running'
+    this.isExhausted = this.attempts >= maxAttemptsOf(retries, this.shutdowns)
+    const hasEnded = run?.attempt === this.attempts && run.outcome !== 'running'
     const mayGetAnother = !this.isExhausted || (!hasEnded && survivesShutdown(this.attempts, retries, this.shutdowns))
     this.#runner = count > 0 && run?.outcome === 'running' ? run.label : undefined
     if (count > 0 && run) this.sawAlive(run.endedAt ?? run.aliveAt ?? run.startedAt ?? this.at)

@@ -68,13 +68,14 @@ function planIfDue(context: ScheduleContext, time: PlannedTime, slots: SlotRecor
   if (time.state === 'attempted') delayRetry(context, time, false)
   const control = jobs.controls.known(key)
   const { state } = time
-  const last = history.record?.runsOf(time.at)[0] ?? { slot: time.at }
+  const last = history.record?.runsOf(time.at)[0]
   const decision = decideStart(time, {
     now: jobs.clock.now(),
     leftMs: windowEnd(context, time.at, time.aliveAt) - wallMs,
     isInSlots: isUsedUp(history.record, slots, time.at) || isCovered,
+    wasLastAttempt: slots.has(time.at) && !last?.retry,
     isPassed: registrar.isPassed(time.at),
-    wasStopped: !!stopOf(control, last),
+    wasStopped: !!stopOf(control, last ?? { slot: time.at }),
     wasPaused: wasPaused(control, Math.min(time.aliveAt, wallMs), Number.POSITIVE_INFINITY),
     isSkipped: skips.forbids(time.at),
     isScheduleStopped: stopped.aborted,

@@ -122,6 +122,18 @@ for (const [retries, count] of [
     assert.deepEqual([attempts(), alerts.length, (await fleet.history()).retry], [upTo(count), 1, undefined])
   })
 
+for (const [script, alert] of [
+  ['fail fail', 'failed 2'],
+  ['fail die', 'unknown 2'],
+])
+  test(`a replica with more retries does not follow a last attempt that no shutdown has ended: ${script}`, async () => {
+    const { fleet, boot, attempts, alerts } = setup(script, {}, { replaces: false })
+    await fleet.until(DUE + MINUTE)
+    boot({ retries: 5 })
+    await fleet.until(DUE + 10 * MINUTE)
+    assert.deepEqual([attempts(), alerts], [upTo(2), [alert]])
+  })
+
 test('a history that has gone back to the shutdown does not repeat the success that followed', async () => {
   const { fleet, boot, attempts } = await afterLastAttempt()
   const call = { signal: new AbortController().signal, timeoutMs: SECOND }
