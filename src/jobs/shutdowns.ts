@@ -25,8 +25,8 @@ export const survivesShutdown = (attempt: number, retries: number, shutdowns: nu
   attempt < maxAttemptsOf(retries, Math.min(shutdowns + 1, MAX_FREE_SHUTDOWNS))
 
 /**
- * Returns whether the slot record forbids a further attempt at the time. A last attempt records the slot before its work,
- * with its fencing token. If that token is in the history, no other run has used the slot, and the history decides.
+ * Returns whether the slot record forbids a further attempt at the time. A last attempt records the slot before its
+ * work, with its fencing token. If the history has that token, no other run has used the slot, and the history decides.
  */
 export function isUsedUp(record: HistoryRecord | undefined, slots: SlotRecord, time: number): boolean {
   const fence = slots.fenceOf(time)

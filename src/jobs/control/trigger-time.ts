@@ -4,8 +4,8 @@ import { type HistoryRecord, MAX_SKEW_MS } from '../history/record.js'
 import type { Control } from './format.js'
 
 /**
- * Returns the first free millisecond from `requestedAt` on. The caller holds the lease on the control record, and raises
- * its `order` to the result. The order thus covers every earlier choice, also of a trigger that has left the record.
+ * Returns the first free millisecond from `requestedAt` on. The caller holds the lease on the control record, and
+ * raises its `order` to the result. The order thus covers every earlier choice, even after its trigger has gone.
  */
 export function freeTriggerTime(control: Control, { runs, schedules }: HistoryRecord, requestedAt: number): number {
   const listed = [...control.triggers, ...runs.flatMap(({ trigger }) => trigger ?? [])].map((each) => each.plannedAt)

@@ -164,7 +164,7 @@ for (const [name, cancel] of Object.entries({
   pauseJob: (leases) => leases.pauseJob('job'),
 }))
   for (const isBefore of [true, false])
-    test(`${name}() just ${isBefore ? 'before' : 'after'} a shutdown of the last attempt prevents another`, async () => {
+    test(`${name}() just ${isBefore ? 'before' : 'after'} a shutdown of the last attempt is obeyed`, async () => {
       const { fleet, boot, booted, attempts } = setup('fail hang')
       await fleet.until(DUE + MINUTE)
       const steps = [() => cancel(fleet.replica().leases), () => booted[0].leases.close().catch(() => {})]

@@ -28,7 +28,7 @@ test('triggers that are requested in one millisecond run with different times', 
 })
 
 for (const laterMs of [3 * MINUTE, DAY / 2])
-  test(`a host that is ${laterMs} ms behind does not repeat a time that has left the queue and the history`, async () => {
+  test(`a host that is ${laterMs} ms behind avoids a time that has left the queue and the history`, async () => {
     const { fleet, trigger } = await setup()
     const first = await trigger()
     for (let day = 1; day <= 12; day++) await trigger({ plannedAt: new Date(START - day * DAY) })
