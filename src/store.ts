@@ -307,6 +307,7 @@ export interface Probe {
   readonly anonymous?: boolean
   /** Changes when the server restarts or loses its data. */
   readonly incarnation: string
+  /** The server's wall clock, in milliseconds since 1970. */
   readonly serverTimeMs?: number
   /** The servers among which the keys are divided. A quorum checks the identity and the clock of each. */
   readonly shards?: readonly { readonly id: string; readonly location: string; readonly serverTimeMs: number }[]
