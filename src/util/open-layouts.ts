@@ -2,7 +2,7 @@
  * Counts the Redis stores and quorums that this process has open, including those of its heartbeat threads. A process
  * that moves to another layout in two deploys has both open, and takes each key in both.
  */
-import { addToCounter, readCounter } from './shared-counters.js'
+import { addToCounter, positionOfNamespace, readCounter } from './shared-counters.js'
 
 /** The positions of the counters. `member` counts the Redis stores that belong to a quorum. */
 const POSITIONS = { untagged: 0, tagged: 1, member: 2 } as const
@@ -26,4 +26,9 @@ export function openLayout(): string {
   return outer === '' || outer === own ? own : 'mixed'
 }
 
-export const hasSeveralLayouts = (): boolean => openLayout() === 'mixed'
+/** Whether the process may take this namespace's keys in two layouts, which needs two `Leases` or an outer command. */
+export function hasSeveralLayouts(namespace: string): boolean {
+  if (openLayout() !== 'mixed') return false
+  const position = positionOfNamespace(namespace)
+  return Boolean(process.env.HOLDFAST_REDIS_LAYOUT) || position === undefined || readCounter(position) !== 1
+}

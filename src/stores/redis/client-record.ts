@@ -14,7 +14,7 @@ export interface ClientEntry {
   readonly quorum?: Roster
   /**
    * The namespaces in which clients with these settings take leases, each with its own `writtenAt`. An entry without
-   * them stops nobody. It is from 0.9.5, or from a process that has several layouts open.
+   * them stops nobody. It is from 0.9.5, or from a process that uses its namespaces in several layouts.
    */
   readonly namespaces?: readonly NamespaceUse[]
   /** One result of the client's `plainKey`, because functions cannot be compared. */

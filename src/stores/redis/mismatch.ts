@@ -207,13 +207,15 @@ export class MismatchCheck implements RosterKeeper {
 
   #ownEntry(writtenAt: number): ClientEntry {
     const { maxTtlMs, hashTag, trustRestart, serverChecks } = this.#settings
+    const names = [...this.#namespaces].filter((name) => !hasSeveralLayouts(name))
+    const isExempt = names.length === 0 && this.#namespaces.size > 0
     return {
       writtenAt,
       maxTtlMs,
       hashTag: hashTag && !this.#cluster,
       hasGracePeriod: serverChecks && !trustRestart,
       ...(this.ownRoster && { quorum: this.ownRoster() }),
-      ...(!hasSeveralLayouts() && { namespaces: [...this.#namespaces].map((name) => [name, writtenAt] as const) }),
+      ...(!isExempt && { namespaces: names.map((name) => [name, writtenAt] as const) }),
       ...(this.#mapped && { mapped: this.#mapped }),
     }
   }

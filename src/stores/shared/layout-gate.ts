@@ -28,7 +28,7 @@ export class LayoutGate {
   decide(claim: Claim, found: readonly LayoutConflict[], now: number): NotReady | undefined {
     if (this.isOpenFor(claim)) return undefined
     const { namespace } = claim.key
-    const conflicts = hasSeveralLayouts() ? [] : found.filter(({ endsAt }) => endsAt > now)
+    const conflicts = found.filter((each) => each.endsAt > now && !hasSeveralLayouts(each.namespace))
     const [last] = conflicts.filter((each) => each.namespace === namespace).sort((a, b) => b.endsAt - a.endsAt)
     if (last) return { kind: 'not-ready', why: describeConflict(last), retryAfterMs: Math.ceil(last.endsAt - now) }
     this.#closed ??= new Set(conflicts.map((each) => each.namespace))

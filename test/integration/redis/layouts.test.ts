@@ -106,6 +106,17 @@ describe('layouts', { concurrency: 2 }, () => {
     })
   }
 
+  for (const to of ['hash-tag', 'quorum'] as const)
+    test(`single to ${to}: a connect() for another namespace does not turn off the check`, async (t) => {
+      const { layouts, start, recorded } = site(t)
+      const unrelated = (url: string | string[]) => ({ unrelated: { url, namespace: 'other' } })
+      const old = start([layouts.single], unrelated(layouts[to]))
+      const next = start([layouts[to]], unrelated(layouts.single))
+      assert.equal(await old.take('k'), 'ok')
+      await recorded()
+      assert.equal(await next.take('k'), NOT_READY)
+    })
+
   test('an application restarts beside others that have other namespaces and layouts', async (t) => {
     const { layouts, start, recorded } = site(t)
     const applications = [
