@@ -22,6 +22,17 @@ export interface Migration {
   statements(roles: readonly string[]): string[]
 }
 
+/** A setting outside the URL, of which each thread has its own copy. See `thread-common/inherited.ts`. */
+export interface InheritedSetting<Copy = unknown> {
+  readonly id: string
+  /** Returns values that change whenever the setting does, or none while it is unused. It runs for every lease. */
+  parts(): readonly unknown[]
+  /** Returns the application's setting, in a form that a message can carry. */
+  copy(): Copy
+  /** Applies it on the thread. */
+  adopt(copy: Copy): void
+}
+
 /** Opens one kind of store from a URL. `Description` is its parsed URL. Register adapters in `store-url.ts`. */
 export interface StoreAdapter<Description> {
   /** The parser for each URL scheme. Parsers throw input errors that never contain a password. */
@@ -52,6 +63,8 @@ export interface StoreAdapter<Description> {
   describeLockKind?(description: Description): string
   /** For `holdfast schema`. Absent if an administrator has no tables to create. */
   migration?(description: Description): Promise<Migration>
+  /** Returns the settings outside the URL that `open` and its connections depend on. */
+  inheritedSettings?(description: Description): readonly InheritedSetting[]
   /** Creates the store. Import its implementation dynamically, so that other stores do not pay for loading it. */
   open(description: Description, options: OpenOptions): Promise<Store>
   /** @throws InputError if this kind of store cannot be a quorum member. */

@@ -7,6 +7,7 @@ import { orRegister } from './drivers.js'
 import { withCleanup } from './extend-store.js'
 import { InputError } from './input-error.js'
 import { duration, nonEmpty, type ParameterTable, readParameters, writeParameters } from './parameters.js'
+import { tlsDefaultsIf } from './tls-defaults.js'
 import { formatQuery, invalidUrl, splitUrl } from './url-parts.js'
 
 export interface DynamodbDescription {
@@ -74,6 +75,10 @@ export const dynamodbAdapter: StoreAdapter<DynamodbDescription> = {
   usesDriver: true,
   format: ({ table, parameters }) => `dynamodb://${table}${formatQuery(writeParameters(parameters, PARAMETERS))}`,
   describe,
+  inheritedSettings({ parameters }) {
+    const endpoint = parameters.endpoint ?? process.env.AWS_ENDPOINT_URL_DYNAMODB ?? process.env.AWS_ENDPOINT_URL
+    return tlsDefaultsIf(!/^http:/i.test(endpoint ?? ''))
+  },
   async open(description) {
     const sdk = loadOptionalModule(SDK) as
       | (Sdk & { DynamoDBClient: new (config: object) => DynamodbClientLike & { destroy(): void } })

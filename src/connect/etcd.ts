@@ -4,6 +4,7 @@ import type { Warn } from '../util/warnings.js'
 import { type StoreAdapter, serverId } from './adapter.js'
 import { withWarnings } from './extend-store.js'
 import { nonEmpty, type ParameterTable, readParameters, writeParameters } from './parameters.js'
+import { tlsDefaultsIf } from './tls-defaults.js'
 import { rejectTlsParameters, splitTls, TLS_PARAMETERS, type TlsParameters, validateTls } from './tls-files.js'
 import { type Credentials, formatCredentials, formatHosts, formatQuery, invalidUrl, splitUrl } from './url-parts.js'
 
@@ -56,6 +57,7 @@ export const etcdAdapter: StoreAdapter<EtcdDescription> = {
   restartGrace: false,
   format: formatEtcdUrl,
   describe,
+  inheritedSettings: ({ tls }) => tlsDefaultsIf(tls),
   async open(description) {
     const { etcdStore } = await import('../stores/etcd.js')
     return withWarnings(async (warn) => etcdStore(await etcdOptions(description, warn)))

@@ -86,5 +86,10 @@ export function formatMongodbUrl(store: MongodbDescription, mask?: string): stri
 export const describe = (store: MongodbDescription): string =>
   `mongodb at ${hostsOf(store)}, database ${store.database}`
 
+export function usesTls({ srv, driverParameters }: MongodbDescription): boolean {
+  const given = Object.entries(driverParameters).find(([name]) => /^(?:tls|ssl)$/i.test(name))
+  return given ? given[1] !== 'false' : srv
+}
+
 export const secretsOf = ({ driverParameters }: MongodbDescription): string[] =>
   Object.entries(driverParameters).flatMap(([name, value]) => (SECRET.test(name) && value ? value : []))

@@ -1,6 +1,14 @@
 import type { StoreAdapter } from './adapter.js'
 import { InputError } from './input-error.js'
-import { describe, formatMongodbUrl, type MongodbDescription, PARAMETERS, parseMongodbUrl } from './mongodb-url.js'
+import {
+  describe,
+  formatMongodbUrl,
+  type MongodbDescription,
+  PARAMETERS,
+  parseMongodbUrl,
+  usesTls,
+} from './mongodb-url.js'
+import { tlsDefaultsIf } from './tls-defaults.js'
 
 export type { MongodbDescription }
 
@@ -12,6 +20,7 @@ export const mongodbAdapter: StoreAdapter<MongodbDescription> = {
   usesDriver: true,
   format: formatMongodbUrl,
   describe,
+  inheritedSettings: (store) => tlsDefaultsIf(usesTls(store)),
   async open(store) {
     const { openMongodb } = await import('./mongodb-client.js')
     return openMongodb(store)

@@ -5,6 +5,7 @@ import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js
 import { withCleanup, withExplanation, withWarnings } from './extend-store.js'
 import { formatMysqlUrl, type MysqlDescription, parseMysqlUrl } from './mysql-url.js'
 import { assertMemberNamesKind, describeLockKind, isKindAssumed, lockKindOf, SQL_PARAMETERS } from './sql-parameters.js'
+import { tlsDefaultsIf } from './tls-defaults.js'
 import { formatHosts } from './url-parts.js'
 
 function describe(store: MysqlDescription): string {
@@ -43,6 +44,8 @@ export const mysqlAdapter: StoreAdapter<MysqlDescription> = {
     const kind = { locks: lockKindOf(parameters), isAssumed: isKindAssumed(parameters) }
     return { role: user && `${user}@%`, statements: (roles) => mysqlMigration({ ...kind, roles }) }
   },
+  // Without `ssl`, the server's certificate is not checked.
+  inheritedSettings: ({ transport: { ssl } }) => tlsDefaultsIf(ssl && ssl !== 'false'),
   open: (description, { trustRestart }) => withWarnings((warn) => open(description, trustRestart, warn)),
   quorumMember(store) {
     const name = describe({ ...store, database: '' })

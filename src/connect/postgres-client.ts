@@ -5,12 +5,12 @@ import type { PgClientLike } from '../stores/postgres.js'
 import { dedicatedPools } from '../stores/sql-table/client.js'
 import { errorMessage } from '../util/error-message.js'
 import type { Warn } from '../util/warnings.js'
-import { bundledDriver, installedDriver } from './drivers.js'
+import { InputError } from './input-error.js'
 import { PoolSockets, poolLimits } from './pool.js'
+import { pgFor } from './postgres-defaults.js'
 import { TLS_FILES } from './postgres-tls.js'
 import { driverParameters, type PostgresDescription } from './postgres-url.js'
 import { renewableTls } from './renewable-tls.js'
-import { lockKindOf } from './sql-parameters.js'
 import { readParameterFile, setTlsHost } from './tls-files.js'
 import { invalidUrl } from './url-parts.js'
 
@@ -27,13 +27,7 @@ interface Pg {
   readonly Pool: new (config: object) => Pool
 }
 
-function loadPg(description: PostgresDescription): Pg {
-  const query = driverParameters(description)
-  // Older versions silently ignore these parameters, and before 8.7 an idle pool keeps the process alive.
-  const needsRecent = ['channel_binding', 'uselibpqcompat'].some((name) => query.has(name))
-  const minMinor = needsRecent ? 23 : lockKindOf(description.parameters) === 'table' ? 7 : 0
-  return (installedDriver('pg', 8, minMinor) ?? bundledDriver('pg')) as Pg
-}
+const loadPg = (description: PostgresDescription) => pgFor(description) as Pg
 
 const TLS_PARAMETERS = [...TLS_FILES, 'ssl', 'sslmode', 'sslnegotiation']
 
@@ -49,6 +43,7 @@ function clientConfig(description: PostgresDescription, warn: Warn): () => objec
   try {
     ssl = new Client({ connectionString: url }).ssl
   } catch (error) {
+    if (error instanceof InputError) throw error
     // The cause is omitted, because it can contain the URL.
     throw invalidUrl(url, errorMessage(error))
   }

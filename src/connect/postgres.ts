@@ -4,6 +4,7 @@ import { type Address, formatAddress } from '../util/address.js'
 import type { Warn } from '../util/warnings.js'
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
 import { withCleanup, withWarnings } from './extend-store.js'
+import { postgresSettings } from './postgres-defaults.js'
 import {
   driverParameters,
   formatPostgresUrl,
@@ -61,6 +62,7 @@ export const postgresAdapter: StoreAdapter<PostgresDescription> = {
       statements: (roles) => postgresMigration({ locks, roles }, store.parameters.schema),
     }
   },
+  inheritedSettings: postgresSettings,
   open: (description, { trustRestart }) => withWarnings((warn) => open(description, trustRestart, warn)),
   quorumMember(store) {
     const name = describe({ ...store, database: '' })

@@ -10,6 +10,7 @@ import {
   parseSentinelUrl,
   parseSocketUrl,
 } from './redis-url.js'
+import { tlsDefaultsIf } from './tls-defaults.js'
 import { splitTls } from './tls-files.js'
 import { formatHosts } from './url-parts.js'
 
@@ -40,6 +41,7 @@ export const redisAdapter: StoreAdapter<AnyRedis> = {
   maxTtl: RESTART_GRACE_MAX_TTL,
   format: formatRedisUrl,
   describe,
+  inheritedSettings: ({ tls }) => tlsDefaultsIf(tls),
   async open(description, { trustRestart }) {
     const { createRedisClient } = await import('./redis-client.js')
     const { redisStore } = await import('../stores/redis.js')

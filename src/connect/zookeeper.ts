@@ -14,6 +14,7 @@ import {
   translate,
   writeParameters,
 } from './parameters.js'
+import { tlsDefaultsIf } from './tls-defaults.js'
 import { splitTls, TLS_PARAMETERS, type TlsParameters, validateTls } from './tls-files.js'
 import { type Credentials, formatCredentials, formatHosts, formatQuery, invalidUrl, splitUrl } from './url-parts.js'
 
@@ -33,6 +34,9 @@ export interface ZookeeperDescription {
   readonly chroot: string
   readonly parameters: ZookeeperParameters
 }
+
+const usesTls = (parameters: ZookeeperParameters): boolean =>
+  parameters.tls === 'yes' || Object.keys(splitTls(parameters)[0]).length > 0
 
 const PARAMETERS: ParameterTable<ZookeeperParameters> = {
   maxTtlMs: duration('max-ttl'),
@@ -71,7 +75,7 @@ async function zookeeperOptions(
   return {
     ...options,
     servers: `${formatHosts(endpoints)}${chroot}`,
-    tls: (tls === 'yes' || Object.keys(files).length > 0) && tlsOptions(files, warn),
+    tls: usesTls(parameters) && tlsOptions(files, warn),
     ...(credentials && { auth: credentials }),
     ...(maxTtlMs !== undefined && { sessionTimeoutMs: maxTtlMs }),
   }
@@ -93,6 +97,7 @@ export const zookeeperAdapter: StoreAdapter<ZookeeperDescription> = {
   },
   format: formatZookeeperUrl,
   describe,
+  inheritedSettings: ({ parameters }) => tlsDefaultsIf(usesTls(parameters)),
   async open(description) {
     const { zookeeperStore } = await import('../stores/zookeeper.js')
     return withWarnings(async (warn) => zookeeperStore(await zookeeperOptions(description, warn)))

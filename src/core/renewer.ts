@@ -285,6 +285,11 @@ export class LeaseRenewer implements StoreRequest<RenewOutcome>, TimerTarget, Re
     }
   }
 
+  /** Ends the lease for a loss that another connection has learned of. */
+  protected lose(reason: LossReason): void {
+    if (!this.#stopped) this.#end(reason)
+  }
+
   #end(reason: LossReason): void {
     this.dispose()
     this.#events.onLost(reason)

@@ -111,6 +111,7 @@ class Cover implements RemoteHeartbeat, LeaseMonitor {
     const thread = policy.heartbeat && this.#launcher.use(grant.receivedAt)
     if (!thread) return undefined
     if (thread !== this.#thread) thread.addStore(this.#id, this.#config)
+    thread.passSettings()
     this.#thread = thread
     return new BackedRenewer(thread, this.#id, args)
   }

@@ -1,6 +1,8 @@
 /** What the application and its standby thread tell each other. All times are on the application's clock. */
 import type { MessagePort } from 'node:worker_threads'
+import type { LossReason } from '../../store.js'
 import type { ThreadConfig } from '../thread-common/config.js'
+import type { Inherited } from '../thread-common/inherited.js'
 
 /** The interval at which the application shows that its timers run. */
 export const PULSE_MS = 250
@@ -19,11 +21,14 @@ export interface StandbyData {
 export type Notice =
   | { readonly type: 'page'; readonly page: SharedArrayBuffer }
   | { readonly type: 'opened'; readonly store: number; readonly config: ThreadConfig }
+  | { readonly type: 'inherited'; readonly changes: Inherited }
   | { readonly type: 'closed'; readonly store: number }
 
 export type Report =
   /** The store has confirmed a renewal. The slot may have passed to another lease since. */
   | { readonly type: 'renewed'; readonly slot: number; readonly owner: string; readonly deadline: number }
+  /** The store has answered that the lease is gone. */
+  | { readonly type: 'lost'; readonly slot: number; readonly owner: string; readonly reason: LossReason }
   /** Used only to explain a warning. */
   | { readonly type: 'failed'; readonly store: number; readonly message: string }
 

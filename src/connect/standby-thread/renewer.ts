@@ -1,13 +1,13 @@
 import type { Call } from '../../core/dispatcher.js'
 import { LeaseRenewer, type RenewerArguments } from '../../core/renewer.js'
 import type { Clock } from '../../runtime/environment.js'
-import type { RenewOutcome } from '../../store.js'
+import type { LossReason, RenewOutcome } from '../../store.js'
 import { type Slot, textOf } from './slots.js'
 import type { Confirmable, StandbyThread } from './thread.js'
 
-export type LeaseKeeper = Pick<StandbyThread, 'slots' | 'leases' | 'poll'>
+export type LeaseKeeper = Pick<StandbyThread, 'slots' | 'leases' | 'poll' | 'deliver'>
 
-/** Renews a lease on the event loop as usual, and also accepts the renewals that the standby thread has made. */
+/** Renews a lease on the event loop as usual, and also learns of the standby thread's renewals and losses. */
 export class BackedRenewer extends LeaseRenewer implements Confirmable {
   readonly store: number
   readonly #thread: LeaseKeeper
@@ -15,6 +15,7 @@ export class BackedRenewer extends LeaseRenewer implements Confirmable {
   readonly #owner: string
   /** Unset once no confirmation may move the deadline. */
   #slot: Slot | undefined
+  #loss: LossReason | undefined
 
   constructor(thread: LeaseKeeper, store: number, args: RenewerArguments) {
     super(...args)
@@ -35,10 +36,18 @@ export class BackedRenewer extends LeaseRenewer implements Confirmable {
     this.#publishDeadline()
   }
 
+  recordLoss(owner: string, reason: LossReason): void {
+    if (owner === this.#owner) this.#loss ??= reason
+  }
+
+  deliverLoss(): void {
+    if (this.#loss) this.lose(this.#loss)
+  }
+
   remainingMs(): number {
     this.#thread.poll()
     const remainingMs = this.deadline - this.#clock.now()
-    if (remainingMs > 0) return remainingMs
+    if (remainingMs > 0 && !this.#loss) return remainingMs
     this.#withdraw()
     return 0
   }
@@ -48,13 +57,14 @@ export class BackedRenewer extends LeaseRenewer implements Confirmable {
   }
 
   override checkExpiry(now: number): void {
-    this.#thread.poll()
+    this.#thread.deliver()
+    this.deliverLoss()
     super.checkExpiry(now)
   }
 
   override onTimer(): void {
-    this.#thread.poll()
-    super.onTimer()
+    this.#thread.deliver()
+    if (!this.#loss) super.onTimer()
   }
 
   override onResponse(outcome: RenewOutcome, call: Call): void {

@@ -4,6 +4,7 @@ import type { MessagePort } from 'node:worker_threads'
 import type { RenewalPolicy, RenewerArguments } from '../../core/renewer.js'
 import type { HeldRef, LeaseWarning, Life, LossReason, Store } from '../../store.js'
 import type { ThreadConfig } from '../thread-common/config.js'
+import type { Inherited } from '../thread-common/inherited.js'
 import type { EncodedError } from './errors.js'
 
 export interface WorkerData extends ThreadConfig {
@@ -12,6 +13,7 @@ export interface WorkerData extends ThreadConfig {
   readonly memory: SharedArrayBuffer
   /** See `sharedCounters()`. */
   readonly counters: Int32Array
+  readonly inherited: Inherited | undefined
 }
 
 export interface KeptLease {
@@ -48,7 +50,10 @@ export type LeaseCommand =
   | { readonly type: 'set-life'; readonly owner: string; readonly life: Life }
   | { readonly type: 'set-max-hold'; readonly owner: string; readonly until: number | undefined }
 
-export type Request = LeaseCommand | ((Question | { readonly type: 'cancel' }) & { readonly id: number })
+export type Request =
+  | LeaseCommand
+  | { readonly type: 'inherited'; readonly changes: Inherited }
+  | ((Question | { readonly type: 'cancel' }) & { readonly id: number })
 
 /** `isUnread` is set until the application has sent `keep`. */
 export type LeaseReport = { readonly owner: string; readonly isUnread?: boolean } & (

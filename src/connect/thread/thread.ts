@@ -5,6 +5,7 @@ import { errorMessage } from '../../util/error-message.js'
 import { LinkedList } from '../../util/linked-list.js'
 import { sharedCounters } from '../../util/shared-counters.js'
 import type { ThreadConfig } from '../thread-common/config.js'
+import { SettingsReader } from '../thread-common/inherited.js'
 import { roleData } from '../thread-common/role.js'
 import { pulseIntervalMs, SharedState } from '../thread-common/shared-state.js'
 import { decodeError } from './errors.js'
@@ -35,6 +36,7 @@ export class Thread {
   readonly #environment: Environment
   readonly #listener: ThreadListener
   readonly #shared = new SharedState()
+  readonly #settings = new SettingsReader()
   readonly #worker: Worker
   readonly #port: MessagePort
   /** By owner token. */
@@ -57,6 +59,7 @@ export class Thread {
     this.#environment = environment
     this.#listener = listener
     this.#shared.publishClock(environment)
+    this.#settings.add(config.members)
     // Unlike the worker's own port, a separate one can be read synchronously.
     const { port1, port2 } = new MessageChannel()
     const workerData: WorkerData = {
@@ -65,6 +68,7 @@ export class Thread {
       port: port2,
       memory: this.#shared.memory,
       counters: sharedCounters(),
+      inherited: this.#settings.changes(),
     }
     // The application's flags, such as --input-type or a loader, may not work in this worker.
     this.#worker = new Worker(file, { workerData, transferList: [port2], execArgv: [], env: SHARE_ENV })
@@ -111,6 +115,11 @@ export class Thread {
     else this.#flush()
   }
 
+  #passSettings(): void {
+    const changes = this.#settings.changes()
+    if (changes) this.post({ type: 'inherited', changes })
+  }
+
   #flush(): void {
     if (this.#unposted.length > 0) this.#port.postMessage(this.#unposted.splice(0))
   }
@@ -118,6 +127,7 @@ export class Thread {
   ask(question: Question, id = this.nextId()): Promise<unknown> {
     return new Promise((resolve, reject) => {
       if (this.#hasExited) throw new StoreError('the heartbeat thread has stopped', 'none')
+      this.#passSettings()
       this.post({ ...question, id })
       this.#pending.set(id, { resolve, reject })
     })
@@ -176,6 +186,7 @@ export class Thread {
   #pulse(intervalMs: number): void {
     this.#shared.publishClock(this.#environment)
     this.#shared.pulse()
+    this.#passSettings()
     this.#pulseTimer = this.#environment.clock.timer(intervalMs, () => this.#pulse(intervalMs))
   }
 

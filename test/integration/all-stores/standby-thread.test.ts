@@ -94,14 +94,15 @@ async function hold(t: TestContext, stores: Stores, work: string, { options = {}
     rivals,
     taken,
     /** Lets the work end once every key has been taken, and checks that no lease counted as held by then. */
-    async expect(outcome: RegExp, { heldForMs = 0 } = {}) {
+    async expect(outcome: RegExp | ((store: string) => RegExp), { heldForMs = 0 } = {}) {
       const takenAt = await taken
       holder.end()
       assert.deepEqual(await holder.closed, [0, null])
       const { results } = holder.messages.find((message) => message.results)
       const details = JSON.stringify(holder.messages)
       for (const [index, result] of results.entries()) {
-        assert.match(result.outcome, outcome, `${result.name}: ${details}`)
+        const pattern = outcome instanceof RegExp ? outcome : outcome(result.name)
+        assert.match(result.outcome, pattern, `${result.name}: ${details}`)
         assert.ok(result.lastHeldAt < takenAt[index], `${result.name} had two holders: ${details}`)
         assert.ok(takenAt[index] - hasBegun().beganAt >= heldForMs, `${result.name} was taken early: ${details}`)
       }
@@ -169,11 +170,12 @@ const CASES: Record<string, (t: TestContext, stores: Stores, ttlMs: number) => P
     await assertFreeWithin(holder, ttlMs)
   },
 
-  'a revocation ends the renewals': async (t, stores, ttlMs) => {
+  'a revocation ends the lease': async (t, stores, ttlMs) => {
     const holder = await hold(t, stores, 'loop', { options: { ttlMs, maxBlockedMs: 600_000 } })
     await sleep(ttlMs)
     await Promise.all(holder.rivals.map((rival) => rival.revoke(holder.key)))
-    await holder.expect(/expired/)
+    // On a quorum, the thread reports no loss.
+    await holder.expect((name) => (name === 'quorum' ? /expired/ : /revoked|taken|missing/))
   },
 }
 

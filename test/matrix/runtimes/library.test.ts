@@ -13,7 +13,7 @@ import { BUN, DENO, LIMITED_DENO, NODE, outputOf, Project } from './project.js'
 const project = new Project()
 // The tests run concurrently, and a table store warns if it meets session locks in its database.
 const [redis, postgres, tableServer] = await Promise.all([
-  establishedRedis(),
+  establishedRedis({ tls: true }),
   establishedPostgres(),
   establishedPostgres(),
 ])
@@ -138,6 +138,24 @@ describe('library', { concurrency: 3 }, () => {
       const start = (url: string) => outputOf(project.program(cli, runtime, source, storeEnv(url, 'standby')))
       for (const output of await Promise.all([STORES.Redis, 'sqlite:leases.db'].map(start)))
         assert.equal(output, 'true null\n')
+    })
+
+    isolatedTest(`${runtime.name}: both threads use the application's authorities and later variables`, async (cli) => {
+      const source = `${CONNECT}
+        import tls from 'node:tls'
+        tls.setDefaultCACertificates([${JSON.stringify(redis.ca)}])
+        const all = [await open(), await open({ heartbeat: 'thread' })]
+        const held = await Promise.all(all.map((leases, index) => leases.acquire('k' + index)))
+        process.env.PGUSER = 'postgres'
+        all.push(await connect('${STORES.table.replace('postgres@', '')}', { namespace: process.env.NAMESPACE }))
+        held.push(await all[2].acquire('k'))
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 11_000)
+        console.log(held.map((lease) => lease.held).join())
+        await Promise.all(held.map((lease) => lease.release()))
+        await Promise.all(all.map((leases) => leases.close()))`
+      const { env } = storeEnv(redis.url({ tls: true }), 'inherited')
+      const program = project.program(cli, runtime, source, { env: { ...env, PGUSER: 'nobody' } })
+      assert.equal(await outputOf(program), 'true,true,true\n')
     })
 
     isolatedTest(`${runtime.name}: reentrant calls, and a leader that waits for its own resignation`, async (cli) => {

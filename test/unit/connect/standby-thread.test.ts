@@ -44,15 +44,17 @@ function setUp() {
     poll() {
       for (const each of reports.splice(0))
         if (each.type === 'renewed') keeper.leases[each.slot]?.confirm(each.owner, each.deadline)
+        else if (each.type === 'lost') keeper.leases[each.slot]?.recordLoss(each.owner, each.reason)
     },
+    deliver: () => keeper.poll(),
   }
   const registry = new Registry(memoryStore(), { now: () => time.now, wall: () => 0, timer: () => ({ cancel() {} }) })
   const events = { onRenewed() {}, onAtRisk() {}, onLost() {} }
   return {
     ...{ time, renewals, connections, watcher },
-    grant(owner = 'first') {
+    grant(owner = 'first', store = 1) {
       const grant = { sentAt: time.now, receivedAt: time.now, ttlMs: TTL_MS }
-      return new BackedRenewer(keeper, 1, [registry, heldOf(owner), POLICY, grant, events, false])
+      return new BackedRenewer(keeper, store, [registry, heldOf(owner), POLICY, grant, events, false])
     },
     async advance(ms: number, { isBlocked = true, confirms = false } = {}) {
       for (const end = time.now + ms; time.now < end;) {
@@ -93,13 +95,40 @@ test('only a confirmation moves the deadline, and none revives a lease', async (
   assert.equal(lease.remainingMs(), 0)
 })
 
-test('a late confirmation does not extend the next lease in the same slot', async () => {
+test('a loss that the thread reports is final', async () => {
+  const { grant, advance, renewals } = setUp()
+  const lease = grant()
+  await advance(6_000)
+  renewals[0].listener.onLost('missing')
+  renewals[0].listener.onRenewed(60_000)
+  assert.equal(lease.remainingMs(), 0)
+})
+
+test('stores share a connection only if their settings are equal', async () => {
+  const { grant, advance, connections, watcher } = setUp()
+  for (const [store, members] of [
+    [2, []],
+    [3, [{ kind: 'redis' }]],
+  ] as const)
+    watcher.onNotice({ type: 'opened', store, config: { members, quorum: {}, maxBlockedMs: 2 * MAX_BLOCKED_MS } })
+  const [first, second] = [1, 2, 3].map((store) => grant(`owner ${store}`, store))
+  await advance(6_000)
+  first.stop()
+  await advance(100)
+  assert.deepEqual(connections, { opened: 2, closed: 0 })
+  second.stop()
+  await advance(100)
+  assert.deepEqual(connections, { opened: 2, closed: 1 })
+})
+
+test('a late confirmation or loss does not affect the next lease in the same slot', async () => {
   const { grant, advance, renewals, connections } = setUp()
   const first = grant()
   await advance(6_000)
   first.stop()
   assert.equal(renewals[0].listener.isWanted(), false)
   const second = grant('second')
+  renewals[0].listener.onLost('taken')
   renewals[0].listener.onRenewed(60_000)
   assert.equal(second.remainingMs(), TTL_MS)
   await advance(100)

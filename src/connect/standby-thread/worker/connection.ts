@@ -3,17 +3,19 @@ import { deadlineOf } from '../../../core/deadline.js'
 import { Registry } from '../../../core/registry.js'
 import { LeaseRenewer } from '../../../core/renewer.js'
 import { type Clock, systemEnvironment } from '../../../runtime/environment.js'
-import type { Store } from '../../../store.js'
+import type { LossReason } from '../../../store.js'
 import { errorMessage } from '../../../util/error-message.js'
 import { sharedCounters } from '../../../util/shared-counters.js'
 import { openMembers } from '../../open.js'
 import type { ThreadConfig } from '../../thread-common/config.js'
+import { adoptSettings, type Inherited } from '../../thread-common/inherited.js'
 import type { PublishedLease } from '../slots.js'
 
 export interface RenewalListener {
   /** Asked before each request. */
   isWanted(): boolean
   onRenewed(deadline: number): void
+  onLost(reason: LossReason): void
   onError(message: string): void
 }
 
@@ -27,19 +29,19 @@ export interface Connection {
   close(): Promise<void>
 }
 
-/** `now` is the application's clock, or behind it. */
+/** `now` is the application's clock, or behind it. `inherited` changes whenever the application's settings do. */
 export async function openConnection(
   { members, quorum }: ThreadConfig,
+  inherited: Inherited,
   now: () => number,
   counters: Int32Array,
 ): Promise<Connection> {
   sharedCounters(counters)
+  const adopt = () => adoptSettings(members, inherited)
+  adopt()
   const store = await openMembers(members, { trustRestart: false, onlyRenews: true }, quorum)
-  const { clock } = systemEnvironment()
-  return connectionTo(store, { now, wall: () => clock.wall(), timer: (...args) => clock.timer(...args) })
-}
-
-function connectionTo(store: Store, clock: Clock): Connection {
+  const system = systemEnvironment().clock
+  const clock: Clock = { now, wall: () => system.wall(), timer: (...args) => system.timer(...args) }
   const registry = new Registry(store, clock)
   return {
     renew({ held, policy }, deadline, listener) {
@@ -48,10 +50,16 @@ function connectionTo(store: Store, clock: Clock): Connection {
       const events = {
         onRenewed: () => listener.onRenewed(renewer.deadline),
         onAtRisk: (error: unknown) => listener.onError(errorMessage(error)),
-        // The application learns of a loss from its own renewal, or at its deadline.
-        onLost() {},
+        onLost(reason: LossReason) {
+          // The application has its own deadline. In a quorum, only it knows the votes that it has repaired.
+          if (now() < renewer.deadline && members.length === 1) listener.onLost(reason)
+        },
       }
-      const renewer: LeaseRenewer = new AskingRenewer(listener, registry, held, policy, grant, events, false)
+      const mayRenew = () => {
+        adopt()
+        return listener.isWanted()
+      }
+      const renewer: LeaseRenewer = new AskingRenewer(mayRenew, registry, held, policy, grant, events, false)
       return renewer
     },
     close: () => store.close(),
@@ -60,14 +68,14 @@ function connectionTo(store: Store, clock: Clock): Connection {
 
 /** The watcher sees a release only at its next tick. */
 class AskingRenewer extends LeaseRenewer {
-  readonly #listener: RenewalListener
+  readonly #mayRenew: () => boolean
 
-  constructor(listener: RenewalListener, ...args: ConstructorParameters<typeof LeaseRenewer>) {
+  constructor(mayRenew: () => boolean, ...args: ConstructorParameters<typeof LeaseRenewer>) {
     super(...args)
-    this.#listener = listener
+    this.#mayRenew = mayRenew
   }
 
   override onTimer(): void {
-    if (this.#listener.isWanted()) super.onTimer()
+    if (this.#mayRenew()) super.onTimer()
   }
 }

@@ -17,7 +17,8 @@ function report(each: Report): void {
 
 const watcher = new Watcher({
   report,
-  open: async (config) => (await import('./connection.js')).openConnection(config, now, data.counters),
+  open: async (config, inherited) =>
+    (await import('./connection.js')).openConnection(config, inherited, now, data.counters),
 })
 
 function tick(): void {

@@ -1,5 +1,7 @@
 /** Decides which leases the standby thread renews. The waiting thread loads this file, so it imports no core. */
+import { isDeepStrictEqual } from 'node:util'
 import type { ThreadConfig } from '../../thread-common/config.js'
+import type { Inherited } from '../../thread-common/inherited.js'
 import { type Notice, PULSE_MS, type Report } from '../protocol.js'
 import { type PublishedLease, type Slot, slotsOf } from '../slots.js'
 import type { Connection, Renewal } from './connection.js'
@@ -14,7 +16,7 @@ const CLOSED_IDLE_MS = 2_000
 
 export interface WatcherHost {
   report(report: Report): void
-  open(config: ThreadConfig): Promise<Connection>
+  open(config: ThreadConfig, inherited: Inherited): Promise<Connection>
 }
 
 /** A lease that this thread renews. It stays after a loss, so that the lease is not taken over again. */
@@ -23,6 +25,7 @@ interface Takeover {
   readonly store: number
   /** The latest deadline that the application can have learned from this thread, or had before. */
   deadline: number
+  readonly connection: Promise<Connection>
   renewal?: Renewal
 }
 
@@ -30,7 +33,9 @@ export class Watcher {
   readonly #host: WatcherHost
   readonly #slots: Slot[] = []
   readonly #configs = new Map<number, ThreadConfig>()
-  readonly #connections = new Map<number, Promise<Connection>>()
+  readonly #inherited = new Map<string, unknown>()
+  /** Each with the settings that opened it. */
+  readonly #connections = new Map<Promise<Connection>, ThreadConfig>()
   readonly #takeovers = new Map<Slot, Takeover>()
   #closing = 0
   #previousPulseAt = Number.NaN
@@ -43,7 +48,8 @@ export class Watcher {
   onNotice(notice: Notice): void {
     if (notice.type === 'page') this.#slots.push(...slotsOf(notice.page, this.#slots.length))
     else if (notice.type === 'opened') this.#configs.set(notice.store, notice.config)
-    else this.#configs.delete(notice.store)
+    else if (notice.type === 'closed') this.#configs.delete(notice.store)
+    else for (const [id, value] of notice.changes) this.#inherited.set(id, value)
   }
 
   /** Returns the time until the next tick, and whether the thread may end instead. */
@@ -81,41 +87,50 @@ export class Watcher {
       const isEndangered = isHeld(slot, now) && deadline - now < slot.grantedTtlMs / 2
       const lease = isEndangered && !this.#takeovers.has(slot) && version % 2 !== 0 && slot.read(version)
       if (lease && this.#mayRenew(slot, lease.store, now, silentMs))
-        void this.#takeOver(slot, lease, { version, store: lease.store, deadline })
+        void this.#takeOver(slot, lease, {
+          version,
+          store: lease.store,
+          deadline,
+          connection: this.#connect(lease.store),
+        })
     }
   }
 
   async #takeOver(slot: Slot, lease: PublishedLease, takeover: Takeover): Promise<void> {
     const { store } = lease
     this.#takeovers.set(slot, takeover)
-    // `#connect` reports the failure.
-    const connection = await this.#connect(store).catch(() => undefined)
+    const { owner } = lease.held
+    const onError = (message: string) => this.#host.report({ type: 'failed', store, message })
+    const connection = await takeover.connection.catch((error) => onError(String(error?.message ?? error)))
     if (!connection || this.#takeovers.get(slot) !== takeover) return
     takeover.renewal = connection.renew(lease, takeover.deadline, {
       isWanted: () => slot.version === takeover.version,
       onRenewed: (deadline) => {
         takeover.deadline = Math.max(takeover.deadline, deadline)
-        this.#host.report({ type: 'renewed', slot: slot.index, owner: lease.held.owner, deadline })
+        this.#host.report({ type: 'renewed', slot: slot.index, owner, deadline })
       },
-      onError: (message) => this.#host.report({ type: 'failed', store, message }),
+      onLost: (reason) => this.#host.report({ type: 'lost', slot: slot.index, owner, reason }),
+      onError,
     })
   }
 
+  /** Stores with equal settings share a connection, because the server may have few to spare. */
   #connect(store: number): Promise<Connection> {
-    let connection = this.#connections.get(store)
-    if (connection) return connection
-    connection = this.#host.open(this.#configs.get(store) as ThreadConfig)
-    connection.catch((error) => this.#host.report({ type: 'failed', store, message: String(error?.message ?? error) }))
-    this.#connections.set(store, connection)
+    const config = this.#configs.get(store) as ThreadConfig
+    const isEqual = (other: ThreadConfig) =>
+      other === config || isDeepStrictEqual([other.members, other.quorum], [config.members, config.quorum])
+    for (const [connection, other] of this.#connections) if (isEqual(other)) return connection
+    const connection = this.#host.open(config, this.#inherited)
+    this.#connections.set(connection, config)
     return connection
   }
 
   #closeUnused(): void {
     if (this.#connections.size === 0) return
-    const used = new Set(Array.from(this.#takeovers.values(), ({ store }) => store))
-    for (const [store, connection] of this.#connections) {
-      if (used.has(store)) continue
-      this.#connections.delete(store)
+    const used = new Set(Array.from(this.#takeovers.values(), ({ connection }) => connection))
+    for (const connection of this.#connections.keys()) {
+      if (used.has(connection)) continue
+      this.#connections.delete(connection)
       this.#closing++
       const onClosed = () => void this.#closing--
       connection.then((each) => each.close()).then(onClosed, onClosed)

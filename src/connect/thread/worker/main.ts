@@ -8,6 +8,7 @@ import { sharedCounters } from '../../../util/shared-counters.js'
 import { DATA_MEMBERS, FORWARDED_METHODS } from '../../../util/store-members.js'
 import { explainTimeout } from '../../../util/timeout-error.js'
 import { openMembers } from '../../open.js'
+import { adoptSettings } from '../../thread-common/inherited.js'
 import { pulseIntervalMs, SharedState } from '../../thread-common/shared-state.js'
 import { encodeError } from '../errors.js'
 import type { Question, Report, Request, WorkerData } from '../protocol.js'
@@ -17,7 +18,7 @@ import { Keeper } from './keeper.js'
 
 const EXPLAIN_EVERY_MS = 100
 
-const { members, quorum, maxBlockedMs, port, memory, counters } = workerData as WorkerData
+const { members, quorum, maxBlockedMs, port, memory, counters, inherited } = workerData as WorkerData
 sharedCounters(counters)
 const shared = new SharedState(memory)
 // This runs before the connections close, which frees session locks.
@@ -84,6 +85,7 @@ function serve(store: Store): void {
   }
 
   function onRequest(request: Request): void {
+    if (request.type === 'inherited') return adoptSettings(members, request.changes)
     if (!('id' in request)) return keeper.execute(request)
     if (request.type === 'cancel') return calls.cancel(request.id)
     unanswered++
@@ -144,4 +146,9 @@ function refuse(error: unknown): void {
   })
 }
 
-void openMembers(members, { trustRestart: false }, quorum).then(serve, refuse)
+async function open(): Promise<Store> {
+  if (inherited) adoptSettings(members, inherited)
+  return openMembers(members, { trustRestart: false }, quorum)
+}
+
+void open().then(serve, refuse)
