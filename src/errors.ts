@@ -200,7 +200,10 @@ function describeStaleFence({ resource, presented, current, key = resource, curr
       'of runAll has its own tokens'
     )
   const stale = `fence ${presented} is stale for ${name}: a later holder has used fence ${current}; nothing was written`
-  return currentKey === undefined && key !== resource ? `${stale}. Every writer must hold the same key, ${mine}` : stale
+  const advice = `${stale}. If new holders get this too, as after copying a database, set fenceFloor above that fence`
+  return currentKey === undefined && key !== resource
+    ? `${advice}. Every writer must hold the same key, ${mine}`
+    : advice
 }
 
 /** `ERR_LEASE_STALE_FENCE`: a write was rejected because the resource has seen a higher fencing token. */

@@ -367,12 +367,14 @@ export interface Adoption extends HeldRef {
   readonly state: string
 }
 
-/** Tells the core how much load to put on a store. These values affect speed, never safety. */
+/** Tells the core how much load to put on a store. No value affects a lease's deadline. */
 export interface StoreTuning {
   /** The limit on acquire requests in flight. It also applies to releases, and to other calls. Default 256. */
   readonly maxCalls?: number
   /** The limit on renewals in flight. Default 2,048. */
   readonly maxRenewals?: number
+  /** Limits the default of `renewEveryMs`, so that a holder soon learns if a failover has lost its lease. */
+  readonly maxRenewEveryMs?: number
   /** How many waiters of one `Leases` may compete for a key at the store. Default 64, the minimum for `fifo`. */
   readonly maxWaitersPerKey?: number
   /** The longest interval between a waiter's polls without hints, and the default for `leaders()`. Default 250. */

@@ -55,6 +55,9 @@ export interface LeasesOptions {
    * The heartbeat interval. Default: a third of the TTL, so that two renewals fit before the deadline. A renewal must
    * be able to finish before the lease ends, so `renewEveryMs + callTimeoutMs` must be less than `ttlMs × (1 −
    * driftRatio) − marginMs`.
+   *
+   * On Redis and the PostgreSQL and MySQL tables, the default is at most 10,000. With a longer interval, a holder may
+   * learn too late that a promoted replica lacks its lease.
    */
   readonly renewEveryMs?: number
   /**

@@ -100,11 +100,13 @@ export function combineTuning(members: readonly Store[]): StoreTuning {
   const [connectTimeout] = members
     .flatMap(({ tuning }) => tuning?.connectTimeout ?? [])
     .sort((a, b) => (b.ms ?? 0) - (a.ms ?? 0))
+  const intervals = members.flatMap(({ tuning }) => tuning?.maxRenewEveryMs ?? [])
   // Every call goes to every member, and the client must process all replies within the short member timeout.
   return {
     maxCalls: Math.min(lowest('maxCalls'), 512),
     maxRenewals: lowest('maxRenewals'),
     maxWaitersPerKey: lowest('maxWaitersPerKey'),
+    ...(intervals.length > 0 && { maxRenewEveryMs: Math.min(...intervals) }),
     ...(connectTimeout && { connectTimeout }),
     replaysHints: members.every(({ tuning }) => tuning?.replaysHints),
   }

@@ -46,6 +46,8 @@ export class KeySpace {
   readonly incarnation: string
   /** The key that records when a promotion of the server was first noticed. */
   readonly promotion: string
+  /** The key that records the longest wait after a promotion that a lease has needed. */
+  readonly longestWait: string
   /** The key that lists the settings of recent clients. */
   readonly clients: string
   /** The channel for revocations. The payload is the lease key. */
@@ -60,6 +62,7 @@ export class KeySpace {
     this.counter = { value: `${base}:fence`, durableSince: `${base}:born` }
     this.incarnation = `${base}:incarnation`
     this.promotion = `${base}:promotion`
+    this.longestWait = `${base}:wait`
     this.clients = `${base}:clients`
     this.revoked = `${prefix}:revoked`
     this.prefixes = { lease: `${base}:lease:`, queue: `${base}:line:`, record: `${base}:record:` }

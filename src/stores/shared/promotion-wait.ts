@@ -7,10 +7,20 @@ import { HISTORY_SUFFIX, JOB_RECORD_KEY } from '../../util/reserved-names.js'
 import { skipsGrace } from '../../util/trial.js'
 import { graceAdvice, graceRefusal, type NotReady } from './grace-advice.js'
 
-/** The lost leases are unknown, so the caller's terms stand for theirs, within these limits. */
+/**
+ * The lost leases are unknown, so the longest terms that the store has recorded, or else the caller's, stand for theirs
+ * within these limits.
+ */
 export const PROMOTION_WAIT = { minMs: 10_000, maxMs: 30_000, marginMs: 1_000 } as const
 
-/** Returns how long after a promotion a caller with these terms gets no free key. */
+/** Every caller waits this long, so a store records only a longer wait. */
+export const SHORTEST_WAIT_MS = PROMOTION_WAIT.minMs + PROMOTION_WAIT.marginMs
+export const LONGEST_WAIT_MS = PROMOTION_WAIT.maxMs + PROMOTION_WAIT.marginMs
+
+/** A holder that can reach the new primary then learns within the wait that its lease is gone, whatever its TTL. */
+export const PROMOTION_TUNING = { maxRenewEveryMs: PROMOTION_WAIT.minMs } as const
+
+/** Returns the wait that a lease with these terms needs. */
 export function promotionWaitMs({ ttlMs, lockDelayMs }: Pick<Claim, 'ttlMs' | 'lockDelayMs'>): number {
   const { minMs, maxMs, marginMs } = PROMOTION_WAIT
   return Math.min(Math.max(ttlMs + lockDelayMs, minMs), maxMs) + marginMs

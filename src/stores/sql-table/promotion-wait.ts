@@ -4,7 +4,7 @@ import type { Claim } from '../../store.js'
 import { claimWaitMs } from '../shared/promotion-wait.js'
 import type { TableSettings } from './options.js'
 
-/** Returns how old a promotion must be before a claim gets a free key. */
+/** Returns the wait that a claim's own terms need, or 0 if it is exempt from any wait. */
 export type WaitOf = (claim: Claim) => number
 
 export const promotionWait = ({ trustRestart }: Pick<TableSettings, 'trustRestart'>): WaitOf =>

@@ -36,6 +36,7 @@ import { type Handover, Handovers } from '../shared/handovers.js'
 import { connectTuning, MAX_TTL_ADVICE } from '../shared/options.js'
 import { OtherClients } from '../shared/other-clients.js'
 import { ABSENT, closedError, RELEASED } from '../shared/outcomes.js'
+import { PROMOTION_TUNING } from '../shared/promotion-wait.js'
 import { Pruner } from '../shared/pruner.js'
 import { ReadAhead } from '../shared/read-ahead.js'
 import { MAX_RECORD_READS } from '../shared/record-listing.js'
@@ -102,6 +103,7 @@ export class TableStore implements Store {
     release: (ref, call) => this.#release(ref, call),
     handOver: (handover) => this.#handOver(handover),
   })
+  #recording: Promise<void> | undefined
   #isClosed = false
 
   /** `isAssumed` means that the store comes from a URL without `locks`. */
@@ -113,7 +115,7 @@ export class TableStore implements Store {
     this.name = backend.name
     this.location = backend.location
     this.traits = tableTraits(settings.maxTtlMs)
-    this.tuning = { ...connectTuning(settings.connectTimeoutMs), handsOver: true }
+    this.tuning = { ...connectTuning(settings.connectTimeoutMs), ...PROMOTION_TUNING, handsOver: true }
     this.onWarning = subscribe
     backend.tables?.warnings.subscribe(({ code, message }) => warn(code, message, message))
     backend.onWarning?.(({ code, message }) => warn(code, message))
@@ -125,7 +127,7 @@ export class TableStore implements Store {
     this.#limits = new ServerLimits(clock, backend, warn)
     this.#rowLocks = new RowLocks(backend, connections, warn)
     this.#grants = new Grants(backend, connections, this.#rowLocks)
-    this.#renewals = new Renewals(backend, connections, warn)
+    this.#renewals = new Renewals(backend, connections, warn, (...args) => this.#recordServer(...args))
     this.#inspections = new PoolBatcher(connections, { maxSize: MAX_BATCH, send: (sql, keys) => sql.read(keys) })
     this.#peek = twoQueues(
       connections,
@@ -213,6 +215,20 @@ export class TableStore implements Store {
     else this.#connections.heldKeys?.onEnd(held)
     this.#others.onUse(held.key)
     return outcome
+  }
+
+  /**
+   * A primary that only renews leases must be recorded too, or a return to its predecessor would look like no change.
+   * The check refuses a replica that accepts writes, whose promotion is still to come. The next renewal tries again.
+   */
+  #recordServer(held: HeldRef, { timeoutMs }: Submission): void {
+    this.#recording ??= this.#checks
+      .fresh(timeoutMs)
+      .then(() => this.#grants.prepare(held, { timeoutMs }))
+      .catch(() => {})
+      .finally(() => {
+        this.#recording = undefined
+      })
   }
 
   adopt(requested: Adoption, call: CallOptions): Promise<RenewOutcome> {

@@ -11,6 +11,7 @@ export const TOOLCHAINS = {
   redis72: { program: 'redis-server', packages: ['redis-server=7.2.4'] },
   redis8: { program: 'redis-server', packages: ['redis-server=8'] },
   valkey9: { program: 'valkey-server', packages: ['valkey-server=9'] },
+  postgres14: { program: 'postgres', packages: ['postgresql=14'] },
   postgres18: { program: 'postgres', packages: ['postgresql=18'] },
   mysql8: { program: 'mysqld', packages: ['mysql-server=8.4', 'mysql-client=8.4'] },
   mysql9: { program: 'mysqld', packages: ['mysql-server=9', 'mysql-client=9'] },

@@ -16,7 +16,7 @@ import { steppedClock } from './stepped-clock.js'
 
 export interface PostgresLaunchOptions {
   /** Default: the system's PostgreSQL. */
-  readonly toolchain?: 'postgres18'
+  readonly toolchain?: 'postgres14' | 'postgres18'
   /** Runs `initdb` instead of copying the template, so that the server has its own system identifier. */
   readonly distinct?: boolean
 }

@@ -5,7 +5,7 @@
 
 import { StoreError } from '../../../errors.js'
 import type { Environment } from '../../../runtime/environment.js'
-import type { Adoption, Claim, ClaimRef, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../../store.js'
+import type { Adoption, Claim, ClaimRef, HeldRef, Holding, Key, LossReason } from '../../../store.js'
 import { pauseAfterConflict } from '../../shared/conflict-retry.js'
 import type { Mismatch, Usage } from '../../shared/other-clients.js'
 import { isOnJobRecords, promotionRefusal } from '../../shared/promotion-wait.js'
@@ -21,6 +21,7 @@ import {
   type TableClaim,
   type TableDialect,
   type TableGrant,
+  type TableRenewal,
   type TableServer,
 } from '../../sql-table/dialect.js'
 import type { WaitOf } from '../../sql-table/promotion-wait.js'
@@ -34,6 +35,7 @@ import type { LastPoll } from './last-poll.js'
 import type { Statement } from './lock-waits.js'
 import type { LockedGaps } from './locked-gaps.js'
 import {
+  isNewLongestWait,
   knownPromotions,
   NO_PROMOTIONS,
   type Promotions,
@@ -41,6 +43,7 @@ import {
   raiseFloor,
   recordPrimary,
   storedPromotions,
+  waitLeftMs,
   withFloor,
 } from './promotions.js'
 import type { TableServerInspector } from './server-info.js'
@@ -206,8 +209,8 @@ export class MysqlTableDialect implements TableDialect {
   }
 
   /** Returns what remains of the wait after a promotion. A request that repeats its own grant does not wait. */
-  #waitLeftMs(attempt: Attempt, rows: Rows, { ageMs }: Promotions): number {
-    return rows.get(attempt.id)?.holding ? 0 : this.#waitOf(attempt) - ageMs
+  #waitLeftMs(attempt: Attempt, rows: Rows, promotions: Promotions): number {
+    return rows.get(attempt.id)?.holding ? 0 : waitLeftMs(this.#waitOf(attempt), promotions)
   }
 
   /** Returns the result of an attempt that a promotion delays. A job can record its end without waiting for a scan. */
@@ -279,7 +282,9 @@ export class MysqlTableDialect implements TableDialect {
     const rows = await this.#readForGrant([id, ...turnIdsOf(claim)])
     const [row, promotions] = [rows.get(id), this.#promotionsIn(rows)]
     if (!row?.holding || row.owner !== sql.ownerHash(ref.owner) || promotions === undefined) return null
-    if (promotions.ageMs < this.#waitOf(claim) || this.#database?.check(row.database)) return null
+    const waitMs = this.#waitOf(claim)
+    if (waitLeftMs(waitMs, promotions) > 0 || isNewLongestWait(waitMs, promotions)) return null
+    if (this.#database?.check(row.database)) return null
     const refusal = reservedRefusal(claim, rows)
     if (refusal) return (await this.#releaseAll([{ ...ref, id, keepMs: 0 }])) ? refusal : null
     const [seen, version] = [{ ...withFloor(claim, promotions), id, row }, this.#newVersion()]
@@ -303,6 +308,8 @@ export class MysqlTableDialect implements TableDialect {
 
   /** Grants free keys, and renews the leases of repeated requests. Returns the version of the rows that changed. */
   async #writeGrants(attempts: readonly Attempt[], rows: Rows, promotions: Promotions): Promise<string> {
+    const waitMs = Math.max(...attempts.map(this.#waitOf))
+    if (isNewLongestWait(waitMs, promotions)) await this.#executor.write(sql.recordWait(waitMs))
     const inserted = { version: this.#newVersion(), fence: 0n, fenceFloor: 0n, holding: null }
     for (const attempt of attempts) attempt.record = rows.get(attempt.id)?.record
     const missing = attempts.filter(({ id }) => !rows.has(id))
@@ -337,22 +344,28 @@ export class MysqlTableDialect implements TableDialect {
     await this.#executor.write(sql.reserve(batch, storeId, version))
   }
 
-  async renew(batch: readonly HeldRef[]): Promise<RenewOutcome[]> {
-    const outcomes: RenewOutcome[] = []
+  async renew(batch: readonly HeldRef[]): Promise<TableRenewal[]> {
+    const outcomes: TableRenewal[] = []
+    const read = this.#inspector.hasOneWriter ? sql.readRenewed : sql.readCommitted
     let pending = batch.map((held, index) => ({ ...held, index, id: sql.idOf(held.key) }))
     let first: Map<string, sql.LeaseRow> | undefined
     for (let attempts = 0; pending.length > 0; attempts++) {
       await pauseAfterConflict(this.#environment.clock, attempts)
       const version = this.#newVersion()
       await this.#executor.write(sql.renew(pending, version)).catch(emptyIfMissing)
-      const rows = await this.#rowsById(sql.readCommitted(pending.map(({ id }) => id)))
+      const rows = await this.#rowsById(read(pending.map(({ id }) => id)))
       first ??= rows
       for (const held of pending) {
         const row = rows.get(held.id)
         const reason = lossReason(held, row)
         if (reason) outcomes[held.index] = { kind: 'lost', reason }
         else if (row && (row.version === version || isRenewedSince(first.get(held.id), row, held)))
-          outcomes[held.index] = { kind: 'renewed', fence: held.fence, ttlMs: held.ttlMs }
+          outcomes[held.index] = {
+            kind: 'renewed',
+            fence: held.fence,
+            ttlMs: held.ttlMs,
+            ...(row.serverId !== undefined && { isServerUnrecorded: true }),
+          }
       }
       // The others were last written by an overlapping renewal, whose expiry may be earlier than this one's.
       pending = pending.filter(({ index }) => !outcomes[index])

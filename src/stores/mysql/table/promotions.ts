@@ -11,6 +11,7 @@ import type { Claim, Key } from '../../../store.js'
 import { optionName } from '../../../util/message-style.js'
 import { StoreWarnings } from '../../../util/warnings.js'
 import { pauseAfterConflict } from '../../shared/conflict-retry.js'
+import { SHORTEST_WAIT_MS } from '../../shared/promotion-wait.js'
 import { MAX_PROMOTIONS, MAX_SKIPS, PROMOTION_US, SKIPPED_TOKENS } from '../../sql-table/promotions.js'
 import type { TableExecutor } from './executor.js'
 import * as sql from './statements.js'
@@ -31,6 +32,8 @@ export interface Promotions {
   readonly floor: bigint
   /** At least this much time has passed since the latest promotion. */
   readonly ageMs: number
+  /** The longest wait after a promotion that the table has recorded for a lease. */
+  readonly longestWaitMs: number
   /** The server for which all this holds. Absent if it is unknown, or has yet to be recorded. */
   readonly serverId?: bigint
   /** Present if a scan is due. `count` and `floor` do not include the latest promotion then. */
@@ -41,7 +44,7 @@ export interface Promotions {
   readonly isLate?: boolean
 }
 
-export const NO_PROMOTIONS: Promotions = { count: 0n, floor: 0n, ageMs: Number.POSITIVE_INFINITY }
+export const NO_PROMOTIONS: Promotions = { count: 0n, floor: 0n, ageMs: Number.POSITIVE_INFINITY, longestWaitMs: 0 }
 
 const max = (a: bigint, b: bigint): bigint => (a > b ? a : b)
 const min = (a: bigint, b: bigint): bigint => (a < b ? a : b)
@@ -93,11 +96,11 @@ function completedSkip(row: sql.LeaseRow): Label['skip'] | undefined {
 export function knownPromotions(row: sql.LeaseRow | undefined): Promotions | undefined {
   const skip = row && completedSkip(row)
   if (!skip) return undefined
-  const serverId = row.fenceFloor
-  if (skip.count === 0n) return { ...NO_PROMOTIONS, ...skip, serverId }
+  const known = { ...skip, serverId: row.fenceFloor, longestWaitMs: sql.longestWaitOf(row) }
+  if (skip.count === 0n) return { ...NO_PROMOTIONS, ...known }
   const ageMs = (row.readAtUs - row.grantedAtUs) / 1_000
   // A time in the future is replaced, or a clock that was set back would prolong the wait without limit.
-  return row.owner === sql.promotionId(row) && ageMs >= 0 ? { ...skip, ageMs, serverId } : undefined
+  return row.owner === sql.promotionId(row) && ageMs >= 0 ? { ...known, ageMs } : undefined
 }
 
 /** Returns what the row says, even if it does not yet include the latest promotion. */
@@ -105,7 +108,16 @@ export const storedPromotions = (row: sql.LeaseRow): Promotions => ({
   count: row.fence,
   floor: parseLabel(row).skip.floor,
   ageMs: 0,
+  longestWaitMs: sql.longestWaitOf(row),
 })
+
+/** Returns what remains of the wait of a claim whose own terms need `waitMs`. */
+export const waitLeftMs = (waitMs: number, { longestWaitMs, ageMs }: Promotions): number =>
+  waitMs === 0 ? 0 : Math.max(waitMs, longestWaitMs) - ageMs
+
+/** Returns whether the table must record `waitMs` before it grants such a lease. */
+export const isNewLongestWait = (waitMs: number, { serverId, longestWaitMs }: Promotions): boolean =>
+  serverId !== undefined && waitMs > Math.max(longestWaitMs, SHORTEST_WAIT_MS)
 
 export const withFloor = <T extends Claim>(claim: T, { floor }: Promotions): T =>
   floor > claim.fenceFloor ? { ...claim, fenceFloor: floor } : claim

@@ -7,6 +7,7 @@
 
 import type { Adoption, Claim, ClaimRef, HeldRef, Holding } from '../../../store.js'
 import { keyHash, sha256 } from '../../shared/key-hash.js'
+import { LONGEST_WAIT_MS } from '../../shared/promotion-wait.js'
 import { MAX_PAGE_HOLDINGS, type PageRange } from '../../shared/record-table.js'
 import type { KeepRequest, Reservation } from '../../sql-table/dialect.js'
 import { PROMOTION_US } from '../../sql-table/promotions.js'
@@ -73,7 +74,7 @@ export interface LeaseRow {
   readonly expiresAtUs: number
   /** The server's time when it read the row. */
   readonly readAtUs: number
-  /** The ID of the server that read the row, unless it is a read-only replica. Only from `readWithServerId`. */
+  /** The ID of the server that read the row, unless it is a read-only replica. Only from the reads that select it. */
   readonly serverId: bigint | undefined
   /** The database of the connection that read the row. Only from `readWithServerId` and `readWithRecords`. */
   readonly database: string | undefined
@@ -141,6 +142,15 @@ export const readWithServerId = (ids: readonly string[], lock?: 'FOR UPDATE'): S
   rowsById(ids, `${ROWS_FOR_GRANT}, ${lock ? SERVER_ID : WRITER_ID} AS h`, lock)
 
 /**
+ * As `readCommitted`, but adds the server's ID if the primary's row names another. The subquery does not lock that row,
+ * so renewals do not wait for each other.
+ */
+export function readRenewed(ids: readonly string[]): Statement {
+  const recorded = `(SELECT p.fence_floor FROM ${LEASES} p WHERE p.id = x'${PRIMARY_ID}')`
+  return rowsById(ids, `${ROWS}, IF(${recorded} <> @@global.server_id, ${SERVER_ID}, '') AS h`, 'FOR UPDATE')
+}
+
+/**
  * Also reads the records of the `wanted` keys that were released. Such a record cannot change before the row's version
  * does. The holder of a key that has merely expired may still be committing a write.
  */
@@ -204,11 +214,13 @@ const update = (batch: readonly Identified[], set: string, filter: string | ((sy
 
 /**
  * The row that has the number of promotions as its `fence`, the primary's ID as its `fence_floor`, and the latest skip
- * as its `label`. `granted_at` is a time by which the promotion that `owner` names had happened.
+ * as its `label`. `granted_at` is a time by which the promotion that `owner` names had happened. `expires_at` is below
+ * `NEVER` by the longest wait that a lease has needed, in ms.
  */
 const PRIMARY = { namespace: '', name: 'primary' }
 export const PRIMARY_ID = idOf(PRIMARY)
 export const NO_SERVER = -1n
+const NEVER = Number.MAX_SAFE_INTEGER
 
 /** The row is free and never expires, so every release leaves it alone. */
 export const insertPrimary = (version: string): Statement =>
@@ -216,7 +228,7 @@ export const insertPrimary = (version: string): Statement =>
     'INSERT',
     () =>
       `INTO ${LEASES} (id, namespace, name, version, fence_floor, expires_at) VALUES (x'${PRIMARY_ID}', ` +
-      `${bytes(PRIMARY.namespace)}, ${bytes(PRIMARY.name)}, x'${version}', ${NO_SERVER}, ${Number.MAX_SAFE_INTEGER}) ` +
+      `${bytes(PRIMARY.namespace)}, ${bytes(PRIMARY.name)}, x'${version}', ${NO_SERVER}, ${NEVER}) ` +
       'ON DUPLICATE KEY UPDATE state = state',
   )
 
@@ -227,6 +239,11 @@ export const updatePrimary = (row: LeaseRow, promotions: bigint, serverId: bigin
     `fence = ${row.fence} AND fence_floor = ${row.fenceFloor} ` +
       `AND label <=> ${row.label ? bytes(row.label) : 'NULL'} LIMIT 1`,
   )
+
+export const longestWaitOf = (row: LeaseRow): number => Math.min(NEVER - row.expiresAtUs, LONGEST_WAIT_MS)
+
+export const recordWait = (waitMs: number): Statement =>
+  update([{ id: PRIMARY_ID }], `expires_at = ${NEVER - waitMs}`, `expires_at > ${NEVER - waitMs} LIMIT 1`)
 
 /** Names the row's promotion. 0.9.5 records a later one without changing `owner`. */
 export const promotionId = ({ fence, fenceFloor }: LeaseRow): string => sha256(`${fence} ${fenceFloor}`)

@@ -3,7 +3,7 @@ import type { Adoption, ClaimRef, Finding, HeldRef, Holding, Key, LossReason, Re
 import { sha256 } from '../../shared/key-hash.js'
 import { keyId } from '../../shared/key-id.js'
 import type { Mismatch, Usage } from '../../shared/other-clients.js'
-import { promotionRefusal } from '../../shared/promotion-wait.js'
+import { promotionRefusal, SHORTEST_WAIT_MS } from '../../shared/promotion-wait.js'
 import type { RecordTable } from '../../shared/record-table.js'
 import { MAX_PAGE_HOLDINGS, type Page, type PageRange } from '../../shared/record-table.js'
 import {
@@ -135,7 +135,7 @@ export class PostgresTableDialect implements TableDialect {
     })
     const columns = toColumns(values)
     const wantsRecords = this.#canCombine && batch.some(({ readAhead }) => readAhead)
-    const grant = () => (wantsRecords ? this.#grantAndRead(batch, columns) : this.#grant(columns))
+    const grant = () => (wantsRecords ? this.#grantAndRead(batch, columns) : this.#grant(batch, columns))
     let all = await grant()
     if (isPromoted(all)) all = await this.#recordPromotion().then(grant)
     if (isPromoted(all)) throw new StoreError(`${this.#executor.location}: the server changed during a grant`, 'none')
@@ -165,28 +165,33 @@ export class PostgresTableDialect implements TableDialect {
 
   /** A record table that is missing, locked or forbidden rolls the grants back, so they are repeated alone. */
   #grantAndRead(batch: readonly TableClaim[], values: Values): Promise<BatchRow[]> {
-    const text = this.#inspector.hasTimeline ? this.#sql.acquire : this.#sql.acquireWithoutTimeline
+    const text = this.#textOf('acquire', batch)
     return this.#executor
       .runMessage<BatchRow>(...withReads(this.#tables.schema, batch, text, values))
-      .catch((error: StoreError) => (error.effect === 'none' ? this.#grant(values) : Promise.reject(error)))
+      .catch((error: StoreError) => (error.effect === 'none' ? this.#grant(batch, values) : Promise.reject(error)))
   }
 
-  async #grant(values: Values): Promise<BatchRow[]> {
+  #textOf(name: 'acquire' | 'handOver', claims: readonly TableClaim[], sight = this.#inspector.sight): string {
+    const isLong = claims.some((claim) => this.#waitOf(claim) > SHORTEST_WAIT_MS)
+    return this.#sql[name][sight][isLong ? 'long' : 'usual']
+  }
+
+  async #grant(batch: readonly TableClaim[], values: Values): Promise<BatchRow[]> {
     if (this.#inspector.hasTimeline) {
       try {
-        return await this.#tables.runOrCreate<BatchRow>(this.#sql.acquire, values)
+        return await this.#tables.runOrCreate<BatchRow>(this.#textOf('acquire', batch), values)
       } catch (error) {
         if (!isUnavailable(error) || (await this.#inspector.testTimeline(this.#executor))) throw error
       }
     }
-    return this.#tables.runOrCreate<BatchRow>(this.#sql.acquireWithoutTimeline, values)
+    return this.#tables.runOrCreate<BatchRow>(this.#textOf('acquire', batch, 'none'), values)
   }
 
   async handOver(ref: ClaimRef, claim: TableClaim): Promise<TableGrant | null> {
     const { key, owner, label = '', fenceFloor, yieldsExceptTo = '' } = claim
     const lease = [sha256(owner), durationMs(claim), fenceFloor, toHex(label)]
     const turn = [yieldsExceptTo && rowId(reservationKey(key)), toHex(yieldsExceptTo)]
-    const text = this.#inspector.hasTimeline ? this.#sql.handOver : this.#sql.handOverWithoutTimeline
+    const text = this.#textOf('handOver', [claim])
     const [row] = await this.#tables.run<AcquireRow>(text, [...identify(ref), ...lease, ...turn, this.#waitOf(claim)])
     if (row?.[0] === 'granted') await this.#executor.confirm(row[3])
     return row ? toGrant(row) : null

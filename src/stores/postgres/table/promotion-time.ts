@@ -4,6 +4,7 @@
  * The value is negated, because users take the table's maximum for the highest token.
  */
 
+import { LONGEST_WAIT_MS } from '../../shared/promotion-wait.js'
 import { TIMELINE } from '../facts.js'
 import { stamp } from '../promotions.js'
 
@@ -25,9 +26,23 @@ const checkBits = (fences: string, timeline: string, xid: string) =>
 const isValid = (fences: string, timeline: string) =>
   `${lowBits('-f.fence')} = ${checkBits(fences, timeline, 'f.xmin')} and -f.fence >> ${STAMP_BITS} <= ${CLOCK_MS}`
 
-/** The stored time, 0 if the server was never promoted, or null if `recordPromotionTime` must run. */
-export const promotedBy = (fences: string, timeline: string): string => `case when ${timeline} = 1 then 0
-  else (select -fence >> ${STAMP_BITS} from ${fences} f where bucket = -2 and ${isValid(fences, timeline)}) end`
+const STARTED = 'pg_postmaster_start_time()'
+
+/**
+ * The server's start if that is recent and it was a standby until then, or else 0. Such a takeover keeps the timeline.
+ * It replays WAL, as the start after a crash does, but only a crash resets the statistics. PostgreSQL 14 resets them
+ * in both cases, so there a crash counts too.
+ */
+export const RESTARTED_AS_PRIMARY = `case
+  when ${STARTED} not between clock_timestamp() - interval '${LONGEST_WAIT_MS} ms' and clock_timestamp()
+    or pg_last_wal_replay_lsn() is null then 0
+  when current_setting('server_version_num')::int < 150000 or pg_stat_get_bgwriter_stat_reset_time() < ${STARTED}
+  then ${toMs(STARTED)} else 0 end`
+
+/** The stored time or a later `restart`, 0 if there is neither, or null if `recordPromotionTime` must run. */
+export const promotedBy = (fences: string, timeline: string, restart: string): string => `case
+  when ${timeline} = 1 then ${restart} else (select greatest(-fence >> ${STAMP_BITS}, ${restart})
+    from ${fences} f where bucket = -2 and ${isValid(fences, timeline)}) end`
 
 /**
  * Times that follow the promotion. A server that has replayed nothing was a primary when it started, and only a primary

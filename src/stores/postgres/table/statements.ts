@@ -5,7 +5,8 @@ import { MAX_PROMOTIONS, PROMOTION_US } from '../../sql-table/promotions.js'
 import { TIMELINE } from '../facts.js'
 import { skipTokens, stamp } from '../promotions.js'
 import { quoteSchema } from '../schema.js'
-import { CLOCK_MS, LATER_TIMES, promotedBy, recordPromotionTime } from './promotion-time.js'
+import { recordWait, waitFor } from './longest-wait.js'
+import { CLOCK_MS, LATER_TIMES, promotedBy, RESTARTED_AS_PRIMARY, recordPromotionTime } from './promotion-time.js'
 
 /** Unlike `now()`, this advances while a statement waits for a lock. */
 export const NOW = 'clock_timestamp()'
@@ -102,7 +103,8 @@ const SERVER = `(select ${TIMELINE} as timeline offset 0) server`
  * Selects what a grant adds to the clock and the result of `promotedBy`, or no row until `recordTimeline` has run. Each
  * grant reads the timeline itself, because a pool can reconnect to a promoted standby without any error.
  */
-const recordedOffset = (fences: string) => `select ${TIMELINE_OFFSET}, ${promotedBy(fences, 'timeline')} from ${SERVER}
+const recordedOffset = (fences: string, restart: string) => `select ${TIMELINE_OFFSET},
+  ${promotedBy(fences, 'timeline', restart)} from ${SERVER}
   where coalesce((select fence = ${stamp('timeline', 'xmin')} from ${fences} where bucket = -1), timeline = 1)`
 
 const WITHOUT_WAITING = `${BRIEFLY} and set_config('synchronous_commit', 'off', true) is not null`
@@ -136,12 +138,12 @@ function recordTimeline(fences: string): string {
  * The result has a row for each request that is `granted`, `held` or `early`, or `promoted` if it must be repeated once
  * the promotion is recorded. A request has no row if another one won its key, in this batch or since the snapshot.
  */
-const acquire = (leases: string, fences: string, offset: string) => `with attempts as materialized (
+const acquire = (leases: string, fences: string, offset: string, isLong: boolean) => `with attempts as materialized (
   with recorded(shift, promoted) as materialized (${offset})
   select r.*, l.label as holder, shift,
     case when l.id is null then ${reservedUntil(leases)}
       when l.revoked or l.owner is distinct from decode(r.owner, 'hex') then l.expires_at end as held_until,
-    promoted + case when l.id is null then r.wait::int else 0 end - ${CLOCK_MS} as wait_ms
+    promoted + case when l.id is null then ${waitFor(fences, 'r.wait::int')} else 0 end - ${CLOCK_MS} as wait_ms
   from ${requests('owner', 'ms', 'floor', 'turn', 'namespace', 'name', 'label', 'store', 'wait')}
   left join ${lookUp(leases)} on l.expires_at > ${NOW} left join recorded on true
 ), wanted as materialized (
@@ -166,7 +168,7 @@ const acquire = (leases: string, fences: string, offset: string) => `with attemp
   where l.expires_at <= ${NOW} or (l.owner = excluded.owner and not l.revoked)
   returning json_build_array('granted', (select jsonb_object_agg(id::text, i) from wanted) -> l.id::text,
     fence::text, ${XID}, ${DURABLE})::text as result
-)
+)${isLong ? recordWait(fences, '(select max(wait::int) from wanted)') : ''}
 select result from granted union all
 select json_build_array(case when held_until is not null then 'held' when wait_ms > 0 then 'early' else 'promoted' end,
   i, encode(holder, 'hex'), coalesce(${msBetween(NOW, 'held_until')}, wait_ms))::text
@@ -177,12 +179,12 @@ from attempts where held_until is not null or coalesce(wait_ms > 0, true)`
  * counter before the lease. Parameters: ID, old owner, new owner, duration, floor, label, reservation ID, store ID
  * and the wait after a promotion.
  */
-const handOver = (leases: string, fences: string, offset: string) => `with turn as materialized (
+const handOver = (leases: string, fences: string, offset: string, isLong: boolean) => `with turn as materialized (
   select expires_at from ${leases} where id = ${bytes(7)} and label <> ${bytes(8)} and expires_at > ${NOW}
 ), counter as (
   update ${fences}
   set fence = greatest(fence + 1, $5::text::bigint, ${CLOCK} + shift) from (${offset}) recorded(shift, promoted)
-  where bucket = get_byte(${bytes(1)}, 0) and promoted + $9::text::int <= ${CLOCK_MS}
+  where bucket = get_byte(${bytes(1)}, 0) and promoted + ${waitFor(fences, '$9::text::int')} <= ${CLOCK_MS}
     and not exists (select from turn) and ${BRIEFLY} returning fence
 ), granted as (
   update ${leases} l set owner = ${bytes(3)}, label = nullif(${bytes(6)}, ''), fence = counter.fence, revoked = false,
@@ -194,7 +196,7 @@ const handOver = (leases: string, fences: string, offset: string) => `with turn 
   from turn where id = ${bytes(1)} and owner = ${bytes(2)} and l.expires_at > ${NOW} and ${BRIEFLY}
   returning json_build_array('held', 1, null, ${msBetween(NOW, 'turn.expires_at')},
     (select ${RELEASE_COMMIT} from ${leases} where id = ${bytes(1)}))::text as result
-)
+)${isLong ? recordWait(fences, '$9::text::int') : ''}
 select result from granted union all select result from freed`
 
 const lockOwn = (leases: string, ...columns: string[]) => `select r.*
@@ -271,6 +273,22 @@ const sessionClock = (timeline: string) => `select ${CLOCK} + ${timeline}::bigin
 const highestSessionToken = (schema: string) =>
   `select max(fence) from only ${quoteSchema(schema)}.fences where bucket >= 0 having max(fence) >= ${CLOCK}`
 
+/** What a role can see of a promotion: nothing, a new timeline, or also a standby that was restarted as the primary. */
+export type Sight = 'none' | 'timeline' | 'restart'
+
+/** Only a `long` statement records a wait, so that the server need not plan that for a lease with the default TTL. */
+function grantStatements(build: typeof acquire, leases: string, fences: string) {
+  const using = (offset: string) => ({
+    usual: build(leases, fences, offset, false),
+    long: build(leases, fences, offset, true),
+  })
+  return {
+    none: using('select 0, 0'),
+    timeline: using(recordedOffset(fences, '0')),
+    restart: using(recordedOffset(fences, RESTARTED_AS_PRIMARY)),
+  } satisfies Record<Sight, unknown>
+}
+
 export function tableStatements(schema: string) {
   const leases = `${quoteSchema(schema)}.leases`
   const fences = `${quoteSchema(schema)}.lease_fences`
@@ -278,10 +296,8 @@ export function tableStatements(schema: string) {
   const revocation = `id = ${bytes(1)} and ${isLive} and ${BRIEFLY}
     returning json_build_array(${XID}, ${DURABLE})::text as result`
   return {
-    acquire: acquire(leases, fences, recordedOffset(fences)),
-    acquireWithoutTimeline: acquire(leases, fences, 'select 0, 0'),
-    handOver: handOver(leases, fences, recordedOffset(fences)),
-    handOverWithoutTimeline: handOver(leases, fences, 'select 0, 0'),
+    acquire: grantStatements(acquire, leases, fences),
+    handOver: grantStatements(handOver, leases, fences),
     recordTimeline: recordTimeline(fences),
     recordPromotionTime: recordPromotionTime(fences, WITHOUT_WAITING, LATER_TIMES),
     recordPresentTime: recordPromotionTime(fences, WITHOUT_WAITING, []),

@@ -1,5 +1,5 @@
 /** The part of a script that notices that the server was promoted from a replica; see `shared/promotion-wait.ts`. */
-import { PROMOTION_WAIT } from '../../shared/promotion-wait.js'
+import { LONGEST_WAIT_MS, SHORTEST_WAIT_MS } from '../../shared/promotion-wait.js'
 
 /**
  * A promotion gives the server a new `master_replid`, and keeps the former one as `master_replid2`. Redis does not say
@@ -13,13 +13,14 @@ import { PROMOTION_WAIT } from '../../shared/promotion-wait.js'
  * `ok <marker> <time>:<ID, or -> <1 if no caller has to wait, or 0>`.
  * Replies, for every request: `j` the key contains foreign data.
  *
- * Inputs: the last of `KEYS`, `ARGV`, `marker`, `status`, `now` (the server's time in µs), and `call`, which runs a
+ * Inputs: the last two `KEYS`, `ARGV`, `marker`, `status`, `now` (the server's time in µs), and `call`, which runs a
  * command and returns a failure as a table.
- * Defines: `promoted_ms`, the age of the record, or nil if no caller has to wait.
- * It removes its key from `KEYS`, so that later fragments find the fence counter in the last place.
+ * Defines: `promoted_ms`, the age of the record, or nil if no caller has to wait, and `wait_key`.
+ * It removes its keys from `KEYS`, so that later fragments find the fence counter in the last place.
  */
 export const CHECK_PROMOTION = `
 local promotion_key, promoted_ms = table.remove(KEYS), nil
+local wait_key = table.remove(KEYS)
 if now - ARGV[n + 6] > 0 then
   local info = call('INFO', 'replication')
   -- A replica refuses the grant by itself, and must be checked again afterwards.
@@ -42,8 +43,36 @@ if now - ARGV[n + 6] > 0 then
       if reply.err then return 'e SET ' .. reply.err end
     end
     local age = now_ms - since
-    if age >= 0 and age < ${PROMOTION_WAIT.maxMs + PROMOTION_WAIT.marginMs} then promoted_ms = age end
+    if age >= 0 and age < ${LONGEST_WAIT_MS} then promoted_ms = age end
     status = string.format('ok %s %.0f:%s %d\\n', marker, since, id or '-', promoted_ms and 0 or 1)
+  end
+end
+`
+
+/**
+ * Keeps the longest wait that a lease has needed, so that a replica usually has it long before it lacks such a lease.
+ * A request that must still wait records nothing, because it would prolong the wait of the others without a reason.
+ * Foreign data is left unchanged, and stands for the longest possible wait.
+ *
+ * Inputs: `wait_key`, which is nil in a script that does not check for promotions, `promoted_ms` and `call`.
+ * Defines: `wait_left(wait)`, which returns the ms that a request with that wait of its own must still wait, or nil.
+ * It runs no command for the shortest wait, unless a promotion is recent.
+ */
+export const LONGEST_WAIT = `
+local longest_wait
+local function wait_left(wait)
+  wait = tonumber(wait)
+  if not wait_key or wait == 0 or not promoted_ms and wait <= ${SHORTEST_WAIT_MS} then return end
+  if not longest_wait then
+    local stored = call('GET', wait_key) or 'hf1 ${SHORTEST_WAIT_MS}'
+    local ms = type(stored) == 'string' and string.match(stored, '^hf1 (%d+)$')
+    longest_wait = math.min(tonumber(ms or ${LONGEST_WAIT_MS}), ${LONGEST_WAIT_MS})
+  end
+  local left = promoted_ms and math.max(wait, longest_wait) - promoted_ms
+  if left and left > 0 then return left end
+  if wait > longest_wait then
+    longest_wait = wait
+    call('SET', wait_key, 'hf1 ' .. wait)
   end
 end
 `

@@ -140,6 +140,11 @@ export class Grants {
     }
   }
 
+  /** Does the work for which grants would be postponed. */
+  prepare(terms: Pick<Claim, 'fenceFloor'>, submission: Submission): Promise<void> {
+    return this.#preparation.finish(terms, submission)
+  }
+
   async #sendClaim(claim: TableClaim, submission: Submission): Promise<TableGrant> {
     for (;;) {
       const result = await this.#submitClaim(claim, submission)

@@ -1,5 +1,5 @@
+import type { Claim } from '../../../store.js'
 import { closedError } from '../../shared/outcomes.js'
-import type { TableClaim } from '../dialect.js'
 import type { Submission } from '../pool/batcher.js'
 import type { Connections } from '../pool/connections.js'
 
@@ -22,7 +22,7 @@ export class Preparation {
   }
 
   /** Resolves when the work is finished. The work continues even if every caller gives up, until a step fails. */
-  async finish({ fenceFloor }: TableClaim, { timeoutMs, assertWanted }: Submission): Promise<void> {
+  async finish({ fenceFloor }: Pick<Claim, 'fenceFloor'>, { timeoutMs, assertWanted }: Submission): Promise<void> {
     if (fenceFloor > this.#fenceFloor) this.#fenceFloor = fenceFloor
     while (await this.#currentStep(timeoutMs)) assertWanted?.()
   }

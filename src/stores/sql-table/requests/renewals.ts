@@ -3,7 +3,7 @@ import type { HeldRef, RenewOutcome } from '../../../store.js'
 import { formatMs } from '../../../util/message-style.js'
 import type { Warn } from '../../../util/warnings.js'
 import { keyId } from '../../shared/key-id.js'
-import { MAX_BATCH, type TableBackend } from '../dialect.js'
+import { MAX_BATCH, type TableBackend, type TableRenewal } from '../dialect.js'
 import { PoolBatcher, type Submission } from '../pool/batcher.js'
 import type { Connections } from '../pool/connections.js'
 
@@ -11,19 +11,23 @@ const GAP_MS = 5
 /** The wait is timed in steps, so that a pause of this process counts as one step and is not blamed on the pool. */
 const SLOW = { ttlShare: 1 / 6, maxMs: 2_000, steps: 4 }
 
+type Listener = (held: HeldRef, submission: Submission) => void
+
 /** Combines renewals into few statements, and warns if they wait for a connection. */
 export class Renewals {
   readonly #backend: TableBackend
   readonly #connections: Connections
   readonly #warn: Warn
-  readonly #batcher: PoolBatcher<HeldRef, RenewOutcome>
+  readonly #batcher: PoolBatcher<HeldRef, TableRenewal>
+  readonly #onUnrecordedServer: Listener
   /** Times one renewal at a time. */
   #slowTimer: Timer | undefined
 
-  constructor(backend: TableBackend, connections: Connections, warn: Warn) {
+  constructor(backend: TableBackend, connections: Connections, warn: Warn, onUnrecordedServer: Listener) {
     this.#backend = backend
     this.#connections = connections
     this.#warn = warn
+    this.#onUnrecordedServer = onUnrecordedServer
     this.#batcher = new PoolBatcher(connections, {
       maxSize: MAX_BATCH,
       isRenewal: true,
@@ -37,7 +41,10 @@ export class Renewals {
   }
 
   submit(held: HeldRef, submission: Submission): Promise<RenewOutcome> {
-    const outcome = this.#batcher.submit(held, submission)
+    const outcome = this.#batcher.submit(held, submission).then(({ isServerUnrecorded, ...result }) => {
+      if (isServerUnrecorded) this.#onUnrecordedServer(held, submission)
+      return result
+    })
     if (this.#slowTimer) return outcome
     this.#timeWait(Math.min(SLOW.maxMs, held.ttlMs * SLOW.ttlShare), SLOW.steps)
     return outcome.finally(() => {
