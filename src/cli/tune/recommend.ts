@@ -1,4 +1,5 @@
 import { DEFAULTS } from '../../core/options.js'
+import { usualIntervalMs } from '../../core/resolve-options.js'
 import {
   ceilToSecond,
   hasSessionTimeout,
@@ -18,7 +19,7 @@ export const SHORTEST_TTL_MS = 1_000
 /** A caller that has waited for its key may be granted only this fraction of a session timeout at first. */
 const SHORTEST_GRANT = 1 / 2
 
-export interface TunedStore extends Pick<Store, 'ttlAdvice'> {
+export interface TunedStore extends Pick<Store, 'ttlAdvice' | 'tuning'> {
   readonly traits: Pick<StoreTraits, 'expiry' | 'ttlMaxMs'>
 }
 
@@ -64,7 +65,7 @@ export function recommend(
   const isSessionTimeout = hasSessionTimeout(store)
   const limitMs = isSessionTimeout ? chooseSessionTimeout(ttlMs, store, reachableMs) : Math.max(ttlMs, ttlMaxMs)
   const grantedMs = isSessionTimeout ? Math.min(ttlMs, limitMs * SHORTEST_GRANT) : ttlMs
-  const renewEveryMs = DEFAULTS.renewEveryMs(ttlMs)
+  const renewEveryMs = usualIntervalMs(store, ttlMs)
   return {
     ttlMs,
     renewEveryMs,

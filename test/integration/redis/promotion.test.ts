@@ -12,6 +12,7 @@ import { DURABLE_ARGS } from '../../../src/verification/torture/servers/redis.js
 import { redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
 import { MASTER, sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
 import { newKey } from '../../support/checks/grant-routes.js'
+import { assertLearnsInTime, movable } from '../../support/checks/long-lease.js'
 import { cliFixture } from '../../support/cli/fixture.js'
 import { RedisContext } from '../../support/redis/context.js'
 import { now } from '../../support/redis/fixture.js'
@@ -22,6 +23,7 @@ import {
   CHECKED,
   call,
   follow,
+  LONGEST,
   pair,
   promotionTests,
   RECORD,
@@ -104,7 +106,55 @@ describe('a promotion', { concurrency: 4 }, () => {
     }
   })
 
+  test('with a raised max-ttl, the holder of the first long lease learns of its loss within the wait', async (t) => {
+    const { old, next, promote } = await pair(t)
+    const options = { store: { trustRestart: false, maxTtlMs: 180_000 } }
+    const { store, moveTo } = movable(await old.store(options))
+    const [promoted, other] = [await next.store(options), await next.store(options)]
+    // The first request that the server gets starts the wait.
+    await promote()
+    await assertLearnsInTime(store, other, async () => moveTo(promoted))
+  })
+
   promotionTests('a plain replica')
+
+  test('every route records the longest TTL, and a lease with the default TTL runs no command for that', async (t) => {
+    const redis = new RedisContext(await establishedRedis())
+    t.after(() => redis.end())
+    const store = await redis.store(CHECKED)
+    const recorded = () => redis.server.send('GET', LONGEST)
+    const key = newKey()
+    await ask(store, { key, ttlMs: 10_000 })
+    await redis.server.send('CONFIG', 'RESETSTAT')
+    for (let i = 0; i < 10; i++) await ask(store, { ttlMs: 10_000, minHoldMs: 30_000 })
+    const stats = `${await redis.server.send('INFO', 'commandstats')}`
+    // Each grant reads the counter and writes it and the lease. Each check of the role reads the promotion's record.
+    const count = (name: string) => Number(new RegExp(`cmdstat_${name}:calls=(\\d+)`).exec(stats)?.[1] ?? 0)
+    assert.ok(count('set') === 20 && count('get') <= 10 + count('info'), stats)
+    assert.equal(await recorded(), null)
+
+    await ask(store, { ttlMs: 12_000 })
+    assert.equal(await recorded(), 'hf1 13000')
+    await Promise.all([1_000, 15_000, 14_000].map((ttlMs) => ask(store, { ttlMs })))
+    assert.equal(await recorded(), 'hf1 16000')
+    await ask(store, { key, ttlMs: 10_000, lockDelayMs: 10_000, queue: true })
+    assert.equal(await recorded(), 'hf1 21000')
+    await ask(await redis.store({ store: { trustRestart: false, plainKey: () => 'k' } }))
+    assert.equal(await recorded(), 'hf1 31000')
+  })
+
+  test('foreign data in place of the longest TTL is left unchanged, and stands for the longest wait', async (t) => {
+    const { old, next, promote } = await pair(t)
+    await promote()
+    await old.server.send('SET', LONGEST, '5')
+    await next.server.send('LPUSH', LONGEST, 'theirs')
+    assert.equal((await ask(await old.store(CHECKED))).kind, 'granted')
+    assert.equal(await old.server.send('GET', LONGEST), '5')
+    const store = await next.store(CHECKED)
+    assertWaits(await ask(store, { ttlMs: 1_000 }))
+    await backdate(next.server, 11_000)
+    assertWaits(await ask(store, { ttlMs: 1_000 }), 20_000)
+  })
 
   test("the wait follows the caller's TTL and lock delay, also with a plain key and the minimum ACL", async (t) => {
     const { next, promote } = await pair(t)

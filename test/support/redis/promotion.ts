@@ -11,6 +11,7 @@ import { until } from '../waiting/until.js'
 import { RedisContext } from './context.js'
 
 export const RECORD = 'holdfast:promotion'
+export const LONGEST = 'holdfast:wait'
 export const CHECKED = { store: { trustRestart: false } }
 export const call = { signal: new AbortController().signal }
 export const ask = (store: Store, terms: Partial<Claim> = {}) =>
@@ -75,6 +76,23 @@ export function promotionTests(name: string, options: RedisServerOptions = {}): 
       assertWaits(await ask(after, { key: kept.key }))
       await backdate(next.server, 31_000)
       assert.equal((await ask(await next.store(CHECKED), { key })).kind, 'granted')
+    })
+
+    test('every caller waits for the longest TTL that the replica has heard of', async (t) => {
+      const { old, next, promote } = await pair(t, options)
+      const [before, after] = [await old.store(CHECKED), await next.store(CHECKED)]
+      for (const ttlMs of [15_000, 20_000, 12_000, 10_000]) await hold(before, newClaim(newKey(), { ttlMs }))
+      await untilSynced(next.server, old.server)
+      await promote()
+      const askDefault = () => ask(after, { ttlMs: 10_000 })
+      assertWaits(await askDefault(), 21_000)
+      // A request that is refused says nothing about the lost leases.
+      assertWaits(await ask(after))
+      await backdate(next.server, 11_000)
+      assertWaits(await askDefault(), 10_000)
+      await backdate(next.server, 10_000)
+      assert.equal((await askDefault()).kind, 'granted')
+      assert.equal((await ask(after, { ttlMs: 20_000 })).kind, 'granted')
     })
 
     test('a connection that outlives FAILOVER and the way back notices the promotion', async (t) => {

@@ -97,11 +97,16 @@ export async function establishedPostgres(options: PostgresLaunchOptions = {}): 
 /** Starts a server that has been promoted once, and so is on its second timeline. */
 export async function promotedPostgres(): Promise<PostgresServer> {
   const server = await postgresServer()
+  await promoteInPlace(server)
+  return server
+}
+
+/** Restarts a server as a standby, and promotes it. */
+export async function promoteInPlace(server: PostgresServer): Promise<void> {
   await server.stopNow()
   writeFileSync(join(server.data, 'standby.signal'), '')
   await server.start()
   await server.promote()
-  return server
 }
 
 /** Starts a streaming standby of `primary`, with its wall clock shifted by `clockMs`. */
