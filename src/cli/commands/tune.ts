@@ -83,7 +83,7 @@ async function measureStore(request: Request, signal: AbortSignal): Promise<Meas
   assertNamespaceConfirmed(target)
   const store = await openStore(target, { trustRestart })
   markAsTrial(store)
-  const { ttlAdvice = {} } = store
+  const { ttlAdvice = {}, tuning = {} } = store
   const { traits } = ttlAdvice.limit?.isSessionTimeout ? await store.probe({ signal }) : store
   const ttlMs = Math.min(TRIAL_TTL_MS, traits.ttlMaxMs)
   const options = { ttlMs, callTimeoutMs: callTimeoutFor(ttlMs), onWarning }
@@ -92,7 +92,7 @@ async function measureStore(request: Request, signal: AbortSignal): Promise<Meas
   try {
     const key = `tune-trial-${systemEnvironment().random.id().slice(0, 8)}`
     lease = await leases.acquire(key, { heartbeat: false, waitMs: WAIT_MS, signal })
-    return { store: { traits, ttlAdvice }, ...(await measureLease(lease, request, signal)) }
+    return { store: { traits, ttlAdvice, tuning }, ...(await measureLease(lease, request, signal)) }
   } finally {
     void lease?.release()
     await closeWithTimeout(leases)

@@ -4,7 +4,7 @@
  */
 import type { Claim } from '../../store.js'
 import { HISTORY_SUFFIX, JOB_RECORD_KEY } from '../../util/reserved-names.js'
-import { skipsGrace } from '../../util/trial.js'
+import { isTrial, skipsGrace } from '../../util/trial.js'
 import { graceAdvice, graceRefusal, type NotReady } from './grace-advice.js'
 
 /**
@@ -30,9 +30,14 @@ export function promotionWaitMs({ ttlMs, lockDelayMs }: Pick<Claim, 'ttlMs' | 'l
 export const isOnJobRecords = ({ key, label }: Claim): boolean =>
   label === HISTORY_SUFFIX && JOB_RECORD_KEY.test(key.name)
 
-/** The wait of one claim. A lease on a job's records has none, so that a running job can record its end. */
-export const claimWaitMs = (claim: Claim): number =>
-  skipsGrace(claim) || isOnJobRecords(claim) ? 0 : Math.ceil(promotionWaitMs(claim))
+/**
+ * The wait that one claim needs. A lease on a job's records has none, so that a running job can record its end. No work
+ * runs under a trial, so its TTL must not be recorded.
+ */
+export function claimWaitMs(claim: Claim): number {
+  if (skipsGrace(claim) || isOnJobRecords(claim)) return 0
+  return isTrial(claim) ? SHORTEST_WAIT_MS : Math.ceil(promotionWaitMs(claim))
+}
 
 /**
  * No server dates a promotion exactly, so the wait may count from when a client first noticed it. That can be a nightly

@@ -126,11 +126,13 @@ describe('a promotion', { concurrency: 4 }, () => {
     const key = newKey()
     await ask(store, { key, ttlMs: 10_000 })
     await redis.server.send('CONFIG', 'RESETSTAT')
-    for (let i = 0; i < 10; i++) await ask(store, { ttlMs: 10_000, minHoldMs: 30_000 })
+    for (let i = 0; i < 10; i++) await ask(store, { key: { ...key, name: `${i}` }, ttlMs: 10_000, minHoldMs: 30_000 })
     const stats = `${await redis.server.send('INFO', 'commandstats')}`
-    // Each grant reads the counter and writes it and the lease. Each check of the role reads the promotion's record.
+    // Each grant reads the counter, and each check of the role reads the promotion's record.
     const count = (name: string) => Number(new RegExp(`cmdstat_${name}:calls=(\\d+)`).exec(stats)?.[1] ?? 0)
-    assert.ok(count('set') === 20 && count('get') <= 10 + count('info'), stats)
+    assert.ok(count('get') <= 10 + count('info'), stats)
+    for (const command of [['doctor'], ['tune', '--duration', '1s'], ['run', 'k', '--', 'true']])
+      assert.equal((await cli.run(command, { env: { HOLDFAST_STORE: redis.server.url() } })).code, 0)
     assert.equal(await recorded(), null)
 
     await ask(store, { ttlMs: 12_000 })

@@ -81,7 +81,10 @@ for (const [name, advance] of Object.entries(guards)) {
 test('a token from another process is called stale, with a reminder of the rule', () => {
   const guard = sqliteGuard(database, { resource: 'elsewhere' })
   database.exec("INSERT INTO holdfast_fences VALUES ('elsewhere', '', 9)")
-  assert.throws(() => guard.advance({ key: 'mine', fence: 1n }), /is stale .* must hold the same key, "mine"$/)
+  assert.throws(
+    () => guard.advance({ key: 'mine', fence: 1n }),
+    /is stale .* set fenceFloor .* must hold the same key, "mine"$/,
+  )
 })
 
 test('httpGuard names the required key and the presented one', async () => {

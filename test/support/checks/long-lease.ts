@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict'
 import { createLeases, type Store } from '../../../src/index.js'
 
-/** Returns a store whose renewals follow the primary, as they would behind a proxy. */
+/** Returns a store whose renewals and releases follow the primary, as they would behind a proxy. */
 export function movable(first: Store) {
   let target = first
   const store = new Proxy(first, {
     get(_, name: keyof Store) {
-      const value = (name === 'renew' ? target : first)[name]
-      return typeof value === 'function' ? value.bind(name === 'renew' ? target : first) : value
+      const owner = name === 'renew' || name === 'release' ? target : first
+      return typeof owner[name] === 'function' ? owner[name].bind(owner) : owner[name]
     },
   })
   const moveTo = (next: Store) => {

@@ -62,3 +62,8 @@ test('an outlier is the p99 until there are 100 samples, and is always in the hi
   assert.deepEqual([few.p99Ms, few.enoughSamples, enough.p99Ms, enough.enoughSamples], [4, false, 2, true])
   assert.equal(enough.histogram.map(({ upToMs, count }) => `${upToMs}:${count}`).join(' '), '2:99 3:0 5:1')
 })
+
+test("the heartbeat of a long TTL follows the store's limit", () => {
+  const store = { ...REDIS, tuning: { maxRenewEveryMs: 10_000 } }
+  assert.equal(recommend({ p99Ms: 1, pauseMs: 20_000 }, store).renewEveryMs, 10_000)
+})

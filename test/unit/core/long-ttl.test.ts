@@ -115,3 +115,22 @@ test('an explicit maxTtlMs makes the whole TTL valid, and limits a quorum', asyn
   assert.deepEqual(commonTtlLimits([ttlLimits(), ttlLimits(20_000)]), { ttlMaxMs: 20_000 })
   assert.deepEqual(commonTtlLimits([ttlLimits(), ttlLimits(HOUR)]), { ttlMaxMs: 30_000, longTtlMaxMs: HOUR })
 })
+
+for (const [options, expected] of [
+  [{}, 6],
+  [{ ttlMs: 15_000 }, 12],
+  [{ renewEveryMs: 30_000 }, 2],
+] as const)
+  test(`a store limits only the default interval of a long TTL: ${JSON.stringify(options)}`, async () => {
+    const environment = virtualEnvironment(1)
+    const inner = memoryServer({ environment }).connect()
+    let renewals = 0
+    const renew: Store['renew'] = (held, call) => {
+      renewals++
+      return inner.renew(held, call)
+    }
+    const store = { ...inner, renew, tuning: { maxRenewEveryMs: 10_000 } }
+    await environment.runUntil(createLeases(store, { ttlMs: HOUR, environment, ...options }).acquire('k'))
+    await environment.advance(61_000)
+    assert.equal(renewals, expected)
+  })

@@ -8,12 +8,22 @@ import { delayReply, faultyStore } from '../../../src/verification/faults/index.
 import { virtualTest } from './virtual-test.js'
 
 test('the tuning is the most restrictive among the members', () => {
-  const tunings = [{ maxCalls: 16, replaysHints: true }, { maxRenewals: 9_000, maxWaitersPerKey: 2 }, {}]
+  const tunings = [
+    { maxCalls: 16, replaysHints: true },
+    { maxRenewals: 9_000, maxWaitersPerKey: 2 },
+    { maxRenewEveryMs: 500 },
+  ]
   const store = quorumStore(
     tunings.map((tuning) => ({ ...memoryStore(), tuning })),
     { allowLocalMembers: true },
   )
-  assert.deepEqual(store.tuning, { maxCalls: 16, maxRenewals: 2_048, maxWaitersPerKey: 2, replaysHints: false })
+  assert.deepEqual(store.tuning, {
+    maxCalls: 16,
+    maxRenewals: 2_048,
+    maxRenewEveryMs: 500,
+    maxWaitersPerKey: 2,
+    replaysHints: false,
+  })
 })
 
 virtualTest(
