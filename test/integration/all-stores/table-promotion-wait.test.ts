@@ -26,11 +26,15 @@ describe('after a promotion', { concurrency: true }, () => {
   mysqlWaitTests('mariadb')
 
   test('MariaDB: a renewal on a replica that accepts writes does not start the wait early', async (t) => {
-    const { replica, primary, clients, cutOff, failOver } = await mysqlPair(t)
+    const { replica, primary, cutOff, failOver } = await mysqlPair(t)
     const held = await hold(primary)
     await cutOff()
+    const pool = replica.pool({ user: 'root' })
+    t.after(() => pool.end().catch(() => {}))
+    const store = mysqlTableStore(pool)
+    await assert.rejects(store.acquire(claimOf(), call), /replica/)
     const renewAndRead = async () => {
-      assert.equal((await clients['a pool'].renew(held, call)).kind, 'renewed')
+      assert.equal((await store.renew(held, call)).kind, 'renewed')
       await sleep(100)
       return replica.sql(
         `SELECT CONCAT(fence_floor) FROM ${replica.config.database}.holdfast_leases WHERE name = 'primary'`,

@@ -5,6 +5,7 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { type Claim, createLeases, type HeldRef, type Store } from '../../../src/index.js'
+import { idOf, PRIMARY_ID } from '../../../src/stores/mysql/table/statements.js'
 import { mysqlTableStore } from '../../../src/stores/mysql.js'
 import { postgresTableStore } from '../../../src/stores/postgres.js'
 import { dedicatedPools } from '../../../src/stores/sql-table/client.js'
@@ -171,9 +172,10 @@ export function postgresWaitTests(name: string, options: PostgresLaunchOptions =
     await cutOff()
     const lost = await createLeases(primary, QUIET).acquire('report')
     await server.stopNow()
-    await standby.stop()
+    await standby.stopFast()
     rmSync(join(standby.data, 'standby.signal'))
     await standby.start()
+    await assertWaits(postgresTableStore(openPool(standby, { user: 'app', database: 'shop' })))
     const rival = createLeases(clients['a pool'], QUIET)
     t.after(() => rival.close())
     const nightly = createLeases(clients['an ORM'], QUIET)
@@ -191,7 +193,7 @@ export function postgresWaitTests(name: string, options: PostgresLaunchOptions =
     await server.sql('create role app login; grant create on database postgres to app')
     const open = () => postgresTableStore(openPool(server, { user: 'app' }))
     await nextFence(open())
-    await server.stop()
+    await server.stopFast()
     await server.start()
     await nextFence(open())
 

@@ -63,6 +63,11 @@ export class PostgresServer extends Launcher {
     return caFile
   }
 
+  /** A clean shutdown that, unlike `stop()`, does not wait for clients to disconnect. */
+  async stopFast(): Promise<void> {
+    await this.launched?.signal('SIGINT')
+  }
+
   configure(...lines: readonly string[]): void {
     appendFileSync(join(this.data, 'postgresql.conf'), `${lines.join('\n')}\n`)
   }
