@@ -44,7 +44,9 @@ export function buildCommand(
   const { secondKey, usesCounter, isPlain } = SCRIPTS[operation.script]
   const usesRecord = checksRecord(script.check)
   const { checksPromotion } = script
-  const sharedKeyCount = (usesCounter ? 1 : 0) + (usesRecord ? 1 : 0) + (checksPromotion ? 2 : 0)
+  const recordsWait = checksPromotion && operation.script === 'acquire'
+  const sharedKeyCount =
+    (usesCounter ? 1 : 0) + (usesRecord ? 1 : 0) + (checksPromotion ? 1 : 0) + (recordsWait ? 1 : 0)
   const keyCount = requests.length * (secondKey ? 2 : 1) + sharedKeyCount
   // Growing the array would allocate it three times over.
   const command = new Array<string>(3 + keyCount + requests.length + (checksPromotion ? 7 : 5))
@@ -55,7 +57,7 @@ export function buildCommand(
   for (const { path } of requests) command[count++] = isPlain ? path : keys.prefixes.lease + path
   if (secondKey) for (const { path } of requests) command[count++] = keys.prefixes[secondKey] + path
   if (usesCounter) command[count++] = keys.counter.value
-  if (checksPromotion) command[count++] = keys.longestWait
+  if (recordsWait) command[count++] = keys.longestWait
   if (checksPromotion) command[count++] = keys.promotion
   if (usesRecord) command[count++] = keys.incarnation
   for (const request of requests) command[count++] = encodeOwner(ownerOf(request))

@@ -13,14 +13,13 @@ import { LONGEST_WAIT_MS, SHORTEST_WAIT_MS } from '../../shared/promotion-wait.j
  * `ok <marker> <time>:<ID, or -> <1 if no caller has to wait, or 0>`.
  * Replies, for every request: `j` the key contains foreign data.
  *
- * Inputs: the last two `KEYS`, `ARGV`, `marker`, `status`, `now` (the server's time in µs), and `call`, which runs a
+ * Inputs: the last of `KEYS`, `ARGV`, `marker`, `status`, `now` (the server's time in µs), and `call`, which runs a
  * command and returns a failure as a table.
- * Defines: `promoted_ms`, the age of the record, or nil if no caller has to wait, and `wait_key`.
- * It removes its keys from `KEYS`, so that later fragments find the fence counter in the last place.
+ * Defines: `promoted_ms`, the age of the record, or nil if no caller has to wait.
+ * It removes its key from `KEYS`, so that later fragments find the fence counter in the last place.
  */
 export const CHECK_PROMOTION = `
 local promotion_key, promoted_ms = table.remove(KEYS), nil
-local wait_key = table.remove(KEYS)
 if now - ARGV[n + 6] > 0 then
   local info = call('INFO', 'replication')
   -- A replica refuses the grant by itself, and must be checked again afterwards.
