@@ -29,7 +29,7 @@ function setUp() {
     payments: () => count('payments'),
     times: () => count("holdfast_fences WHERE resource LIKE '%]:time:%'"),
     /** Makes every marker look as if it had been committed long ago. */
-    age: () => database.exec('UPDATE holdfast_fences SET fence = 1 WHERE length(scope) = 36'),
+    age: () => database.exec('UPDATE holdfast_fences SET fence = 1 WHERE length(scope) > 20'),
   }
 }
 
@@ -78,7 +78,7 @@ describe('identity', () => {
       rows.map(({ resource }) => resource),
       [`${prefix}name:invoice`, `${prefix}pruned`, `${prefix}time:2031-02-03T04:05:06.007Z:8`, 'job'],
     )
-    assert.match(rows[0].scope, /^[\da-f-]{36}$/)
+    assert.match(rows[0].scope, /^[\w-]{27}$/)
     assert.ok(Math.abs(rows[0].fence - Date.now()) < 600_000)
     assert.deepEqual([rows[1].scope, rows[1].fence], ['', -Date.parse('2031-02-03T04:05:06.007Z')])
   })

@@ -55,12 +55,12 @@ export class Marker {
   constructor(holder: Fenced | FencedGroup, claims: readonly Claim[], id: WorkId) {
     const { time, step } = parseId(id)
     const name = time === undefined ? `name:${step}` : `time:${new Date(time).toISOString()}:${step ?? ''}`
-    const wallMs = BigInt(Math.floor(systemEnvironment().clock.wall()))
+    const { clock, random } = systemEnvironment()
     const key = claims.map(({ presented }) => presented.key).join(', ')
     this.holder = holder
     this.claims = claims.map(({ lease, presented }) => ({ lease: withStateOf(lease, presented, true), presented }))
     this.prefix = `holdfast:once:${ownerOf(claims)}:`
-    this.row = { resource: this.prefix + name, key, scope: crypto.randomUUID(), fence: wallMs }
+    this.row = { resource: this.prefix + name, key, scope: random.id(), fence: BigInt(Math.floor(clock.wall())) }
     this.time = time
     this.#hasStep = step !== undefined
   }
@@ -106,7 +106,7 @@ export class Marker {
   }
 }
 
-/** Unlike a token, a marker depends on the namespace and the key. Otherwise one job could make another skip its work. */
+/** Unlike a token, a marker depends on the namespace and the key, so that no job makes another skip its work. */
 function ownerOf(claims: readonly Claim[]): string {
   const names = claims.map(({ presented: { key, resource } }) => (resource === key ? key : [key, resource]))
   const owner = JSON.stringify([claims[0]?.lease.namespace ?? 'default', ...names])

@@ -29,11 +29,11 @@ export interface Orm<Transaction> {
   flush?(transaction: Transaction): Promise<void>
   /** Whether the application has a hook that must run in the transaction, just before its commit. */
   hasCommitHook?(transaction: Transaction): boolean
-  /** Like `query`, outside a transaction. Set it if the ORM has no gate, and takes a rollback at COMMIT for a success. */
+  /** Like `query`, outside a transaction. Set it if the ORM has no gate, and overlooks a rollback at COMMIT. */
   queryAlone?(sql: string): PromiseLike<unknown>
 }
 
-/** How far one transaction has got. It bypasses the ORM, which may wrap an error or replace it with that of ROLLBACK. */
+/** How far one transaction has got. It bypasses the ORM, which may wrap an error or replace it with its own. */
 interface Progress {
   hasWorkStarted?: true
   /** Set once the transaction may commit. */

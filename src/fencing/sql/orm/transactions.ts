@@ -1,4 +1,4 @@
-/** The object that joins an ORM to a guard. It carries its own code, so that a bundle without an ORM leaves that out. */
+/** Joins an ORM to a guard. The adapter carries the code for that, so that a bundle without an ORM leaves it out. */
 import type { AllowUndefined } from '../../../util/allow-undefined.js'
 import type { FenceTableName } from '../fence-table.js'
 import { resolveTable, type SqlGuard, type SqlGuardOptions, sqlGuard } from '../guard.js'
