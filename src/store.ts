@@ -179,7 +179,7 @@ export type AcquireOutcome =
  *
  * - `expired`: the deadline passed without a successful renewal.
  * - `taken`: another owner holds the key.
- * - `missing`: the record was deleted, flushed or lost in a restart.
+ * - `missing`: the record was deleted, flushed, or lost in a restart or failover.
  * - `session`: the server session that held the lease ended.
  * - `revoked`: the lease was revoked.
  * - `max-hold`: `maxHoldMs` was reached.

@@ -42,7 +42,8 @@ const PROGRAMS = {
     interface Tables { accounts: { id: number } }
     declare const db: Kysely<Tables>, pool: pg.Pool
     gets<Transaction<Tables>>()(postgresGuard(fencing.kyselyTransactions(db, pool)), true)
-    gets<Transaction<Tables>>()(mysqlGuard(fencing.kyselyTransactions(db, pool, { isolationLevel: 'serializable' })), true)
+    const strict = fencing.kyselyTransactions(db, pool, { isolationLevel: 'serializable' })
+    gets<Transaction<Tables>>()(mysqlGuard(strict), true)
     // @ts-expect-error
     fencing.kyselyTransactions(db, pool, { isolationLevel: 'strict' })`,
   drizzle: `
@@ -82,7 +83,8 @@ const PROGRAMS = {
   prisma8: `
     import { defineContract, postgres15, postgresDriver } from '@prisma/orm-postgres/contract-builder'
     import postgres from '@prisma/orm-postgres/runtime'
-    const contract = defineContract({ requiredCapabilities: [...postgres15, ...postgresDriver] }, ({ field, model, type }) => ({
+    const requiredCapabilities = [...postgres15, ...postgresDriver]
+    const contract = defineContract({ requiredCapabilities }, ({ field, model, type }) => ({
       models: { Account: model('Account', { fields: { id: field.column(type.Int()).id() } }) },
     }))
     const db = postgres({ contract, url: '' })

@@ -419,7 +419,8 @@ function defineTests({ dialect, url, sql, isSerializable }: Database, name: stri
   if (isSerializable && !isDriver)
     test("keeps the database's isolation level", async () => {
       const { guard, lease, id, balance } = await setUp()
-      const update = `UPDATE accounts SET balance = 1 WHERE id = ${id} AND current_setting('transaction_isolation') = 'serializable'`
+      const isStrict = "current_setting('transaction_isolation') = 'serializable'"
+      const update = `UPDATE accounts SET balance = 1 WHERE id = ${id} AND ${isStrict}`
       await guard.write(lease, (tx) => client.raw(tx, update))
       assert.equal(await balance(), 1)
     })

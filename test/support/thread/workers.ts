@@ -15,7 +15,8 @@ export const workers = new Set<threads.Worker>()
 
 threads.Worker = class extends threads.Worker {
   constructor(file, options) {
-    const resourceLimits = { maxOldGenerationSizeMb: 64 }
+    // Node.js aborts the whole process if one collection takes a worker more than 16 MB past its limit.
+    const resourceLimits = { maxOldGenerationSizeMb: 64, maxYoungGenerationSizeMb: 6 }
     super(`${PRELUDE}; import(${JSON.stringify(file)})`, { ...options, eval: true, resourceLimits })
     workers.add(this.on('exit', () => workers.delete(this)))
   }
