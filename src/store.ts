@@ -179,7 +179,7 @@ export type AcquireOutcome =
  *
  * - `expired`: the deadline passed without a successful renewal.
  * - `taken`: another owner holds the key.
- * - `missing`: the record was deleted, flushed or lost in a restart.
+ * - `missing`: the record was deleted, flushed, or lost in a restart or failover.
  * - `session`: the server session that held the lease ended.
  * - `revoked`: the lease was revoked.
  * - `max-hold`: `maxHoldMs` was reached.
@@ -307,6 +307,7 @@ export interface Probe {
   readonly anonymous?: boolean
   /** Changes when the server restarts or loses its data. */
   readonly incarnation: string
+  /** The server's wall clock, in milliseconds since 1970. */
   readonly serverTimeMs?: number
   /** The servers among which the keys are divided. A quorum checks the identity and the clock of each. */
   readonly shards?: readonly { readonly id: string; readonly location: string; readonly serverTimeMs: number }[]
@@ -367,12 +368,14 @@ export interface Adoption extends HeldRef {
   readonly state: string
 }
 
-/** Tells the core how much load to put on a store. These values affect speed, never safety. */
+/** Tells the core how much load to put on a store. No value affects a lease's deadline. */
 export interface StoreTuning {
   /** The limit on acquire requests in flight. It also applies to releases, and to other calls. Default 256. */
   readonly maxCalls?: number
   /** The limit on renewals in flight. Default 2,048. */
   readonly maxRenewals?: number
+  /** Limits the default of `renewEveryMs`, so that a holder soon learns if a failover has lost its lease. */
+  readonly maxRenewEveryMs?: number
   /** How many waiters of one `Leases` may compete for a key at the store. Default 64, the minimum for `fifo`. */
   readonly maxWaitersPerKey?: number
   /** The longest interval between a waiter's polls without hints, and the default for `leaders()`. Default 250. */

@@ -16,7 +16,7 @@ import { steppedClock } from './stepped-clock.js'
 
 export interface PostgresLaunchOptions {
   /** Default: the system's PostgreSQL. */
-  readonly toolchain?: 'postgres18'
+  readonly toolchain?: 'postgres14' | 'postgres18'
   /** Runs `initdb` instead of copying the template, so that the server has its own system identifier. */
   readonly distinct?: boolean
 }
@@ -63,6 +63,11 @@ export class PostgresServer extends Launcher {
     return caFile
   }
 
+  /** A clean shutdown that, unlike `stop()`, does not wait for clients to disconnect. */
+  async stopFast(): Promise<void> {
+    await this.launched?.signal('SIGINT')
+  }
+
   configure(...lines: readonly string[]): void {
     appendFileSync(join(this.data, 'postgresql.conf'), `${lines.join('\n')}\n`)
   }
@@ -97,11 +102,16 @@ export async function establishedPostgres(options: PostgresLaunchOptions = {}): 
 /** Starts a server that has been promoted once, and so is on its second timeline. */
 export async function promotedPostgres(): Promise<PostgresServer> {
   const server = await postgresServer()
+  await promoteInPlace(server)
+  return server
+}
+
+/** Restarts a server as a standby, and promotes it. */
+export async function promoteInPlace(server: PostgresServer): Promise<void> {
   await server.stopNow()
   writeFileSync(join(server.data, 'standby.signal'), '')
   await server.start()
   await server.promote()
-  return server
 }
 
 /** Starts a streaming standby of `primary`, with its wall clock shifted by `clockMs`. */
