@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { after, before, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { inspect } from 'node:util'
 import { isStaleFence, mysqlGuard, postgresGuard } from '../../../src/fencing/index.js'
 import { testLeases } from '../../../src/verification/testing/index.js'
 import { watchWarnings } from '../fencing/warnings.js'
@@ -143,7 +144,8 @@ function defineTests({ dialect, url, sql, isSerializable }: Database, name: stri
 
   test("rolls back the marker with the work, and rejects with the callback's own error", async () => {
     const { guard, lease, add, balance } = await setUp()
-    const fault = new Error('the work failed')
+    // This connection is not the transaction's.
+    const fault = Object.assign(new Error('the work failed'), { code: 'ECONNRESET' })
     const fail = async (tx) => {
       await add(tx)
       throw fault
@@ -334,14 +336,18 @@ function defineTests({ dialect, url, sql, isSerializable }: Database, name: stri
         if (where === 'at COMMIT') atCommit = 'goes silent'
         else await resumed.promise.then(() => add(tx))
       })
-      const failure = assert.rejects(holder)
+      const failure = holder.then(
+        () => assert.fail('the write succeeded'),
+        (error) => error,
+      )
       // On a busy machine, the timeout can come even earlier.
-      await Promise.race([stopped.promise, failure])
+      const earlyFailure = await Promise.race([stopped.promise, failure])
       if (where === 'at COMMIT') await failure
       atCommit = undefined
       await guard.once(next, run, add)
       resumed.resolve()
-      await failure
+      const error = await failure
+      if (where === 'in the callback' && !earlyFailure) assert.match(inspect(error), /idleMs|idle-in-transaction/)
       assert.equal(await balance(), 1)
     }
     await trial('in the callback')

@@ -1,5 +1,6 @@
 /** Reads the server's error out of an ORM's. Each ORM wraps it in its own way. */
 import { errorMessage } from '../../../util/error-message.js'
+import { connectionLostError, withCauses } from '../errors.js'
 import type { ErrorKind } from '../transaction.js'
 
 // These are SQLSTATEs, and the numbers of MySQL's errors, because Prisma reports only those.
@@ -26,8 +27,14 @@ export const isRefusedCommit = (error: unknown): boolean => hasState(error, REFU
 
 /** The codes and messages that report a connection which the server or a pooler has closed. */
 const CLOSED = /^(?:08...|57P0[125]|25P03|ECONNRESET|EPIPE|PROTOCOL_CONNECTION_LOST)$/
-const CLOSED_MESSAGE = /Connection terminated unexpectedly|is not queryable|connection is in closed state/
+const CLOSED_MESSAGE = /Connection terminated unexpectedly|is not queryable|in closed state|runner already released/
 
 /** An ORM can return such a connection to its pool, and hand it out again before the driver has noticed. */
 export const isClosedConnection = (error: unknown): boolean =>
-  hasState(error, CLOSED) || CLOSED_MESSAGE.test(errorMessage(error))
+  hasState(error, CLOSED) || withCauses(error).some((each) => CLOSED_MESSAGE.test(errorMessage(each)))
+
+/** Names `idleMs` if the transaction has lost its connection. The callback's error could also concern another one. */
+export async function explainFailure(error: unknown, query: (sql: string) => Promise<unknown>): Promise<unknown> {
+  const isLost = isClosedConnection(error) && (await query("SELECT '' AS value").then(() => false, isClosedConnection))
+  return isLost ? connectionLostError(error, false) : error
+}

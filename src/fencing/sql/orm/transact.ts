@@ -10,7 +10,7 @@ import { createTable } from '../fence-table.js'
 import { finishResult } from '../returned.js'
 import type { Run, Statement } from '../statement.js'
 import { AFTER_COMMIT_WAIT_MS, enclose, recordOnly, type Transact, watchOf } from '../transaction.js'
-import { classifyError, isClosedConnection, isRefusedCommit } from './errors.js'
+import { classifyError, explainFailure, isClosedConnection, isRefusedCommit } from './errors.js'
 import { Gate } from './gate.js'
 import { endedError, mysqlSession, type OrmSession, postgresSession, type Query } from './sessions.js'
 import { type OrmSettings, TRANSACT, type Transactions } from './transactions.js'
@@ -92,7 +92,7 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
 
   async function attempt(progress: Progress, ...[claims, markers, work]: Parameters<Transact<Transaction>>) {
     const inside = enclose(orm.client, tableName, claims)
-    async function guarded(transaction: Transaction, session: OrmSession, gate: Gate): Promise<void> {
+    async function guarded(transaction: Transaction, session: OrmSession, query: Query, gate: Gate) {
       const run = (statement: Statement) => watch.observe(caller, statement.sql, session.run(statement))
       const stored = (await raiseFences(dialect, run, tableName, claims, markers)).markers
       progress.hasWorkStarted = true
@@ -103,7 +103,8 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
           await orm.flush?.(transaction)
           return result
         }
-        value = await inside(gate, () => gate.runCallback(callback, idleMs, session.isInTransaction))
+        const working = inside(gate, () => gate.runCallback(callback, idleMs, session.isInTransaction))
+        value = await working.catch(async (error: unknown) => Promise.reject(await explainFailure(error, query)))
         await session.verify()
       }
       for (const claim of claims) assertNotLost(claim.lease)
@@ -116,7 +117,7 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
         const session = sessionOf(query)
         gate.restore = session.restore
         try {
-          await guarded(transaction, session, gate)
+          await guarded(transaction, session, query, gate)
         } catch (error) {
           progress.failure = { error }
           throw error
