@@ -27,7 +27,8 @@ export const isRefusedCommit = (error: unknown): boolean => hasState(error, REFU
 
 /** The codes and messages that report a connection which the server or a pooler has closed. */
 const CLOSED = /^(?:08...|57P0[125]|25P03|ECONNRESET|EPIPE|PROTOCOL_CONNECTION_LOST)$/
-const CLOSED_MESSAGE = /Connection terminated unexpectedly|is not queryable|in closed state|runner already released/
+const CLOSED_MESSAGE =
+  /terminated unexpectedly|connection closed|closed state|not queryable|no longer usable|already released/
 
 /** An ORM can return such a connection to its pool, and hand it out again before the driver has noticed. */
 export const isClosedConnection = (error: unknown): boolean =>
