@@ -5,7 +5,7 @@ import { assertNotLost } from '../../ended.js'
 import { waitToRetry } from '../../retry.js'
 import { checkOnce, createClosedTable } from '../api-roles.js'
 import { raiseFences } from '../check-fence.js'
-import { creationError, unknownOutcomeError } from '../errors.js'
+import { connectionLostError, creationError, unknownOutcomeError } from '../errors.js'
 import { createTable } from '../fence-table.js'
 import { finishResult } from '../returned.js'
 import type { Run, Statement } from '../statement.js'
@@ -126,7 +126,10 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
         }
       })
     } catch (error) {
-      if (!progress.success) throw progress.failure ? progress.failure.error : error
+      if (progress.failure) throw progress.failure.error
+      // postgres.js rejects as soon as its connection breaks.
+      if (!progress.success)
+        throw progress.hasWorkStarted && isClosedConnection(error) ? connectionLostError(error, false) : error
       // A hook that runs after the commit can fail with the same error as the commit itself.
       const isRefused = isRefusedCommit(error) && (await progress.success.session.status?.(queryAlone)) === 'aborted'
       throw isRefused ? error : unknownOutcomeError(error)
