@@ -2,11 +2,12 @@ import { createLeases } from '../src/index.js'
 import { memoryStore } from '../src/stores/memory.js'
 import { EMPTY, KINDS, migrate, openResource } from '../test/support/fencing/fenced-resources.js'
 import { FencingFixture } from '../test/support/fencing/paused-holders.js'
+import { MARKERS_HEAD, measureMarkers } from './support/markers.js'
 import { medianOf } from './support/median.js'
 import { interval } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
 
-export const summary = 'guarded writes compared with plain writes, for every guard: [ROUNDS, 9]'
+export const summary = 'guarded writes compared with plain writes, for every guard, and the cost of once(): [ROUNDS, 9]'
 
 /** The number of consecutive writes per sample. */
 const IN_A_ROW = 50
@@ -15,6 +16,7 @@ export async function run([rounds = '9']: readonly string[]): Promise<void> {
   const fixture = await FencingFixture.open()
   const leases = createLeases(memoryStore(), { ttlMs: 600_000 })
   const rows: string[][] = []
+  const markerRows: string[][] = []
   try {
     for (const kind of KINDS) {
       const name = `bench_${kind.replaceAll('-', '_')}`
@@ -43,9 +45,14 @@ export async function run([rounds = '9']: readonly string[]): Promise<void> {
       await lease.release()
       await resource.end?.()
     }
+    const lease = await leases.acquire('bench_once')
+    for (const dialect of ['postgres', 'mysql'] as const)
+      markerRows.push(await measureMarkers(dialect, fixture.endpoints, lease, Number(rounds)))
+    await lease.release()
   } finally {
     await leases.close()
     await fixture.end()
   }
   console.log(table(['', 'plain ms', 'guarded ms', 'guarded / plain'], rows))
+  console.log(`\n${table(MARKERS_HEAD, markerRows)}`)
 }
