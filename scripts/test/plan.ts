@@ -40,7 +40,7 @@ export const isSlow = matcher([
   /^integration\/(?:etcd\/auth|kubernetes\/access|mongodb\/(?:sharded|standalone))\./,
   /^integration\/(?:postgres\/hosted|quorum\/cli-concurrent|zookeeper\/growth)\./,
   /^integration\/(?:etcd\/stalled-leader|zookeeper\/partitioned-leader)\./,
-  /^integration\/torture\/(?:command|partitions-all)\./,
+  /^integration\/torture\/(?:command|exactly-once|partitions-all)\./,
   /^system\/(?:cli\/(?:completion|interactive|metrics-file)|examples\/(?:github|systemd-cron)|metrics\/docs)\./,
   /^system\/metrics\/alerts\./,
   /^simulation\/(?:calendar|every-order|handover|job-mutants)\./,

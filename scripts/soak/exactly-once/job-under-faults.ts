@@ -1,0 +1,112 @@
+/** Runs one job on two replicas, one planned time after another, and strikes its attempts. */
+import type { Socket } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Leases } from '../../../src/leases.js'
+import { SeededRandom } from '../../../src/verification/simulation/index.js'
+import { drawFaults, type Fault, type Job, keyOf, POINTS, type Point } from './plan.js'
+import { type Observer, Replica } from './replica.js'
+import type { Report } from './worker.js'
+
+/** The first attempts at a planned time meet a fault each, and the others are left alone. */
+const MAX_FAULTS_PER_TIME = 3
+const FINISHED_WITHIN_MS = 90_000
+
+export interface PlannedTime {
+  readonly at: number
+  readonly faults: Fault[]
+  /** How many calls of `once()` found the marker. */
+  skips: number
+  /** The attempts in the job's history, oldest first. */
+  outcomes: readonly string[]
+}
+
+export class JobUnderFaults implements Observer {
+  readonly job: Job
+  readonly times: PlannedTime[] = []
+  readonly crashes: string[] = []
+  readonly #leases: Leases
+  readonly #replicas: readonly [Replica, Replica]
+  readonly #draws: Iterator<Fault, never>
+  /** The fault that awaits each replica's current attempt. */
+  readonly #armed = new Map<Replica, Fault>()
+  /** The fault that is about to strike each replica. */
+  readonly #delayed = new Map<Replica, Promise<unknown>>()
+  readonly #healing: Promise<unknown>[] = []
+  /** Faults whose attempt ended before their point. Later attempts meet them. */
+  readonly #unused: Fault[] = []
+  #time: Omit<PlannedTime, 'at'> = { faults: [], skips: 0, outcomes: [] }
+
+  /** @param leases Reads the history without a proxy. */
+  constructor(job: Job, url: string, leases: Leases, seed: string) {
+    this.job = job
+    this.#leases = leases
+    this.#replicas = [new Replica(url, this), new Replica(url, this)]
+    // The control draws the same faults.
+    this.#draws = drawFaults(new SeededRandom(`${seed}/${job.database}/${job.client}`))
+  }
+
+  /** Ends after at least this many faults, or at the first crash or planned time that does not succeed. */
+  async run(faults: number): Promise<void> {
+    try {
+      await Promise.all(this.#replicas.map((replica) => replica.start(this.job)))
+      while (this.crashes.length === 0 && this.times.flatMap((time) => time.faults).length < faults)
+        if (!(await this.#runPlannedTime())) break
+    } finally {
+      await Promise.all(this.#replicas.map((replica) => replica.end()))
+    }
+  }
+
+  onCrash(output: string): void {
+    this.crashes.push(output)
+  }
+
+  async onPoint(replica: Replica, point: Point, details: Partial<Report> & { client?: Socket }): Promise<void> {
+    if (details.wasSkipped) this.#time.skips++
+    if (point === 'start') this.#arm(replica)
+    // A delayed fault must not miss the run.
+    if (point === 'end') await this.#delayed.get(replica)
+    const fault = this.#armed.get(replica)
+    // An attempt that finds the marker has no INSERT, so its fault strikes at the next point.
+    if (!fault || POINTS.indexOf(point) < POINTS.indexOf(fault.point)) return
+    if (point !== fault.point && fault.point !== 'insert') return
+    this.#armed.delete(replica)
+    this.#time.faults.push({ ...fault, point })
+    const struck = (fault.afterMs ? sleep(fault.afterMs) : Promise.resolve()).then(() =>
+      replica.strike(fault, details.client),
+    )
+    this.#healing.push(struck.then(({ healed }) => healed))
+    if (fault.afterMs) this.#delayed.set(replica, struck)
+    else await (await struck).held
+  }
+
+  #arm(replica: Replica): void {
+    this.#unused.push(...this.#armed.values())
+    this.#armed.clear()
+    if (this.#time.faults.length < MAX_FAULTS_PER_TIME)
+      this.#armed.set(replica, this.#unused.shift() ?? this.#draws.next().value)
+  }
+
+  /** Each time has a cron expression of its own, because a next planned time would cancel the retries. */
+  async #runPlannedTime(): Promise<boolean> {
+    const time = { faults: [], skips: 0, outcomes: [] as string[] }
+    this.#time = time
+    const [first, second] = this.#replicas
+    const at = await first.schedule()
+    if (at === undefined) return false
+    await second.schedule(at)
+    const deadline = performance.now() + FINISHED_WITHIN_MS
+    while (!time.outcomes.includes('succeeded') && performance.now() < deadline && this.crashes.length === 0) {
+      await sleep(250)
+      const runs = (await this.#leases.history(keyOf(this.job)).catch(() => null))?.runs ?? []
+      time.outcomes = runs
+        .filter(({ slot }) => Number(slot) === at)
+        .map(({ outcome }) => outcome)
+        .reverse()
+    }
+    this.times.push(Object.assign(time, { at }))
+    while (this.#healing.length > 0) await this.#healing.shift()
+    // This waits for a former holder's attempt, which can still try to commit.
+    await Promise.all(this.#replicas.map((replica) => replica.unschedule()))
+    return time.outcomes.includes('succeeded')
+  }
+}

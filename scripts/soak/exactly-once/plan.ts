@@ -1,0 +1,46 @@
+/** The jobs of the soak, and the faults that a seed draws for them. */
+import type { SeededRandom } from '../../../src/verification/simulation/index.js'
+
+export const TTL_MS = 3_000
+/** Some outages end before the server ends an idle transaction, and some after. */
+export const IDLE_MS = 2 * TTL_MS
+
+export interface Job {
+  readonly database: 'PostgreSQL' | 'MariaDB'
+  readonly client: 'driver' | 'Kysely' | 'Drizzle'
+  /** `write` is the control. */
+  readonly method: 'once' | 'write'
+}
+
+export const keyOf = ({ database, client, method }: Job): string => `${database}-${client}-${method}`
+
+/**
+ * The points of an attempt, in order. At `commit`, the proxy holds the COMMIT. At `reply`, it holds the server's reply
+ * to it. The replica reports the others: before the guard's call, after the job's INSERT, and after the call.
+ */
+export const POINTS = ['start', 'insert', 'commit', 'reply', 'end'] as const
+export type Point = (typeof POINTS)[number]
+
+export const KINDS = ['kill', 'pause', 'drain', 'disconnect', 'partition', 'lost-reply', 'late-commit'] as const
+export type Kind = (typeof KINDS)[number]
+
+export interface Fault {
+  readonly kind: Kind
+  readonly point: Point
+  /** With 0, the attempt waits at the point for the fault. Otherwise it goes on, and the fault follows this much later. */
+  readonly afterMs: number
+  /** Chooses how long the fault lasts, from 0 to 1. */
+  readonly length: number
+}
+
+/** Yields the faults of one job. Each kind occurs once before any occurs again, so that a short run has them all. */
+export function* drawFaults(random: SeededRandom): Generator<Fault, never> {
+  for (;;)
+    for (const left = [...KINDS]; left.length > 0;) {
+      const [kind] = left.splice(random.below(left.length), 1) as [Kind]
+      const length = random.next()
+      if (kind === 'lost-reply') yield { kind, point: 'reply', afterMs: 0, length }
+      else if (kind === 'late-commit') yield { kind, point: 'commit', afterMs: 0, length }
+      else yield { kind, point: random.pick(POINTS), afterMs: random.chance(0.3) ? 1 + random.below(15) : 0, length }
+    }
+}
