@@ -28,9 +28,10 @@ export async function run(args: readonly string[]): Promise<void> {
     const { database, client, method } = outcome.job
     const skips = outcome.times.reduce((sum, { skips }) => sum + skips, 0)
     const name = `${method}(), ${database}, ${client === 'driver' ? DRIVERS[database] : client}`
-    return [name, ...counts([outcome]), String(skips), String(outcome.crashes.length)]
+    const latestMs = Math.max(0, ...outcome.times.flatMap(({ at, starts }) => starts.map((start) => start - at)))
+    return [name, ...counts([outcome]), ...[skips, outcome.crashes.length, Math.round(latestMs / 1_000)].map(String)]
   })
-  console.log(`\n${table(['Client', ...head, 'Calls skipped', 'Crashes'], rows)}`)
+  console.log(`\n${table(['Client', ...head, 'Calls skipped', 'Crashes', 'Latest attempt, s'], rows)}`)
 
   const struck = using('once').flatMap(({ times }) => times.flatMap((time) => time.faults))
   const byPoint = KINDS.map((kind) => [

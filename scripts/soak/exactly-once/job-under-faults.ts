@@ -9,11 +9,13 @@ import type { Report } from './worker.js'
 
 /** The first attempts at a planned time meet a fault each, and the others are left alone. */
 const MAX_FAULTS_PER_TIME = 3
-const FINISHED_WITHIN_MS = 90_000
+const FINISHED_WITHIN_MS = 180_000
 
 export interface PlannedTime {
   readonly at: number
   readonly faults: Fault[]
+  /** When each attempt started, on the wall clock. */
+  readonly starts: number[]
   /** How many calls of `once()` found the marker. */
   skips: number
   /** The attempts in the job's history, oldest first. */
@@ -34,7 +36,7 @@ export class JobUnderFaults implements Observer {
   readonly #healing: Promise<unknown>[] = []
   /** Faults whose attempt ended before their point. Later attempts meet them. */
   readonly #unused: Fault[] = []
-  #time: Omit<PlannedTime, 'at'> = { faults: [], skips: 0, outcomes: [] }
+  #time: Omit<PlannedTime, 'at'> = { faults: [], starts: [], skips: 0, outcomes: [] }
 
   /** @param leases Reads the history without a proxy. */
   constructor(job: Job, url: string, leases: Leases, seed: string) {
@@ -80,6 +82,7 @@ export class JobUnderFaults implements Observer {
   }
 
   #arm(replica: Replica): void {
+    this.#time.starts.push(Date.now())
     this.#unused.push(...this.#armed.values())
     this.#armed.clear()
     if (this.#time.faults.length < MAX_FAULTS_PER_TIME)
@@ -88,7 +91,7 @@ export class JobUnderFaults implements Observer {
 
   /** Each time has a cron expression of its own, because a next planned time would cancel the retries. */
   async #runPlannedTime(): Promise<boolean> {
-    const time = { faults: [], skips: 0, outcomes: [] as string[] }
+    const time = { faults: [], starts: [], skips: 0, outcomes: [] as string[] }
     this.#time = time
     const [first, second] = this.#replicas
     const at = await first.schedule()

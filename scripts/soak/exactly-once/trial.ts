@@ -59,8 +59,9 @@ export function violations(outcomes: readonly Outcome[]): string[] {
           !outcomes.includes('succeeded') || effects === 0 || (effects > 1 && job.method === 'once'),
       )
       .map(
-        ({ at, effects, outcomes, faults }) =>
-          `${keyOf(job)} at ${new Date(at).toJSON()}: ${effects} effects; history: ${outcomes.join(', ')}; faults: ` +
+        ({ at, effects, outcomes, faults, starts }) =>
+          `${keyOf(job)} at ${new Date(at).toJSON()}: ${effects} effects; history: ${outcomes.join(', ')}; ` +
+          `starts after ms: ${starts.map((start) => start - at).join(', ')}; faults: ` +
           faults.map(({ kind, point, afterMs }) => `${kind} ${afterMs} ms after ${point}`).join(', '),
       ),
   ])

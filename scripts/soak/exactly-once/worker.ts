@@ -44,7 +44,8 @@ async function openClient({ database, client, dataUrl }: WorkerConfig) {
 
 const { source, run } = await openClient(config)
 const guard = fencing[config.database === 'PostgreSQL' ? 'postgresGuard' : 'mysqlGuard'](source, { idleMs: IDLE_MS })
-const leases = await connect(config.storeUrl, { ttlMs: TTL_MS, onWarning() {} })
+// After each call that times out, a replica waits another 15 s before it retries an attempt that has no recorded end.
+const leases = await connect(config.storeUrl, { ttlMs: TTL_MS, callTimeoutMs: TTL_MS / 2, onWarning() {} })
 
 const waiting = new Map<number, () => void>()
 let lastId = 0
