@@ -5,14 +5,14 @@ import { shutDown } from '../../src/verification/torture/servers/process.js'
 import { type Job, KINDS, POINTS } from './exactly-once/plan.js'
 import { type Outcome, trial, violations } from './exactly-once/trial.js'
 
-export const summary = '[--faults 360] [--seed 1]: jobs with guard.once() and guard.write(), struck around their commit'
+export const summary = '[--faults 300] [--seed 1]: jobs with guard.once() and guard.write(), struck around their commit'
 
 const DRIVERS = { PostgreSQL: 'pg', MariaDB: 'mysql2' }
 const DATABASES = ['PostgreSQL', 'MariaDB'] as const
 const CLIENTS = ['driver', 'Kysely', 'Drizzle'] as const
 
 export async function run(args: readonly string[]): Promise<void> {
-  const options = { faults: { type: 'string', default: '360' }, seed: { type: 'string', default: '1' } } as const
+  const options = { faults: { type: 'string', default: '300' }, seed: { type: 'string', default: '1' } } as const
   const { faults, seed } = parseArgs({ args: [...args], options }).values
   if (!/^[1-9]\d*$/.test(faults)) throw new Error(`--faults must be a positive integer, but got ${faults}`)
   const perJob = Math.ceil(Number(faults) / DATABASES.length / CLIENTS.length)

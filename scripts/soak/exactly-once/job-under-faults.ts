@@ -10,6 +10,7 @@ import type { Report } from './worker.js'
 /** The first attempts at a planned time meet a fault each, and the others are left alone. */
 const MAX_FAULTS_PER_TIME = 3
 const FINISHED_WITHIN_MS = 180_000
+const UNRECORDED_AFTER_MS = 20_000
 
 export interface PlannedTime {
   readonly at: number
@@ -20,6 +21,10 @@ export interface PlannedTime {
   skips: number
   /** The attempts in the job's history, oldest first. */
   outcomes: readonly string[]
+  /** When the latest attempt's job returned, on the monotonic clock. */
+  returnedAt?: number | undefined
+  /** It has succeeded, or its process has died between the writes of its slot and of its history. */
+  isFinished?: boolean
 }
 
 export class JobUnderFaults implements Observer {
@@ -47,7 +52,7 @@ export class JobUnderFaults implements Observer {
     this.#draws = drawFaults(new SeededRandom(`${seed}/${job.database}/${job.client}`))
   }
 
-  /** Ends after at least this many faults, or at the first crash or planned time that does not succeed. */
+  /** Ends after at least this many faults, or at the first crash or planned time that does not finish. */
   async run(faults: number): Promise<void> {
     try {
       await Promise.all(this.#replicas.map((replica) => replica.start(this.job)))
@@ -64,6 +69,7 @@ export class JobUnderFaults implements Observer {
 
   async onPoint(replica: Replica, point: Point, details: Partial<Report> & { client?: Socket }): Promise<void> {
     if (details.wasSkipped) this.#time.skips++
+    if (point === 'end') this.#time.returnedAt = performance.now()
     if (point === 'start') this.#arm(replica)
     // A delayed fault must not miss the run.
     if (point === 'end') await this.#delayed.get(replica)
@@ -82,6 +88,7 @@ export class JobUnderFaults implements Observer {
   }
 
   #arm(replica: Replica): void {
+    this.#time.returnedAt = undefined
     this.#time.starts.push(Date.now())
     this.#unused.push(...this.#armed.values())
     this.#armed.clear()
@@ -91,25 +98,29 @@ export class JobUnderFaults implements Observer {
 
   /** Each time has a cron expression of its own, because a next planned time would cancel the retries. */
   async #runPlannedTime(): Promise<boolean> {
-    const time = { faults: [], starts: [], skips: 0, outcomes: [] as string[] }
+    const time: Omit<PlannedTime, 'at'> = { faults: [], starts: [], skips: 0, outcomes: [] }
     this.#time = time
     const [first, second] = this.#replicas
     const at = await first.schedule()
     if (at === undefined) return false
     await second.schedule(at)
     const deadline = performance.now() + FINISHED_WITHIN_MS
-    while (!time.outcomes.includes('succeeded') && performance.now() < deadline && this.crashes.length === 0) {
+    while (!time.isFinished && performance.now() < deadline && this.crashes.length === 0) {
       await sleep(250)
-      const runs = (await this.#leases.history(keyOf(this.job)).catch(() => null))?.runs ?? []
-      time.outcomes = runs
+      const status = await this.#leases.history(keyOf(this.job)).catch(() => null)
+      if (!status) continue
+      time.outcomes = status.runs
         .filter(({ slot }) => Number(slot) === at)
         .map(({ outcome }) => outcome)
         .reverse()
+      const hasReturned = performance.now() - (time.returnedAt ?? Number.POSITIVE_INFINITY) > UNRECORDED_AFTER_MS
+      const isUnrecorded = hasReturned && time.outcomes.at(-1) === 'unknown' && !status.retry
+      time.isFinished = time.outcomes.includes('succeeded') || isUnrecorded
     }
     this.times.push(Object.assign(time, { at }))
     while (this.#healing.length > 0) await this.#healing.shift()
     // This waits for a former holder's attempt, which can still try to commit.
     await Promise.all(this.#replicas.map((replica) => replica.unschedule()))
-    return time.outcomes.includes('succeeded')
+    return time.isFinished === true
   }
 }

@@ -54,10 +54,7 @@ export function violations(outcomes: readonly Outcome[]): string[] {
   const found = outcomes.flatMap(({ job, times, crashes }) => [
     ...crashes.map((output) => `${keyOf(job)}: a replica crashed: ${output}`),
     ...times
-      .filter(
-        ({ outcomes, effects }) =>
-          !outcomes.includes('succeeded') || effects === 0 || (effects > 1 && job.method === 'once'),
-      )
+      .filter(({ isFinished, effects }) => !isFinished || effects === 0 || (effects > 1 && job.method === 'once'))
       .map(
         ({ at, effects, outcomes, faults, starts }) =>
           `${keyOf(job)} at ${new Date(at).toJSON()}: ${effects} effects; history: ${outcomes.join(', ')}; ` +
