@@ -1,4 +1,4 @@
-/** A replica of one job, which uses the package in `dist/bundle/`, as an application would. Its argument is a `WorkerConfig`. */
+/** A replica of one job, which uses the package in `dist/bundle/`. Its argument is a `WorkerConfig`. */
 import { ROOT } from '../../results/record.js'
 import { loader } from '../swarm/library.js'
 import { IDLE_MS, type Job, keyOf, type Point, TTL_MS } from './plan.js'
