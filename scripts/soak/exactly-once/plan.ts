@@ -27,7 +27,7 @@ export type Kind = (typeof KINDS)[number]
 export interface Fault {
   readonly kind: Kind
   readonly point: Point
-  /** With 0, the attempt waits at the point for the fault. Otherwise it goes on, and the fault follows this much later. */
+  /** With 0, the attempt waits at the point for the fault. Otherwise it goes on, and is struck this much later. */
   readonly afterMs: number
   /** Chooses how long the fault lasts, from 0 to 1. */
   readonly length: number
