@@ -121,6 +121,8 @@ export class JobUnderFaults implements Observer {
     while (this.#healing.length > 0) await this.#healing.shift()
     // This waits for a former holder's attempt, which can still try to commit.
     await Promise.all(this.#replicas.map((replica) => replica.unschedule()))
+    // That attempt can meet a fault too, and a replica that is draining would refuse the next schedule.
+    while (this.#healing.length > 0) await this.#healing.shift()
     return time.isFinished === true
   }
 }

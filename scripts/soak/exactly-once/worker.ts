@@ -87,7 +87,8 @@ async function obey(command: Command): Promise<number | undefined> {
 
 process.on('disconnect', () => process.exit())
 process.on('message', async ({ id, command }: { id: number; command?: Command }) => {
-  if (command) return process.send?.({ id, result: await obey(command) })
+  const fail = (cause: unknown) => Promise.reject(new Error(`the command ${command?.type} failed`, { cause }))
+  if (command) return process.send?.({ id, result: await obey(command).catch(fail) })
   waiting.get(id)?.()
   waiting.delete(id)
 })

@@ -90,6 +90,16 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
   const runAlone: Run = (statement) => readAlone((query) => sessionOf(query).run(statement))
   const queryAlone: Query = async (sql) => (orm.queryAlone ? orm.queryAlone(sql) : readAlone((query) => query(sql)))
 
+  /** Returns the error of a write whose ORM has rejected with `error`. */
+  async function failureOf({ failure, success, hasWorkStarted }: Progress, error: unknown): Promise<unknown> {
+    if (failure) return failure.error
+    // postgres.js rejects as soon as its connection breaks.
+    if (!success) return hasWorkStarted && isClosedConnection(error) ? connectionLostError(error, false) : error
+    // A hook that runs after the commit can fail with the same error as the commit itself.
+    const isRefused = isRefusedCommit(error) && (await success.session.status?.(queryAlone)) === 'aborted'
+    return isRefused ? error : unknownOutcomeError(error)
+  }
+
   async function attempt(progress: Progress, ...[claims, markers, work]: Parameters<Transact<Transaction>>) {
     const inside = enclose(orm.client, tableName, claims)
     async function guarded(transaction: Transaction, session: OrmSession, query: Query, gate: Gate) {
@@ -126,13 +136,7 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
         }
       })
     } catch (error) {
-      if (progress.failure) throw progress.failure.error
-      // postgres.js rejects as soon as its connection breaks.
-      if (!progress.success)
-        throw progress.hasWorkStarted && isClosedConnection(error) ? connectionLostError(error, false) : error
-      // A hook that runs after the commit can fail with the same error as the commit itself.
-      const isRefused = isRefusedCommit(error) && (await progress.success.session.status?.(queryAlone)) === 'aborted'
-      throw isRefused ? error : unknownOutcomeError(error)
+      throw await failureOf(progress, error)
     }
     // Knex resolves as soon as the callback has ended the transaction.
     if (!progress.success) throw progress.failure ? progress.failure.error : endedError()
