@@ -89,13 +89,15 @@ function planIfDue(context: ScheduleContext, time: PlannedTime, slots: SlotRecor
 export function delayRetry(schedule: Schedule, time: PlannedTime, isOwn: boolean): void {
   const { clock, random } = schedule.jobs.host.settings.environment
   const share = random.next() * RETRY_SHARE
-  const earlyMs = retryPauseMs(time.attempts, share, schedule.retryDelayMs)
-  const lateMs = retryPauseMs(time.attempts, 1 - share, schedule.retryDelayMs)
+  // If shutdowns made the pause longer, it could outgrow the window of the attempts that make up for them.
+  const failures = Math.max(time.attempts - time.shutdowns, 1)
+  const earlyMs = retryPauseMs(failures, share, schedule.retryDelayMs)
+  const lateMs = retryPauseMs(failures, 1 - share, schedule.retryDelayMs)
   const spareMs = windowEnd(schedule, time.at, time.aliveAt) - START_MS - clock.wall()
   if (isOwn) return time.awaitRetry(clock.now() + Math.max(Math.min(lateMs, spareMs), earlyMs))
   // A replica that comes late must not begin a long pause anew, so it trusts the other host's clock for all but the
   // default pause. The time of a crash is unknown, so it then waits as long as the window allows.
-  const restMs = Math.max(time.aliveAt + earlyMs - clock.wall(), retryPauseMs(time.attempts, share))
+  const restMs = Math.max(time.aliveAt + earlyMs - clock.wall(), retryPauseMs(failures, share))
   const limitMs = time.hasRecordedEnd ? restMs : Math.max(restMs, spareMs - 2 * START_POLL.capMs)
   time.awaitRetry(clock.now() + Math.min(earlyMs - time.sinceEndMs(clock), limitMs))
 }

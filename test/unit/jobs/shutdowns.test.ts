@@ -50,6 +50,12 @@ for (const replicas of [1, 3])
       assert.deepEqual([state, problem, retry], alert ? ['failed', 'failed', undefined] : ['ok', undefined, undefined])
     })
 
+test('shutdowns do not make the pause longer than the window allows', async () => {
+  const { fleet, attempts, alerts } = setup(`fail ${closes(5)}`, { catchUpMs: 20 * SECOND })
+  await fleet.until(DUE + 10 * MINUTE)
+  assert.deepEqual([attempts(), alerts], [upTo(7), []])
+})
+
 test('the status announces the attempt that replaces the last one, and a late replica starts it', async () => {
   const { fleet, boot, attempts, alerts } = await afterLastAttempt()
   const { attempt, maxAttempts } = (await fleet.history()).retry
