@@ -216,6 +216,26 @@ for (const [name, write] of Object.entries({
     assert.deepEqual([results, kit.payments()], [[...Array(5).fill('closed'), 'accepted'], 1])
   })
 
+for (const stopped of [1, 2])
+  test(`during close(), attempt ${stopped} of 2 can write once it has been stopped, because no retry follows`, async (t) => {
+    const { pay, payments } = setUp(t)
+    const fleet = createFleet('2030-01-01T01:59Z')
+    const boot = () =>
+      fleet.replica().schedule({ cron: '0 2 * * *', retries: 1, onError() {} }, async (lease, { attempt }, self) => {
+        if (attempt < stopped) throw new Error('the only retry is used')
+        await self.leases.run('account', async (inner) => {
+          await Promise.all([once(lease.signal, 'abort'), fleet.replica().leases.stopJob('job')])
+          self.clock.timer(1_000, () => self.leases.close().then(boot, boot))
+          await once(inner.signal, 'abort')
+          pay(lease)
+          pay(inner)
+        })
+      })
+    boot()
+    await fleet.until('2030-01-01T02:10Z')
+    assert.deepEqual([fleet.starts.length, payments()], [stopped, 2])
+  })
+
 const INNER_LEASES = {
   'is accepted inside a slot that the retry would skip': [
     1,
