@@ -1,7 +1,7 @@
 import { formatExactDuration } from '../connect/duration.js'
 import type { JobRun, JobStatus } from '../jobs/history/status.js'
 import { formatDuration } from '../util/format-duration.js'
-import { fullTime } from './wall-time.js'
+import { exactTime } from './wall-time.js'
 
 /** The zone in which the times of a job are shown. Without one, they are local. */
 export const zoneOf = ({ schedule }: JobStatus): string | undefined => schedule?.timeZone
@@ -25,5 +25,5 @@ export function formatSlot({ schedule }: JobStatus, { slot }: JobRun): string {
   if (!(slot instanceof Date)) return slot ?? '-'
   // The slot of a period in a time zone stands for a date, and not for an instant.
   const isDate = schedule && 'everyMs' in schedule && schedule.timeZone !== undefined
-  return isDate ? slot.toISOString().slice(0, 10) : fullTime(+slot, schedule?.timeZone)
+  return isDate ? slot.toISOString().slice(0, 10) : exactTime(+slot, schedule?.timeZone)
 }

@@ -9,7 +9,7 @@ import { zoneOf } from './job-fields.js'
 import { isScheduled } from './job-reasons.js'
 import { missedTimes } from './missed-times.js'
 import { nextTimes } from './next-times.js'
-import { fullTime } from './wall-time.js'
+import { exactTime, fullTime } from './wall-time.js'
 
 export interface UndoneTime {
   readonly slot: Date
@@ -96,7 +96,7 @@ export function timeToRerun(job: JobStatus): Date | undefined {
 }
 
 export const listTimes = (job: JobStatus, times: readonly UndoneTime[]): string =>
-  times.map(({ slot }) => fullTime(+slot, zoneOf(job))).join(', ')
+  times.map(({ slot }) => exactTime(+slot, zoneOf(job))).join(', ')
 
 /** Counts the times before the last of an entry that no trigger has taken over. Unlike naming them, this is cheap. */
 function countEarlierMisses(job: JobStatus, entry: JobRun): number {

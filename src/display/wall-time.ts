@@ -20,6 +20,12 @@ export const clockTime = (wallMs: number): string => parts(wallMs)[1]
 /** Formats as `2026-03-04 05:06:07 +0100`. */
 export const fullTime = (wallMs: number, zone?: string): string => parts(wallMs, zone).join(' ')
 
+/** Like `fullTime`, with any milliseconds. A planned time identifies its work, so a rerun must name it exactly. */
+export function exactTime(wallMs: number, zone?: string): string {
+  const [day, time, offset] = parts(wallMs, zone)
+  return `${day} ${time}${wallMs % 1_000 ? isoTime(wallMs).slice(-5, -1) : ''} ${offset}`
+}
+
 const pad2 = (number: number): string => String(number).padStart(2, '0')
 
 function parts(wallMs: number, zone?: string): [day: string, time: string, offset: string] {

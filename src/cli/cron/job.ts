@@ -1,4 +1,4 @@
-import { fullTime } from '../../display/wall-time.js'
+import { exactTime } from '../../display/wall-time.js'
 import type { ScheduledRun, ScheduleOptions } from '../../jobs/schedule/options.js'
 import type { Leftovers } from '../run/leftovers.js'
 import type { Variables } from './crontab.js'
@@ -33,4 +33,4 @@ export interface JobList {
 
 /** Names a run in a message. */
 export const describeRun = (key: string, { plannedAt, triggered }: Omit<ScheduledRun, 'attempt'>): string =>
-  `the ${triggered ? 'triggered ' : ''}run of ${JSON.stringify(key)} for ${fullTime(+plannedAt)}`
+  `the ${triggered ? 'triggered ' : ''}run of ${JSON.stringify(key)} for ${exactTime(+plannedAt)}`

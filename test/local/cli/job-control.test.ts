@@ -141,6 +141,21 @@ describe('pause, resume and trigger', { concurrency: 2 }, () => {
     assert.equal((await replica.ended).stdout.match(/^up 2026-03-04/gm).length, 2)
   })
 
+  isolatedTest('--force keeps exactly the time that is named, also as it is printed for a trigger', async (cli) => {
+    const replica = cli.start(['cron', '--idle-poll', '1s', 'k', '0 0 29 2 *', '-c', 'echo $HOLDFAST_PLANNED_AT'])
+    await waitForStatus(cli, 'k', ({ schedule }) => schedule)
+    const trigger = (...flags: string[]) => cli.run(['trigger', '--wait', '1m', ...flags, 'k'])
+    const [, printed] = /triggered "k" for (.*) \(store/.exec((await trigger()).stderr)
+    const [, listed] = /TRIGGERED BY\n(\S+ \S+ \S+) /.exec((await cli.run(['history', 'k'])).stdout)
+    for (const time of [printed, listed]) assert.match((await trigger('--planned-at', time)).stderr, /has succeeded/)
+    // A whole second, and a time that has run, are what a trigger without a time would avoid.
+    const whole = '2026-03-04T01:30:00.000Z'
+    for (const time of [listed, whole]) assert.equal((await trigger('--force', '--planned-at', time)).code, 0)
+    replica.process.kill('SIGTERM')
+    const [first, ...forced] = (await replica.ended).stdout.trim().split('\n')
+    assert.deepEqual(forced, [first, whole])
+  })
+
   isolatedTest('the remedy that history suggests reruns the planned time, and --wait reports the end', async (cli) => {
     const { cron, plannedAt } = await registerEarlier(cli, 'k')
     const command = `echo $HOLDFAST_PLANNED_AT; test -e ${cli.directory}/fixed || exit 3`
