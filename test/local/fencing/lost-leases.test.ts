@@ -217,7 +217,7 @@ for (const [name, write] of Object.entries({
   })
 
 for (const stopped of [1, 2])
-  test(`during close(), attempt ${stopped} of 2 can write once it has been stopped, because no retry follows`, async (t) => {
+  test(`during close(), attempt ${stopped} of 2 can write if it was stopped, as no retry follows`, async (t) => {
     const { pay, payments } = setUp(t)
     const fleet = createFleet('2030-01-01T01:59Z')
     const boot = () =>
