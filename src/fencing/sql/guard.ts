@@ -62,7 +62,7 @@ export interface SqlGuard<Client> {
    * driver's `query()` delays or repeats.
    * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
    */
-  write<T>(lease: Fenced | FencedGroup, write: (client: Client) => PromiseLike<T> | T): Promise<T>
+  write<T>(lease: Fenced | FencedGroup, write: (client: Client) => Promise<T> | PromiseLike<T> | T): Promise<T>
   /**
    * Like `write()`, but also commits a marker for `id`, and skips the callback if that marker exists. However often
    * the work is retried or rerun, its transaction commits at most once, and it has committed if the call resolves.

@@ -26,7 +26,8 @@ import type { Claim, FencedGroup } from '../../group.js'
  * The marker of a name is kept forever. That of a planned time is deleted 90 days after both that time and the commit.
  * From then on, every time up to that one throws a `RangeError` unless it still has a marker, even if it never ran.
  */
-export type WorkId = string | { readonly plannedAt: Date; readonly step?: string | number | bigint }
+export type WorkId =
+  string | { readonly plannedAt: Date } | { readonly plannedAt: Date; readonly step: string | number | bigint }
 
 /** The result of a guard's `once()`. `ran` is false if the work has committed before. Its value is not stored. */
 export type GuardOnceResult<T> = { readonly ran: true; readonly value: T } | { readonly ran: false }

@@ -17,7 +17,10 @@ import type { Transactions } from './transactions.js'
  * ```
  */
 export function knexTransactions<Transaction extends { raw(sql: string): PromiseLike<unknown> }, Options>(
-  knex: { readonly isTransaction?: boolean; transaction(work: Callback<Transaction>, options?: Options): Promise<Any> },
+  knex: {
+    readonly isTransaction?: boolean | undefined
+    transaction(work: Callback<Transaction>, options?: Options): Promise<Any>
+  },
   options?: NoInfer<Options>,
 ): Transactions<Transaction> {
   const caller = 'knexTransactions'

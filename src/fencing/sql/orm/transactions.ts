@@ -35,8 +35,7 @@ export interface Transactions<Transaction> {
   readonly [TRANSACT]: (settings: OrmSettings) => Transact<Transaction>
 }
 
-export const isTransactions = <Transaction>(value: unknown): value is Transactions<Transaction> =>
-  TRANSACT in Object(value)
+export const isTransactions = (value: unknown): value is Transactions<unknown> => TRANSACT in Object(value)
 
 export function ormGuard<Transaction>(
   transactions: Transactions<Transaction>,
