@@ -64,6 +64,8 @@ export function createClientClass(description: PostgresDescription, warn: Warn):
     constructor(config?: object) {
       super({ ...config, ...urlConfig(), enableChannelBinding: binding !== 'disable' })
       setTlsHost(this.connection.stream, this.host)
+      // If a password function fails, pg leaves the socket open until the server's login timeout.
+      this.connection.on('error', () => this.connection.stream.destroy())
       if (binding === 'require') requireChannelBinding(this.connection)
     }
   }

@@ -87,7 +87,10 @@ function adopt(defaults: Values, { values, refused }: Copy): void {
     }
     // pg reads a default only if neither the URL nor a variable has the setting.
     const isRefused = refused.includes(name) && !(own[name] instanceof Object)
-    const property = isRefused ? { get: refuse } : { value: values[name] ?? own[name], writable: true }
-    Object.defineProperty(defaults, name, { ...property, configurable: true, enumerable: !isRefused })
+    const value = isRefused ? refuse : (values[name] ?? own[name])
+    // It calls a password function only if the server asks for a password.
+    const isRead = isRefused && name !== 'password'
+    const property = isRead ? { get: refuse } : { value, writable: true }
+    Object.defineProperty(defaults, name, { ...property, configurable: true, enumerable: !isRead })
   }
 }

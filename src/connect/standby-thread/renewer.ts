@@ -1,11 +1,21 @@
+import { deadlineOf } from '../../core/deadline.js'
 import type { Call } from '../../core/dispatcher.js'
-import { LeaseRenewer, type RenewerArguments } from '../../core/renewer.js'
+import { LeaseRenewer, type RenewalPolicy, type RenewerArguments } from '../../core/renewer.js'
 import type { Clock } from '../../runtime/environment.js'
 import type { LossReason, RenewOutcome } from '../../store.js'
 import { type Slot, textOf } from './slots.js'
 import type { Confirmable, StandbyThread } from './thread.js'
 
 export type LeaseKeeper = Pick<StandbyThread, 'slots' | 'leases' | 'poll' | 'deliver'>
+
+/** The thread asks about a long lease after this time, so that it learns of a loss within the wait after a promotion. */
+const OVERDUE = { minMs: 15_000, inIntervals: 1.5 }
+
+/** Returns how much of a lease is left when the thread takes over: half of its TTL, or more if a renewal is overdue. */
+function reserveMs(ttlMs: number, policy: RenewalPolicy): number {
+  const overdueMs = Math.max(OVERDUE.minMs, OVERDUE.inIntervals * policy.renewEveryMs)
+  return Math.max(ttlMs / 2, deadlineOf(0, ttlMs, policy) - overdueMs)
+}
 
 /** Renews a lease on the event loop as usual, and also learns of the standby thread's renewals and losses. */
 export class BackedRenewer extends LeaseRenewer implements Confirmable {
@@ -26,7 +36,7 @@ export class BackedRenewer extends LeaseRenewer implements Confirmable {
     this.#owner = held.owner
     const text = textOf(held)
     this.#slot = thread.slots.take(text)
-    this.#slot.fill(store, held, text, policy, Math.min(grant.ttlMs, held.ttlMs), this.deadline)
+    this.#slot.fill(store, held, text, policy, reserveMs(Math.min(grant.ttlMs, held.ttlMs), policy), this.deadline)
     thread.leases[this.#slot.index] = this
   }
 

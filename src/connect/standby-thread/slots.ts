@@ -9,7 +9,7 @@ const SLOTS_PER_PAGE = 256
 const SMALLEST_SLOT_BYTES = 256
 
 // A slot consists of these 8-byte fields, followed by the owner token, the namespace and the key.
-const [VERSION, DEADLINE, MAX_HOLD, GRANTED_TTL, STORE, TTL, LOCK_DELAY, DRIFT] = [0, 1, 2, 3, 4, 5, 6, 7]
+const [VERSION, DEADLINE, MAX_HOLD, RESERVE, STORE, TTL, LOCK_DELAY, DRIFT] = [0, 1, 2, 3, 4, 5, 6, 7]
 const [MARGIN, RENEW_EVERY, CALL_TIMEOUT, OWNER_LENGTH, NAMESPACE_LENGTH, TEXT_BYTES] = [8, 9, 10, 11, 12, 13]
 const [FENCE, FENCE_FLOOR] = [14, 15]
 const FIELD_BYTES = 16 * 8
@@ -64,17 +64,18 @@ export class Slot {
     this.#views.numbers[this.#at + MAX_HOLD] = time
   }
 
-  get grantedTtlMs(): number {
-    return this.#get(GRANTED_TTL)
+  /** The thread takes over once less than this is left. */
+  get reserveMs(): number {
+    return this.#get(RESERVE)
   }
 
   /** `text` is the result of `textOf(held)`. */
-  fill(store: number, held: HeldRef, text: string, policy: RenewalPolicy, grantedTtlMs: number, deadline: number) {
+  fill(store: number, held: HeldRef, text: string, policy: RenewalPolicy, reserveMs: number, deadline: number) {
     const { numbers, bigints, bytes } = this.#views
     const at = this.#at
     numbers[at + DEADLINE] = deadline
     numbers[at + MAX_HOLD] = Number.POSITIVE_INFINITY
-    numbers[at + GRANTED_TTL] = grantedTtlMs
+    numbers[at + RESERVE] = reserveMs
     numbers[at + STORE] = store
     numbers[at + TTL] = held.ttlMs
     numbers[at + LOCK_DELAY] = held.lockDelayMs

@@ -6,9 +6,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, type TestContext, test } from 'node:test'
 import { promisify } from 'node:util'
+import pg from 'pg'
+import { connect } from '../../../src/connect/index.js'
 import { forward, listen } from '../../support/cli/tls.js'
 import { postgresServer } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
+import { until } from '../../support/waiting/until.js'
 
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-threads-'))
 const [postgres, redis] = await Promise.all([postgresServer(), redisServer({ tls: true })])
@@ -72,8 +75,9 @@ async function outputOf(body: string, { flags = [], env = {} } = {}): Promise<st
 
 /** Returns a URL of PostgreSQL, behind a relay that notices the password. */
 async function tapped(t: TestContext) {
-  const tap = { url: '', sawPassword: false }
+  const tap = { url: '', sawPassword: false, sockets: [] }
   const port = await listen(t, (socket) => {
+    tap.sockets.push(socket)
     forward(socket, postgres.port)
     socket.on('data', (data) => {
       tap.sawPassword ||= data.includes(PASSWORD)
@@ -163,6 +167,25 @@ describe('the threads', { concurrency: true }, () => {
     for (const line of lines.slice(3)) assert.match(line, REFUSAL)
   })
 
+  test('a function in pg.defaults.password stops a thread only if the server asks for a password', async () => {
+    const output = await outputOf(`
+      pg().defaults.password = async () => '${PASSWORD}'
+      const all = [await open('${postgres.url()}'), await open('${postgres.url()}', { heartbeat: 'thread', namespace: 'b' })]
+      console.log(outcomeOf(...(await Promise.all(all.map(take)))))
+      const leases = await open('${postgres.url('app')}', { heartbeat: 'thread' })
+      await leases.inspect('k').catch((error) => console.log(error.message))`)
+    assert.match(output, /^renewed\n.*pg\.defaults\.password cannot be copied to a thread.*workerFile/)
+  })
+
+  test('a login whose password function fails leaves no connection behind', async (t) => {
+    const tap = await tapped(t)
+    const password = t.mock.fn(() => Promise.reject(new Error('no token')))
+    t.mock.property(pg.defaults, 'password', password)
+    await using leases = await connect(tap.url.replace(`:${PASSWORD}`, ''), { onWarning() {} })
+    await assert.rejects(leases.inspect('k'), /no token/)
+    await until('the sockets are closed', async () => tap.sockets.every((socket) => socket.destroyed))
+  })
+
   for (const [name, setUp, launch] of [
     ['--use-system-ca', '', { flags: ['--use-system-ca'], env: { SSL_CERT_FILE: fileWith(redis.ca, 'pem') } }],
     ['--use-openssl-ca', '', { flags: ['--use-openssl-ca'], env: { SSL_CERT_FILE: fileWith(redis.ca, 'pem') } }],
@@ -232,6 +255,19 @@ describe('the threads', { concurrency: true }, () => {
         }
       console.log(kept.held)`)
     assert.equal(output, 'missing true true\nmissing true true\ntrue')
+  })
+
+  test('standby thread: with a TTL of minutes, it learns of a loss within the wait after a promotion', async () => {
+    const output = await outputOf(`
+      const leases = await open('${postgres.url()}', { ttlMs: 180_000 })
+      const lease = await take(leases)
+      const waitEndsAt = performance.now() + 31_000
+      const client = new (pg().Client)('${postgres.url()}')
+      await client.connect()
+      await client.query('delete from holdfast.leases where fence = $1', [lease.fence])
+      while (lease.held && performance.now() < waitEndsAt) block(20)
+      console.log(lease.held)`)
+    assert.equal(output, 'false')
   })
 
   test('a process without TLS does not read the certificates', async () => {

@@ -84,7 +84,7 @@ export class Watcher {
   #takeOverEndangered(now: number, silentMs: number): void {
     for (const slot of this.#slots) {
       const { version, deadline } = slot
-      const isEndangered = isHeld(slot, now) && deadline - now < slot.grantedTtlMs / 2
+      const isEndangered = isHeld(slot, now) && deadline - now < slot.reserveMs
       const lease = isEndangered && !this.#takeovers.has(slot) && version % 2 !== 0 && slot.read(version)
       if (lease && this.#mayRenew(slot, lease.store, now, silentMs))
         void this.#takeOver(slot, lease, {
