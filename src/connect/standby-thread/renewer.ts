@@ -8,7 +8,7 @@ import type { Confirmable, StandbyThread } from './thread.js'
 
 export type LeaseKeeper = Pick<StandbyThread, 'slots' | 'leases' | 'poll' | 'deliver'>
 
-/** The thread asks about a long lease after this time, so that it learns of a loss within the wait after a promotion. */
+/** The thread renews a long lease after this time, to learn of a loss within the wait after a promotion. */
 const OVERDUE = { minMs: 15_000, inIntervals: 1.5 }
 
 /** Returns how much of a lease is left when the thread takes over: half of its TTL, or more if a renewal is overdue. */

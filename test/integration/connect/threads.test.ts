@@ -170,7 +170,8 @@ describe('the threads', { concurrency: true }, () => {
   test('a function in pg.defaults.password stops a thread only if the server asks for a password', async () => {
     const output = await outputOf(`
       pg().defaults.password = async () => '${PASSWORD}'
-      const all = [await open('${postgres.url()}'), await open('${postgres.url()}', { heartbeat: 'thread', namespace: 'b' })]
+      const url = '${postgres.url()}'
+      const all = [await open(url), await open(url, { heartbeat: 'thread', namespace: 'b' })]
       console.log(outcomeOf(...(await Promise.all(all.map(take)))))
       const leases = await open('${postgres.url('app')}', { heartbeat: 'thread' })
       await leases.inspect('k').catch((error) => console.log(error.message))`)
