@@ -20,7 +20,7 @@ systemEnvironment().clock = new Proxy({}, { get: (_, name) => own.clock[name].bi
 const orders = ({ deadline = 5_000, killAt = null, pid = 7, cookie = 'a', sentAt = 0 }) => {
   const root = { pid, started: null, cookie, ownGroup: true, cgroup: null }
   const sent = { host: sentAt, wall: sentAt, isPrivate: false }
-  return encodeOrders({ slot: 0, key: 'k', holdfast: 1, root, plan, deadline, killAt, sent })
+  return encodeOrders({ key: 'k', holdfast: 1, root, plan, deadline, killAt, sent })
 }
 
 async function startWatchdog(t, isPrivate = false, args: string[] = []) {

@@ -202,12 +202,12 @@ for (const [reply, notices] of [
 
 test('commands that come and go leave the helpers, and the orders of the others, in place', (t) => {
   const { env, lease, link, watchdogs, backups } = supervise(t)
-  const slotOf = (cookie: string) => {
+  const indexOf = (cookie: string) => {
     const other = new WatchdogLink(lease, plan, cookie, null, env, () => [])
     t.after(() => void other.stop())
-    return backups[0].orders.slot
+    return Number.parseInt(backups[0].text.trimEnd().split('\n').at(-1), 10)
   }
-  assert.equal(slotOf('b'), 1)
+  assert.equal(indexOf('b'), 1)
   void link.stop()
-  assert.deepEqual([slotOf('c'), slotOf('d'), watchdogs[0].signalCode], [0, 2, null])
+  assert.deepEqual([indexOf('c'), indexOf('d'), watchdogs[0].signalCode], [0, 2, null])
 })
