@@ -1,7 +1,7 @@
 /** The end of a command that was asked to stop. A shell exits at once on TERM, while its programs still clean up. */
 import { constants } from 'node:os'
 import type { SlotRun } from '../../jobs/run/finish.js'
-import { type Environment, sleep } from '../../runtime/environment.js'
+import { type Environment, nextLoopIteration, sleep } from '../../runtime/environment.js'
 import { signalExitCode } from '../exit.js'
 import type { CommandResult } from '../process/child.js'
 import { formatProcess } from '../process/processes.js'
@@ -41,7 +41,8 @@ export async function waitForStopping(
   let announceAt = clock.now() + ANNOUNCE_AFTER_MS
   while (deadline.isWatching) {
     const left = tree.stillStopping()
-    if (left.length === 0) return
+    // The other runs look first, because each process that is found to have exited makes the latest scan useless.
+    if (left.length === 0) return tree.hasSiblings ? nextLoopIteration() : undefined
     if (clock.now() >= announceAt) {
       announceAt = Number.POSITIVE_INFINITY
       scope.say(`keeping the lease until these processes have stopped: ${left.map(formatProcess).join(', ')}`)
