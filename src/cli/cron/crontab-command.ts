@@ -37,10 +37,13 @@ export interface Supervision extends Pick<ScheduleOptions, 'retries' | 'retryDel
   readonly skipWhileRunning?: boolean | undefined
   /** Whether the command has its own pipes, as with `--prefix-output` or a hook. */
   readonly capturesOutput?: boolean
+  /** Whether this host can make real pipes, which every command then has unless it leaves processes running. */
+  readonly hasPipes?: boolean
 }
 
 /** Names what a command probably does not do as its author expects. */
-export function commandWarnings(command: string, { leftovers, capturesOutput }: Supervision, shell = ''): string[] {
+export function commandWarnings(command: string, supervision: Supervision, shell = ''): string[] {
+  const { leftovers, capturesOutput, hasPipes } = supervision
   const { script, input } = splitInput(command)
   const unquoted = script.replace(/\\.|'[^']*'|"(?:\\.|[^"\\])*"|`[^`]*`/gs, '_')
   const isOpen = /["'`]|[({][^(){}]*$/.test(unquoted)
@@ -54,7 +57,8 @@ export function commandWarnings(command: string, { leftovers, capturesOutput }: 
     warnings.push(
       'the input after % is a socket, which Linux cannot open by a path. Put "cat |" before the program that reads it',
     )
-  if (!capturesOutput && /\/dev\/std(?:out|err)\b|\/(?:dev|self)\/fd\/[12]\b/.test(script))
+  const sharesOutput = !capturesOutput && (!hasPipes || leftovers === 'leave')
+  if (sharesOutput && /\/dev\/std(?:out|err)\b|\/(?:dev|self)\/fd\/[12]\b/.test(script))
     warnings.push(
       "this reopens holdfast's output, which can fail or truncate a log. " +
         'Redirect with >&1 or >&2 instead. If a program needs the path, pass --prefix-output',

@@ -11,7 +11,7 @@ import { SHELL } from '../process/shell.js'
 import { storeVariables } from '../run/runner.js'
 import type { CommandSession } from '../run/session.js'
 import { describeRun, type Job } from './job.js'
-import { OutputCapture } from './output-capture.js'
+import { isOutputBackedUp, OutputCapture } from './output-capture.js'
 import { waitToSpawn } from './spawn-queue.js'
 
 /** Less than the library waits for an alert, so that no other replica repeats it meanwhile. */
@@ -68,9 +68,8 @@ export class Hooks {
     return this.#scripts.onFailure !== undefined
   }
 
-  /** Without a hook, the command writes directly to holdfast's stdout and stderr. */
-  captureOutput(): Promise<OutputCapture> | undefined {
-    return this.hasAlerts || this.#scripts.onSuccess !== undefined ? OutputCapture.open() : undefined
+  get needsOutput(): boolean {
+    return this.hasAlerts || this.#scripts.onSuccess !== undefined
   }
 
   succeeded(job: Job, { plannedAt, attempt, triggered }: ScheduledRun, output: Buffer | undefined): void {
@@ -105,8 +104,18 @@ export class Hooks {
     return running
   }
 
-  /** The hook is out of reach of signals, so that a deploy does not lose an alert. */
   async #run(script: string, job: Job, event: HookEvent): Promise<HookResult> {
+    // An alert cannot wait for the reader of the output.
+    const capture = isOutputBackedUp(job.key) ? undefined : await OutputCapture.protect(job.key)
+    try {
+      return await this.#supervise(script, job, event, capture)
+    } finally {
+      await capture?.finish()
+    }
+  }
+
+  /** The hook is out of reach of signals, so that a deploy does not lose an alert. */
+  async #supervise(script: string, job: Job, event: HookEvent, capture?: OutputCapture): Promise<HookResult> {
     const { clock, random } = systemEnvironment()
     await waitToSpawn()
     // A variable that is undefined is not inherited from an enclosing holdfast.
@@ -127,7 +136,8 @@ export class Hooks {
       HOLDFAST_FENCE: undefined,
       HOLDFAST_READ_FENCE: undefined,
     }
-    const launch = { stdio: ['pipe', 'inherit', 'inherit'], input: event.output ?? '', isDetached: true } as const
+    const stdio = ['pipe', ...(capture?.stdio ?? (['inherit', 'inherit'] as const))] as const
+    const launch = { stdio, input: event.output ?? '', isDetached: true }
     const { tree, ended } = startCommand([SHELL, '-c', script], env, random.id(), null, launch)
     const deadline = clock.now() + this.#limitMs
     const result = await within(clock, this.#limitMs, ended)

@@ -29,7 +29,8 @@ export function muteLibraries(): void {
   for (const name of ['log', 'info', 'debug', 'warn', 'error', 'trace'] as const) console[name] = () => {}
 }
 
-const FULL_PIPE_PAUSE_MS = 10
+/** A fast reader empties a full pipe at once, so a write is tried several times before it begins to pause. */
+const FULL_PIPE = { tries: 4, maxPauseMs: 10 }
 let queue: Promise<unknown> = Promise.resolve()
 
 /** A longer write to a pipe can be mixed with the output of a command. */
@@ -56,8 +57,8 @@ export function say(message: string): void {
 
 let stdoutQueue: Promise<unknown> = Promise.resolve()
 
-/** Queues output of a command, unchanged. It is dropped if it cannot be written. */
-export function relay(fd: 1 | 2, bytes: Buffer): Promise<unknown> {
+/** Queues output of a command, unchanged. If it cannot be written, it is dropped, and the result is the error. */
+export function relay(fd: 1 | 2, bytes: Buffer): Promise<NodeJS.ErrnoException | null> {
   const written = (fd === 1 ? stdoutQueue : queue).then(() => writeAll(fd, bytes))
   if (fd === 1) stdoutQueue = written
   else queue = written
@@ -114,13 +115,29 @@ export async function flushMessages(withinMs: number): Promise<void> {
   await sleep(systemEnvironment().clock, withinMs, { signal: done.signal, keepAlive: true })
 }
 
+let writtenBytes = 0
+
+/** Like {@link flushMessages}, but gives up only after `idleMs` in which nothing could be written. */
+export async function flushWhileRead(idleMs: number): Promise<void> {
+  for (let before = -1; before !== writtenBytes;) {
+    before = writtenBytes
+    await flushMessages(idleMs)
+  }
+}
+
 /** Writes all bytes. Returns the error that stopped the write, or `null` on success. */
 async function writeAll(fd: number, bytes: Buffer): Promise<NodeJS.ErrnoException | null> {
-  for (let rest = bytes; rest.length > 0;) {
+  for (let rest = bytes, refusals = 0; rest.length > 0;) {
     const result = await writeOnce(fd, rest)
-    if (typeof result === 'number') rest = rest.subarray(result)
-    else if (result.code === 'EAGAIN') await sleep(systemEnvironment().clock, FULL_PIPE_PAUSE_MS, { keepAlive: true })
-    else return result
+    if (typeof result === 'number') {
+      rest = rest.subarray(result)
+      writtenBytes += result
+      refusals = 0
+    } else if (result.code !== 'EAGAIN') return result
+    else if (++refusals > FULL_PIPE.tries)
+      await sleep(systemEnvironment().clock, Math.min(refusals - FULL_PIPE.tries, FULL_PIPE.maxPauseMs), {
+        keepAlive: true,
+      })
   }
   return null
 }

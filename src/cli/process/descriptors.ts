@@ -20,7 +20,7 @@ interface Inherited {
   readonly unmarked: readonly number[]
 }
 
-function attempt<T>(read: () => T): T | undefined {
+export function attempt<T>(read: () => T): T | undefined {
   try {
     return read()
   } catch {
@@ -56,7 +56,7 @@ function findInProc(): Inherited {
   return { marked, unmarked: unmarked.filter((fd) => fd < highest) }
 }
 
-const openFilesLimit = (): number =>
+export const openFilesLimit = (): number =>
   Number(/^Max open files +(\d+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1] ?? Number.POSITIVE_INFINITY)
 
 /** Without `/proc`, an inherited pipe cannot be told from that of an event loop. */

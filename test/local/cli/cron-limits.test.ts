@@ -6,7 +6,7 @@ import { connect } from '../../../src/connect/index.js'
 import { isolatedTest } from '../../support/cli/fixture.js'
 import { crontabDueNow, registerEarlier } from '../../support/cli/jobs.js'
 
-describe('cron with many jobs, a stalled reader or a slow store', { concurrency: 2 }, () => {
+describe('cron with many jobs or a slow store', { concurrency: 2 }, () => {
   isolatedTest('a signal does not use up the times of all the jobs that wait to start', async (cli) => {
     const keys = Array.from({ length: 60 }, (_, index) => `k${index}`)
     await crontabDueNow(cli, Object.fromEntries(keys.map((key) => [key, 'kill $PPID'])))
@@ -23,24 +23,6 @@ describe('cron with many jobs, a stalled reader or a slow store', { concurrency:
     await cli.run(['cron', '--file=tab', '--max-running=1'])
     assert.equal(readFileSync(join(cli.directory, 'log'), 'utf8'), 'start\nend\n'.repeat(3))
     assert.match((await cli.run(['cron', '--file=tab', '--max-running=0'])).stderr, /--max-running must/)
-  })
-
-  isolatedTest('output does not pile up behind a reader that has stalled', async (cli) => {
-    const script = `
-      import { writeSync } from 'node:fs'
-      import { Readable } from 'node:stream'
-      import { OutputCapture } from '${new URL('../../../src/cli/cron/output-capture.js', import.meta.url)}'
-      for (let run = 0; run < 40; run++) {
-        const capture = new OutputCapture()
-        capture.read(Readable.from([Buffer.alloc(1 << 20)]), 1)
-        writeSync(2, (await capture.finish()).length + '\\n')
-      }
-      setTimeout(() => process.exit(), 1_000)`
-    const pipeline = '{ "$@"; touch done; } | until [ -e done ]; do sleep 0.2; done'
-    const node = [process.execPath, '--input-type=module', '-e', script]
-    const { stderr } = await cli.spawn('sh', ['-c', pipeline, 'sh', ...node]).ended
-    assert.equal(stderr.match(/dropping it/g)?.length, 1, stderr)
-    assert.equal(stderr.match(/^16384$/gm).length, 40)
   })
 
   isolatedTest('the exit waits for an alert that the store delays', async (cli) => {

@@ -30,11 +30,11 @@ const canRun = existsSync('/usr/sbin/cron') && spawnSync('unshare', [...UNSHARE,
 
 const SETUPS = [
   { name: 'by default, into a pipe', shell: '"$@" 2>&1 | cat >&2' },
-  { name: 'by default, into a socket', shell: 'exec "$@"', differences: { output: '2\nEND\n' } },
+  { name: 'by default, into a socket', shell: 'exec "$@"' },
   { name: 'with --prefix-output', shell: 'exec "$@" --prefix-output' },
 ]
 
-for (const { name, shell, differences } of SETUPS)
+for (const { name, shell } of SETUPS)
   isolatedTest(
     `commands have the effects that they have under Debian's cron, ${name}`,
     async (cli) => {
@@ -68,8 +68,8 @@ for (const { name, shell, differences } of SETUPS)
       // The reference lists these differences.
       assert.equal(expected.blank, '[c]\nEND\n')
       assert.equal(expected.path, 'text\nEND\n')
-      assert.deepEqual(await effects('holdfast'), { ...expected, blank: '[c ]\nEND\n', path: 'END\n', ...differences })
-      assert.equal(/reopens holdfast's output/.test(replica.stderr()), !shell.includes('--prefix-output'))
+      assert.deepEqual(await effects('holdfast'), { ...expected, blank: '[c ]\nEND\n', path: 'END\n' })
+      assert.doesNotMatch(replica.stderr(), /reopens holdfast's output/)
       assert.match(replica.stderr(), /keeps its final blanks.*the input after % is a socket/s)
     },
     { skip: !canRun && "needs Debian's cron, and the right to create a mount namespace" },
