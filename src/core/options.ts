@@ -300,8 +300,8 @@ export interface AcquireRequest {
   readonly isInGroup?: boolean
   /** The slot of a job, for its span. */
   readonly slot?: string
-  /** Set by `once()`. */
-  readonly isOnce?: boolean
+  /** Set if `once()` or `schedule()` wants the key for a run of a job. */
+  readonly purpose?: 'once' | 'schedule'
   /** See `Claim.readAhead`. */
   readonly readAhead?: readonly string[] | undefined
   /** Returns the async context of the caller that would receive a grant now, if that can change during the wait. */

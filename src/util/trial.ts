@@ -5,25 +5,25 @@
 import type { CallOptions, Claim, Finding, Probe } from '../store.js'
 
 export interface TrialClaim extends Claim {
-  /** The key is new and random, and no work runs under it. */
-  readonly isTrial?: boolean
   /**
-   * Asks for a grant during a restart grace period, which would otherwise hide a missing privilege. That is safe only
-   * because the key is new and random: nobody can have held it before the restart, and no work runs under it.
+   * The key of a `trial` is new and random, and no work runs under it.
+   *
+   * A `grace-trial` also asks for a grant during a restart grace period, which would otherwise hide a missing
+   * privilege. That is safe only because nobody can have held its key before the restart.
    */
-  readonly skipsGrace?: boolean
+  readonly purpose?: 'trial' | 'grace-trial'
 }
 
 /**
- * Begins the owner token of a trial that skips the grace period, and of no other lease. A store must keep nothing of
+ * Begins the owner token of a `grace-trial`, and of no other lease. A store must keep nothing of
  * such a trial from which it would later conclude that the grace period has ended. Unlike a field, the token is part of
  * every request, including those that a quorum adds.
  */
 export const GRACE_TRIAL_OWNER = 'trial.'
 
-export const isTrial = (claim: Partial<TrialClaim>): boolean => claim.isTrial === true
+export const isTrial = (claim: Partial<TrialClaim>): boolean => claim.purpose === 'trial' || skipsGrace(claim)
 
-export const skipsGrace = (claim: Partial<TrialClaim>): boolean => claim.skipsGrace === true
+export const skipsGrace = (claim: Partial<TrialClaim>): boolean => claim.purpose === 'grace-trial'
 
 export interface QuorumProbe extends Probe {
   /** `isUnknown` is set for a member that has never responded. */

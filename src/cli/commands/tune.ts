@@ -73,7 +73,7 @@ const onWarning: WarningListener = (warning) => {
 function markAsTrial(store: Store): void {
   const acquire = store.acquire.bind(store)
   store.acquire = (claim, call) => {
-    const trial: TrialClaim = { ...claim, isTrial: true }
+    const trial: TrialClaim = { ...claim, purpose: 'trial' }
     return acquire(trial, call)
   }
 }

@@ -62,11 +62,11 @@ export async function runTrial(examination: Examination): Promise<Trial> {
   const { store, terms } = examination
   const findings: Finding[] = []
   try {
-    const refusal = await tryLease(examination, false, findings)
+    const refusal = await tryLease(examination, 'trial', findings)
     if (!refusal) return { kind: 'granted', findings }
     const { retryAfterMs, restartGrace } = refusal
     const graceWarning = restartGrace ? describeRestartGrace(store, refusal) : undefined
-    const wasTried = restartGrace === true && !(await tryLease(examination, true, findings))
+    const wasTried = restartGrace === true && !(await tryLease(examination, 'grace-trial', findings))
     const error = notReadyError(store, terms.key.name, refusal)
     return { kind: 'not-ready', findings, retryAfterMs, graceWarning, wasTried, error }
   } catch (error) {
@@ -77,27 +77,20 @@ export async function runTrial(examination: Examination): Promise<Trial> {
 type NotReady = Extract<AcquireOutcome, { kind: 'not-ready' }>
 
 /** Keeps the usual length, on which a custom store may rely. */
-function newOwner({ random }: Environment, skipsGrace = false): string {
+function newOwner({ random }: Environment, purpose: TrialClaim['purpose']): string {
   const id = random.id()
-  return skipsGrace ? GRACE_TRIAL_OWNER + id.slice(GRACE_TRIAL_OWNER.length) : id
+  return purpose === 'grace-trial' ? GRACE_TRIAL_OWNER + id.slice(GRACE_TRIAL_OWNER.length) : id
 }
 
 /** Acquires, renews and releases the trial lease. Each step can need a privilege of its own. */
 async function tryLease(
   examination: Examination,
-  skipsGrace: boolean,
+  purpose: NonNullable<TrialClaim['purpose']>,
   findings: Finding[],
 ): Promise<NotReady | undefined> {
   const { store, environment, terms, leaseCallTimeoutMs } = examination
-  const owner = newOwner(environment, skipsGrace)
-  const claim: TrialClaim = {
-    ...terms,
-    owner,
-    minHoldMs: 0,
-    queue: false,
-    isTrial: true,
-    ...(skipsGrace && { skipsGrace }),
-  }
+  const owner = newOwner(environment, purpose)
+  const claim: TrialClaim = { ...terms, owner, minHoldMs: 0, queue: false, purpose }
   const { key, ttlMs, lockDelayMs, fenceFloor } = claim
   let extendedAt = environment.clock.now()
   const mayHaveExpired = () => environment.clock.now() - extendedAt >= ttlMs
@@ -151,7 +144,7 @@ const slowFinding = ({ store, leaseCallTimeoutMs }: Examination, tookMs: number)
 async function tryQueue(examination: Examination, held: TrialClaim): Promise<Finding[]> {
   const { store, environment } = examination
   if (store.traits.order !== 'fifo' || store.traits.expiry === 'session') return []
-  const waiter = { ...held, owner: newOwner(environment, held.skipsGrace), queue: true }
+  const waiter = { ...held, owner: newOwner(environment, held.purpose), queue: true }
   try {
     await acquire(examination, waiter)
     return []

@@ -198,7 +198,7 @@ describe('a promotion', { concurrency: 4 }, () => {
     await next.server.start()
     const store = await next.store(CHECKED)
     assertWaits(await ask(store))
-    const trial = { owner: 'trial.1', skipsGrace: true }
+    const trial = { owner: 'trial.1', purpose: 'grace-trial' }
     assert.equal((await ask(store, trial)).kind, 'granted')
   })
 

@@ -120,7 +120,7 @@ async function holdEach(store: Store, ...claims: Claim[]): Promise<void> {
 /** Ways to use a table, each with the wait that it causes for a caller with the default TTL. */
 const USES: Record<string, [waitMs: number, use: (store: Store) => Promise<unknown>]> = {
   defaults: [11_000, useDefaults],
-  trial: [11_000, (store) => hold(store, { ...claimFor(30_000), isTrial: true })],
+  trial: [11_000, (store) => hold(store, { ...claimFor(30_000), purpose: 'trial' })],
   longest: [21_000, (store) => holdEach(store, ...[15_000, 20_000, 12_000, 10_000].map((ms) => claimFor(ms)))],
   limited: [31_000, (store) => hold(store, claimFor(3_600_000))],
   delayed: [26_000, (store) => hold(store, { ...claimFor(10_000), lockDelayMs: 15_000 })],

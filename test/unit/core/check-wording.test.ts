@@ -62,7 +62,7 @@ for (const count of [1, 3]) {
     const refusal = { kind: 'not-ready', why: 'restarted', retryAfterMs: 30_000, restartGrace: true }
     const { findings, warnings } = await check(count, (inner) => ({
       probe: async (call) => ({ ...(await inner.probe(call)), findings: [{ ...finding, message: 'reworded' }] }),
-      acquire: async (claim, call) => (claim.skipsGrace ? inner.acquire(claim, call) : refusal),
+      acquire: async (claim, call) => (claim.purpose === 'grace-trial' ? inner.acquire(claim, call) : refusal),
     }))
     assert.deepEqual(
       [warnings, findings.filter(({ level }) => level === 'warning').length],
