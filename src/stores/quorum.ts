@@ -8,9 +8,9 @@ import type { MemberCall } from '../util/trial.js'
 import { rejectUrl } from '../util/wrong-argument.js'
 import { QuorumAcquire } from './quorum/acquire.js'
 import { inspect, list, probe, revoke, revokeGrant } from './quorum/admin.js'
-import { Admission } from './quorum/admission.js'
 import { adopt, detach } from './quorum/adoption.js'
 import { QuorumContext } from './quorum/context.js'
+import { QuorumLayoutCheck } from './quorum/layout-check.js'
 import { Members } from './quorum/members.js'
 import {
   combineTraits,
@@ -92,9 +92,9 @@ export function quorumStore(members: readonly Store[], options: AllowUndefined<Q
   const traits = combineTraits(members, isFenced)
   const context = new QuorumContext(new Members(members, environment), environment, isFenced, memberTimeoutMs)
   const name = `quorum(${members.map((member) => member.name).join(',')})`
-  const admission = new Admission(context)
+  const layout = new QuorumLayoutCheck(context)
   // A quorum of one has the layout of a single server.
-  const uncount = countOpen('member', members.length > 1 ? admission.redisMembers : 0)
+  const uncount = countOpen('member', members.length > 1 ? layout.redisMembers : 0)
   let isClosed = false
   let longestTtlMs = 0
 
@@ -114,9 +114,9 @@ export function quorumStore(members: readonly Store[], options: AllowUndefined<Q
   }
   const acquire = (claim: Claim, call: CallOptions): Promise<AcquireOutcome> => {
     const attempt = (now: number) => new QuorumAcquire(context, claim, call, now).run()
-    if (admission.admits(claim)) return run(call, attempt, claim.ttlMs)
+    if (layout.admits(claim)) return run(call, attempt, claim.ttlMs)
     const deadline = environment.clock.now() + (call.timeoutMs ?? Number.POSITIVE_INFINITY)
-    return run(call, () => admission.check(claim, deadline, () => run(call, attempt, claim.ttlMs)), claim.ttlMs)
+    return run(call, () => layout.check(claim, deadline, () => run(call, attempt, claim.ttlMs)), claim.ttlMs)
   }
   const memberFor = ({ memberIndex }: MemberCall) => (memberIndex === undefined ? undefined : members[memberIndex])
   // The member may be a quorum itself.

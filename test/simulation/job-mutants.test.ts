@@ -305,7 +305,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     ['crash later'],
     gauge("#status = 'unread'", "#status = 'complete'"),
   ],
-  ['wrong replica', 'a replica reports only once', ['throw'], cron('presence', 'this.#plan(pauseMs)', '')],
+  ['wrong replica', 'a replica reports only once', ['throw'], cron('replica-reporter', 'this.#plan(pauseMs)', '')],
   ['over the limit', 'a job does not wait for its place', ['limit', 'slow'], cron('job', ' || sleepMs > 0', '')],
 ])
   test(`mutant, ${rule}: ${name}`, async (t) => {

@@ -34,9 +34,9 @@ export function addStandbyThread(store: Store, config: ThreadConfig, workerFile?
   // A fake clock would not keep pace with the thread's.
   if (timeSource().isStale) return omitStandbyThread(store, 'fake timers were installed before holdfast was loaded')
   const launcher = launchers.getOrInsertComputed(workerFile, () => new Launcher(workerFile))
-  const cover = new Cover(store, config, launcher)
-  withCleanup(store, async () => cover.close())
-  remoteHeartbeats.set(store, cover)
+  const heartbeat = new StandbyHeartbeat(store, config, launcher)
+  withCleanup(store, async () => heartbeat.close())
+  remoteHeartbeats.set(store, heartbeat)
 }
 
 /** Makes the warning about a long pause say why the store has no standby thread. */
@@ -83,12 +83,12 @@ class Launcher {
     if (!thread) return this.#obstacle
     const advice = this.#workerFile ? SERVE_ADVICE : MOVE_WORK
     if (thread.failure) return `it failed (${thread.failure.message}); ${advice}`
-    return thread.presence.hasStarted ? undefined : `it has not begun to watch them; ${advice}`
+    return thread.liveness.hasStarted ? undefined : `it has not begun to watch them; ${advice}`
   }
 }
 
 /** Puts the leases of one store under the thread's watch, and warns of the pauses that it does not cover. */
-class Cover implements RemoteHeartbeat, LeaseMonitor {
+class StandbyHeartbeat implements RemoteHeartbeat, LeaseMonitor {
   readonly monitor = this
   readonly pauseBeforeExpiry = longPauseSince
   readonly #id = ++lastStore
@@ -136,7 +136,7 @@ class Cover implements RemoteHeartbeat, LeaseMonitor {
   #explain(options: MonitoredOptions, ttlMs: number, since: number, pauseMs: number): string | undefined {
     const [thread, { problem }] = [this.#thread, this.#launcher]
     if (problem || !thread) return `No standby thread renews its leases${problem ? `, because ${problem}` : ''}. `
-    const ownPauseMs = thread.presence.pauseSince(since, options.environment.clock.now())
+    const ownPauseMs = thread.liveness.pauseSince(since, options.environment.clock.now())
     if (ownPauseMs > slackMs(ttlMs, options.renewEveryMs, options) / 4)
       return 'The standby thread cannot help, because the whole process stood still. '
     const attempt = thread.latestAttempt(this.#id)

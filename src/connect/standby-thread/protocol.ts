@@ -12,8 +12,8 @@ export interface StandbyData {
   readonly port: MessagePort
   /** The memory of a `SharedState`. */
   readonly state: SharedArrayBuffer
-  /** The memory of a `Presence`. */
-  readonly presence: SharedArrayBuffer
+  /** The memory of a `ThreadLiveness`. */
+  readonly liveness: SharedArrayBuffer
   /** See `sharedCounters()`. */
   readonly counters: Int32Array
 }
@@ -40,7 +40,7 @@ const TIMES = 3
  * Whether the thread is there. It decides on its own end, because the application's timers may be gone, as after a
  * test file of Jest. An application that is about to block must know at once that it needs a new thread.
  */
-export class Presence {
+export class ThreadLiveness {
   readonly memory: SharedArrayBuffer
   readonly #times: Float64Array
   readonly #use: Int32Array

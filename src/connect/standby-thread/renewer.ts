@@ -3,7 +3,7 @@ import type { Call } from '../../core/dispatcher.js'
 import { LeaseRenewer, type RenewalPolicy, type RenewerArguments } from '../../core/renewer.js'
 import type { Clock } from '../../runtime/environment.js'
 import type { LossReason, RenewOutcome } from '../../store.js'
-import { type Slot, textOf } from './slots.js'
+import { type LeaseSlot, textOf } from './lease-slots.js'
 import type { Confirmable, StandbyThread } from './thread.js'
 
 export type LeaseKeeper = Pick<StandbyThread, 'slots' | 'leases' | 'poll' | 'deliver'>
@@ -24,7 +24,7 @@ export class BackedRenewer extends LeaseRenewer implements Confirmable {
   readonly #clock: Clock
   readonly #owner: string
   /** Unset once no confirmation may move the deadline. */
-  #slot: Slot | undefined
+  #slot: LeaseSlot | undefined
   #loss: LossReason | undefined
 
   constructor(thread: LeaseKeeper, store: number, args: RenewerArguments) {

@@ -16,18 +16,18 @@ import { acquirePart, type CompositeCall, type CompositeResult, failure, holderO
 import type { Parts } from '../composite-lease.js'
 import { PASSING_READER, SLOTS } from '../shared-keys.js'
 import { findWriter, outwaitReaders } from './passing-readers.js'
-import { ReaderSlot } from './reader-slot.js'
+import { ReaderPlace } from './reader-place.js'
 
-/** The backoff while every slot is held. */
+/** The backoff while every place is held. */
 const POLL = { baseMs: 20, capMs: 1_000 }
 /** How many waiting readers are admitted in one turn of the event loop, so that renewals get a turn in between. */
 const READERS_PER_STEP = 512
-/** How many readers that need a slot of their own are passed over, in search of those that can share one. */
+/** How many readers that need a place of their own are passed over, in search of those that can share one. */
 const MAX_PASSED_OVER = 256
 
 type Outcome = Parts | (Refusal & { readonly isFinal?: true; readonly lostTurn?: true })
 
-type Share = Parts & { readonly slot: ReaderSlot }
+type Share = Parts & { readonly place: ReaderPlace }
 
 interface Reader {
   readonly call: CompositeCall
@@ -45,7 +45,7 @@ interface Follower {
 
 const readersByHost = new WeakMap<PatternHost, Map<string, Readers>>()
 
-/** Acquires a slot, or a share of one, unless a writer holds the key. */
+/** Acquires a place, or a share of one, unless a writer holds the key. */
 export function acquireRead(call: CompositeCall, isFenced: boolean): Promise<CompositeResult> {
   const { host, key } = call
   const byKey = readersByHost.get(host) ?? new Map<string, Readers>()
@@ -57,12 +57,12 @@ export function acquireRead(call: CompositeCall, isFenced: boolean): Promise<Com
 /** The readers of one key in one `Leases`. */
 class Readers {
   readonly #onUnused: () => void
-  readonly #slots = new Set<ReaderSlot>()
+  readonly #places = new Set<ReaderPlace>()
   readonly #taken = new Set<number>()
   readonly #followers = new LinkedList<Follower>()
   /** The reader that waits at the store. */
   #leader: CompositeCall | undefined
-  /** Whether the leader is waiting for a slot. */
+  /** Whether the leader is waiting for a place. */
   #isFull = false
   /** The leader, while it asks for the key and has not been refused by a holder. */
   #asking: CompositeCall | undefined
@@ -94,11 +94,11 @@ class Readers {
   async #acquire(reader: Reader): Promise<Outcome> {
     const { call } = reader
     const { clock, random } = call.host.settings.environment
-    // A newcomer would take each slot that this process frees, before the readers of other processes see it.
+    // A newcomer would take each place that this process frees, before the readers of other processes see it.
     const mustQueue = this.#isFull && !call.isOverdue
-    const canSkipKey = () => (reader.isFenced ? this.#slotFor(call, true) !== undefined : this.#hasRoomFor(call))
+    const canSkipKey = () => (reader.isFenced ? this.#placeFor(call, true) !== undefined : this.#hasRoomFor(call))
     if (!mustQueue && canSkipKey() && (await call.race(this.#isOpen(call))) && canSkipKey()) {
-      const outcome = await this.#takeSlot(reader, false)
+      const outcome = await this.#takePlace(reader, false)
       if (!('isBusy' in outcome)) return outcome
     }
     for (let polls = 0; ;) {
@@ -139,7 +139,7 @@ class Readers {
     const { call, isFenced } = reader
     const isSingleTry = !isFenced && call.request.waitMs === 0 && !call.signal.aborted
     const lostToReader = isSingleTry && refusal.isBusy && holderOf(refusal) === PASSING_READER
-    return lostToReader && this.#hasRoomFor(call) ? this.#takeSlot(reader, false) : this.#onRefused(call, refusal)
+    return lostToReader && this.#hasRoomFor(call) ? this.#takePlace(reader, false) : this.#onRefused(call, refusal)
   }
 
   /** Affects only fairness: a wrong answer can delay somebody, but cannot admit a reader beside a writer. */
@@ -199,7 +199,7 @@ class Readers {
     next?.wake()
   }
 
-  /** Tries slots for the waiting readers. Never waits for one while it holds the key, which would starve writers. */
+  /** Tries places for the waiting readers. Never waits for one while it holds the key, which would starve writers. */
   async #admitAll(leader: Reader, turn: ActiveLease): Promise<Outcome> {
     const pause = () => sleep(leader.call.host.settings.environment.clock, 0, { keepAlive: true })
     const shares: Promise<Share | Refusal>[] = []
@@ -207,7 +207,7 @@ class Readers {
     let step = deferred<ReleaseResult>()
     const steps = [step]
     const admit = async (reader: Reader): Promise<Outcome> => {
-      const share = this.#takeSlot(reader, true)
+      const share = this.#takePlace(reader, true)
       shares.push(share)
       return outcomeOf(reader, turn, ...(await Promise.all([share, step.promise])))
     }
@@ -227,7 +227,7 @@ class Readers {
     return outcome
   }
 
-  /** Admits the first followers for which a slot may be free. Returns whether there may be more of them. */
+  /** Admits the first followers for which a place may be free. Returns whether there may be more of them. */
   #admitStep(admit: (reader: Reader) => Promise<Outcome>): boolean {
     const admitted: [Follower, Promise<Outcome>][] = []
     let passedOver = 0
@@ -240,39 +240,39 @@ class Readers {
     return admitted.length === READERS_PER_STEP
   }
 
-  /** Returns false if this process is using every slot, and the call can share none of them. */
+  /** Returns false if this process is using every place, and the call can share none of them. */
   #hasRoomFor(call: CompositeCall): boolean {
-    return this.#slots.size < SLOTS || this.#slotFor(call, false) !== undefined
+    return this.#places.size < SLOTS || this.#placeFor(call, false) !== undefined
   }
 
-  /** Never rejects. Without the key, a fenced reader needs a slot that already has a token. */
-  async #takeSlot({ call, isFenced }: Reader, hasKey: boolean): Promise<Share | Refusal> {
+  /** Never rejects. Without the key, a fenced reader needs a place that already has a token. */
+  async #takePlace({ call, isFenced }: Reader, hasKey: boolean): Promise<Share | Refusal> {
     call.nextStep()
-    const slot = this.#slotFor(call, isFenced && !hasKey) ?? this.#createSlot(call, hasKey)
-    const share = slot.join()
-    const result = await call.race(slot.found).catch(failure)
+    const place = this.#placeFor(call, isFenced && !hasKey) ?? this.#createPlace(call, hasKey)
+    const share = place.join()
+    const result = await call.race(place.found).catch(failure)
     if (result instanceof ActiveLease)
-      return { ...share, slot, leases: [result], readFence: isFenced ? slot.readFence : 0n }
+      return { ...share, place, leases: [result], readFence: isFenced ? place.readFence : 0n }
     call.host.track(share.release())
     return result
   }
 
-  #slotFor({ request }: CompositeCall, needsToken: boolean): ReaderSlot | undefined {
-    for (const slot of this.#slots) if (slot.admits(request) && (!needsToken || slot.readFence !== 0n)) return slot
+  #placeFor({ request }: CompositeCall, needsToken: boolean): ReaderPlace | undefined {
+    for (const place of this.#places) if (place.admits(request) && (!needsToken || place.readFence !== 0n)) return place
     return undefined
   }
 
-  #createSlot(call: CompositeCall, hasKey: boolean): ReaderSlot {
-    const slot: ReaderSlot = new ReaderSlot(call, this.#taken, hasKey, () => {
-      this.#slots.delete(slot)
+  #createPlace(call: CompositeCall, hasKey: boolean): ReaderPlace {
+    const place: ReaderPlace = new ReaderPlace(call, this.#taken, hasKey, () => {
+      this.#places.delete(place)
       this.#discardIfUnused()
     })
-    this.#slots.add(slot)
-    return slot
+    this.#places.add(place)
+    return place
   }
 
   #discardIfUnused(): void {
-    if (this.#calls === 0 && this.#slots.size === 0) this.#onUnused()
+    if (this.#calls === 0 && this.#places.size === 0) this.#onUnused()
   }
 }
 
@@ -285,10 +285,10 @@ function outcomeOf(
 ): Outcome {
   if ('isBusy' in share || !isFenced) return share
   if (turn.wasHeldUntilRelease) {
-    share.slot.readFence = turn.fence
+    share.place.readFence = turn.fence
     return { ...share, readFence: turn.fence }
   }
-  // A writer with a higher token may have run before the slot was granted.
+  // A writer with a higher token may have run before the place was granted.
   call.host.track(share.release())
   const error =
     result === 'lost' ? (turn.lost ?? turn.missingError()) : unconfirmedReleaseError(call.key, turn.unconfirmed?.error)

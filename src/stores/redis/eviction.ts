@@ -27,7 +27,7 @@ export function evictionObstacle(info: Info, settings: Settings): string | null 
   )
 }
 
-/** Only `Admission` refuses such a server, because a process that is already running must go on. */
+/** Only `FirstLeaseChecks` refuses such a server, because a process that is already running must go on. */
 export function hiddenEvictionObstacle(info: Info, settings: Settings): string | null {
   const count = Number(info.get('evicted_keys'))
   if (!settings.serverChecks || settings.allowEviction || info.has('maxmemory_policy') || !(count > 0)) return null

@@ -129,7 +129,7 @@ export interface Settings extends Resolved<RedisOptions, typeof RULES> {
   readonly warnings: StoreWarnings
   /** The client's `keyPrefix`, unless the application has chosen a `prefix`. */
   readonly ignoredKeyPrefix?: string
-  /** Set once the client and the server have passed the checks of `Admission`. A Cluster's buckets share it. */
+  /** Set once the client and the server have passed the `FirstLeaseChecks`. A Cluster's buckets share it. */
   isAdmitted: boolean
   /** Set by a Cluster when a quorum probes it, which the quorum does before it asks for a vote. */
   isClusterInQuorum?: boolean

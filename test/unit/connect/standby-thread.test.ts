@@ -1,9 +1,9 @@
 /** The decisions of both sides of the standby thread, joined on one thread in virtual time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Presence, PULSE_MS, type Report } from '../../../src/connect/standby-thread/protocol.js'
+import { LeaseSlotPool, slotsOf, textOf } from '../../../src/connect/standby-thread/lease-slots.js'
+import { PULSE_MS, type Report, ThreadLiveness } from '../../../src/connect/standby-thread/protocol.js'
 import { BackedRenewer } from '../../../src/connect/standby-thread/renewer.js'
-import { SlotPool, slotsOf, textOf } from '../../../src/connect/standby-thread/slots.js'
 import { Watcher } from '../../../src/connect/standby-thread/worker/watcher.js'
 import { Registry } from '../../../src/core/registry.js'
 import { memoryStore } from '../../../src/stores/memory.js'
@@ -39,7 +39,7 @@ function setUp() {
   })
   watcher.onNotice({ type: 'opened', store: 1, config: { members: [], quorum: {}, maxBlockedMs: MAX_BLOCKED_MS } })
   const keeper = {
-    slots: new SlotPool((page) => watcher.onNotice({ type: 'page', page })),
+    slots: new LeaseSlotPool((page) => watcher.onNotice({ type: 'page', page })),
     leases: [],
     poll() {
       for (const each of reports.splice(0))
@@ -174,24 +174,24 @@ test('the thread ends 30 s after the last lease, or 2 s after it if every store 
 })
 
 test('a new lease either keeps the thread or learns that it has ended', () => {
-  const application = new Presence()
-  const thread = new Presence(application.memory)
+  const application = new ThreadLiveness()
+  const thread = new ThreadLiveness(application.memory)
   assert.deepEqual([thread.takeUse(), application.use(), thread.tryToEnd()], [false, true, false])
   assert.deepEqual([thread.takeUse(), thread.tryToEnd(), application.use()], [true, true, false])
 })
 
 test('a thread that has ended during a long block is not taken for a pause of the whole process', () => {
-  const presence = new Presence()
-  presence.recordTick(1_000, 1_500)
-  assert.equal(presence.pauseSince(0, 61_500), 60_000)
-  presence.tryToEnd()
-  assert.equal(presence.pauseSince(0, 61_500), 0)
+  const liveness = new ThreadLiveness()
+  liveness.recordTick(1_000, 1_500)
+  assert.equal(liveness.pauseSince(0, 61_500), 60_000)
+  liveness.tryToEnd()
+  assert.equal(liveness.pauseSince(0, 61_500), 0)
 })
 
 test('any number of leases with any keys can be published, and slots are reused', () => {
   const random = new SeededRandom(1)
   const read = []
-  const pool = new SlotPool((page) => read.push(...slotsOf(page, read.length)))
+  const pool = new LeaseSlotPool((page) => read.push(...slotsOf(page, read.length)))
   const publish = (index: number) => {
     const held = heldOf(`owner ${index}`, 'kü😀\0'.repeat(random.below(index % 50 === 0 ? 600 : 20)))
     const slot = pool.take(textOf(held))

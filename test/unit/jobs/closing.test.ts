@@ -16,7 +16,7 @@ const refuseWrites = (fleet, suffix: string) => {
 
 /** Each brings a task of `replica` to the point at which it begins to send requests. */
 const TASKS = {
-  'a start, its upkeep and the reports of presence': async (fleet, replica) => {
+  'a start, its upkeep and the reports of the replica': async (fleet, replica) => {
     replica.schedule(EVERY_MINUTE)
     await fleet.until(DUE - SECOND / 10)
   },

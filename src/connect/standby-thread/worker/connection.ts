@@ -9,7 +9,7 @@ import { sharedCounters } from '../../../util/shared-counters.js'
 import { openMembers } from '../../open.js'
 import type { ThreadConfig } from '../../thread-common/config.js'
 import { adoptSettings, type Inherited } from '../../thread-common/inherited.js'
-import type { PublishedLease } from '../slots.js'
+import type { PublishedLease } from '../lease-slots.js'
 
 export interface RenewalListener {
   /** Asked before each request. */

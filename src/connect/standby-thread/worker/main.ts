@@ -2,12 +2,12 @@
 import { isMainThread, receiveMessageOnPort, workerData } from 'node:worker_threads'
 import { bareHostClock, callAfter } from '../../../runtime/bare-thread.js'
 import { SharedState } from '../../thread-common/shared-state.js'
-import { type Notice, Presence, type Report, type StandbyData } from '../protocol.js'
+import { type Notice, type Report, type StandbyData, ThreadLiveness } from '../protocol.js'
 import { Watcher } from './watcher.js'
 
 const data = workerData as StandbyData
 const state = new SharedState(data.state)
-const presence = new Presence(data.presence)
+const liveness = new ThreadLiveness(data.liveness)
 const now = state.followClock(bareHostClock())
 
 function report(each: Report): void {
@@ -25,10 +25,10 @@ function tick(): void {
   for (let next = receiveMessageOnPort(data.port); next; next = receiveMessageOnPort(data.port))
     watcher.onNotice(next.message as Notice)
   const at = now()
-  const { waitMs, isIdle } = watcher.tick(at, state.publishedAt, presence.takeUse())
+  const { waitMs, isIdle } = watcher.tick(at, state.publishedAt, liveness.takeUse())
   // This ends only the thread, including whatever a `workerFile` has left running.
-  if (isIdle && presence.tryToEnd() && !isMainThread) process.exit()
-  presence.recordTick(at, at + waitMs)
+  if (isIdle && liveness.tryToEnd() && !isMainThread) process.exit()
+  liveness.recordTick(at, at + waitMs)
   callAfter(waitMs, tick)
 }
 

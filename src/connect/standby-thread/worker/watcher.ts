@@ -2,8 +2,8 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { ThreadConfig } from '../../thread-common/config.js'
 import type { Inherited } from '../../thread-common/inherited.js'
+import { type LeaseSlot, type PublishedLease, slotsOf } from '../lease-slots.js'
 import { type Notice, PULSE_MS, type Report } from '../protocol.js'
-import { type PublishedLease, type Slot, slotsOf } from '../slots.js'
 import type { Connection, Renewal } from './connection.js'
 
 /** An application whose timers run makes its own retries, so an outage of the store opens no connection here. */
@@ -31,12 +31,12 @@ interface Takeover {
 
 export class Watcher {
   readonly #host: WatcherHost
-  readonly #slots: Slot[] = []
+  readonly #slots: LeaseSlot[] = []
   readonly #configs = new Map<number, ThreadConfig>()
   readonly #inherited = new Map<string, unknown>()
   /** Each with the settings that opened it. */
   readonly #connections = new Map<Promise<Connection>, ThreadConfig>()
-  readonly #takeovers = new Map<Slot, Takeover>()
+  readonly #takeovers = new Map<LeaseSlot, Takeover>()
   #closing = 0
   #previousPulseAt = Number.NaN
   #usedAt = Number.NaN
@@ -75,7 +75,7 @@ export class Watcher {
     }
   }
 
-  #mayRenew(slot: Slot, store: number, now: number, silentMs: number): boolean {
+  #mayRenew(slot: LeaseSlot, store: number, now: number, silentMs: number): boolean {
     const config = this.#configs.get(store)
     // A block can begin up to one interval after a pulse.
     return config !== undefined && silentMs <= config.maxBlockedMs + PULSE_MS && now < slot.maxHoldUntil
@@ -96,7 +96,7 @@ export class Watcher {
     }
   }
 
-  async #takeOver(slot: Slot, lease: PublishedLease, takeover: Takeover): Promise<void> {
+  async #takeOver(slot: LeaseSlot, lease: PublishedLease, takeover: Takeover): Promise<void> {
     const { store } = lease
     this.#takeovers.set(slot, takeover)
     const { owner } = lease.held
@@ -138,4 +138,4 @@ export class Watcher {
   }
 }
 
-const isHeld = (slot: Slot, now: number): boolean => slot.version % 2 !== 0 && now < slot.deadline
+const isHeld = (slot: LeaseSlot, now: number): boolean => slot.version % 2 !== 0 && now < slot.deadline

@@ -50,7 +50,8 @@ export interface Task<T> {
   onVacated?(): void
 }
 
-interface Slot {
+/** A task that occupies one of the limit's slots. */
+interface RunningTask {
   /** Frees the slot of a task whose wait cannot be cancelled. */
   markOverdue(): void
   vacate(): void
@@ -192,7 +193,7 @@ export class Connections<Reply = unknown> {
     }
   }
 
-  async #takeSlot(task: Task<unknown>, onOverdue: () => void, isNeeded = (): boolean => true): Promise<Slot> {
+  async #takeSlot(task: Task<unknown>, onOverdue: () => void, isNeeded = (): boolean => true): Promise<RunningTask> {
     const { isRenewal = false } = task
     if (!(await this.#limit.take(isRenewal, () => isNeeded() && task.isWanted?.() !== false)))
       throw new StoreError(`${this.#backend.location}: the request was cancelled before it was sent`, 'none')
@@ -228,37 +229,41 @@ export class Connections<Reply = unknown> {
 
   async #runOnClient<T>(task: Task<T>, onOverdue: () => void): Promise<T> {
     const { query } = this.#backend.client
-    const slot = await this.#takeSlot(task, onOverdue)
+    const running = await this.#takeSlot(task, onOverdue)
     const send: Query<Reply> = (text, values) =>
-      this.#retryIfFull(() => this.#send(query(text, values), task, slot.markOverdue))
+      this.#retryIfFull(() => this.#send(query(text, values), task, running.markOverdue))
     try {
       return await task.run(this.#backend.dialect(send))
     } finally {
-      slot.vacate()
+      running.vacate()
     }
   }
 
   async #borrow(pool: ConnectionPool<Reply>, task: Task<unknown>, onOverdue: () => void) {
     if (!this.extra || !task.isForHolder) return this.#checkOut(pool, task, await this.#takeSlot(task, onOverdue))
     const fromPool = async (isWanted: () => boolean) => {
-      const slot = await this.#takeSlot(task, onOverdue, isWanted)
-      return isWanted() ? this.#checkOut(pool, task, slot) : void slot.vacate()
+      const running = await this.#takeSlot(task, onOverdue, isWanted)
+      return isWanted() ? this.#checkOut(pool, task, running) : void running.vacate()
     }
     return this.extra.borrow(fromPool, task.timeoutMs ?? DEFAULT_TIMEOUT_MS, task.isRenewal === true)
   }
 
-  async #checkOut(pool: ConnectionPool<Reply>, task: Task<unknown>, slot: Slot): Promise<PooledConnection<Reply>> {
+  async #checkOut(
+    pool: ConnectionPool<Reply>,
+    task: Task<unknown>,
+    running: RunningTask,
+  ): Promise<PooledConnection<Reply>> {
     const wasFull = pool.isFull() && !pool.isDedicated
     this.#waiting++
     try {
-      const connection = await this.#retryIfFull(() => this.#awaitConnection(task, slot))
+      const connection = await this.#retryIfFull(() => this.#awaitConnection(task, running))
       this.#borrowed++
       return onReturn(connection, () => {
         this.#borrowed--
-        slot.vacate()
+        running.vacate()
       })
     } catch (cause) {
-      slot.vacate()
+      running.vacate()
       // An error of the server or the network has a code, by which the dialect recognises it.
       const { code = 'POOL_' } = cause as { code?: string }
       if (!wasFull || !pool.isFull() || this.isServerSilent || !String(code).startsWith('POOL_')) throw cause
@@ -272,11 +277,11 @@ export class Connections<Reply = unknown> {
   }
 
   /** A task that waits for the store's own logins keeps its slot, because another task could do no better. */
-  #awaitConnection(task: Task<unknown>, slot: Slot): Promise<PooledConnection<Reply>> {
+  #awaitConnection(task: Task<unknown>, running: RunningTask): Promise<PooledConnection<Reply>> {
     const ms = this.#health.patienceMs(task.timeoutMs ?? DEFAULT_TIMEOUT_MS)
     const onLate = () => {
       if (this.#health.checkouts?.isLoggingIn) timer = this.clock.timer(ms, onLate, { afterIo: true })
-      else slot.markOverdue()
+      else running.markOverdue()
     }
     let timer = this.clock.timer(ms, onLate, { afterIo: true })
     return this.#health.borrow(task.isRenewal, task.skipsPing, task.timeoutMs).finally(() => timer.cancel())

@@ -11,28 +11,28 @@ import { acquirePart, type CompositeCall, holderOf, partRequest } from '../compo
 import type { Parts } from '../composite-lease.js'
 import { SLOTS, slotKey, WRITER_SLOT } from '../shared-keys.js'
 
-/** Every slot is held. */
+/** Every place is held. */
 const FULL: Refusal = { isBusy: true, toError: () => undefined }
 
-/** One slot of a read-write lock, from the search for it until its last reader has left. */
-export class ReaderSlot {
+/** A reader's place, which is a lease on one of the slot keys, from the search for it until its last reader leaves. */
+export class ReaderPlace {
   readonly found: Promise<AcquireResult>
-  /** The token of a lease on the key that overlapped this slot. No writer can have begun since. Otherwise `0n`. */
+  /** The token of a lease on the key that overlapped this place. No writer can have begun since. Otherwise `0n`. */
   readFence = 0n
   readonly #host: PatternHost
   readonly #key: string
   readonly #request: AcquireRequest
   readonly #observers = new PartObservers()
-  /** The slots that this process holds or is trying. */
+  /** The places that this process holds or is trying. */
   readonly #taken: Set<number>
   /** The processes that each reader has tied the lease to. */
   readonly #readers = new Map<object, Life>()
   readonly #onUnused: () => void
   #lease: ActiveLease | undefined
-  /** Unless sharing ends, processes that read continuously keep their slots, and a further process never gets one. */
+  /** Unless sharing ends, processes that read continuously keep their places, and a further process never gets one. */
   #admitsUntil = Number.POSITIVE_INFINITY
 
-  /** `hasKey` says that no writer is active, so that a slot with a writer's label is only a leftover. */
+  /** `hasKey` says that no writer is active, so that a place with a writer's label is only a leftover. */
   constructor(
     origin: Pick<CompositeCall, 'host' | 'key' | 'request' | 'waitTime'>,
     taken: Set<number>,
@@ -47,14 +47,14 @@ export class ReaderSlot {
     this.found = this.#find(hasKey)
   }
 
-  /** Whether a reader with this request can use the slot too. Hold limits and manual renewals belong to one reader. */
+  /** Whether a reader with this request can use the place too. Hold limits and manual renewals belong to one reader. */
   admits({ options, label }: AcquireRequest): boolean {
     if (options !== this.#request.options || label !== this.#request.label) return false
     if (!options.heartbeat || options.minHoldMs > 0 || options.maxHoldMs !== undefined) return false
     return this.#lease?.isHeld !== false && options.environment.clock.now() < this.#admitsUntil
   }
 
-  /** Adds a reader, which must eventually call `release`, even if no slot is found. */
+  /** Adds a reader, which must eventually call `release`, even if no place is found. */
   join(): Omit<Parts, 'leases'> {
     const reader = {}
     let isLast = false
@@ -78,7 +78,7 @@ export class ReaderSlot {
     return { observers: this.#observers, fence: 0n, release, setLife }
   }
 
-  /** Tries the slots in a random order, and twice as many in each round. */
+  /** Tries the places in a random order, and twice as many in each round. */
   async #find(hasKey: boolean): Promise<AcquireResult> {
     const { random } = this.#host.settings.environment
     const request = partRequest({ ...this.#request, waitMs: 0, signal: undefined }, this.#observers)
@@ -113,7 +113,7 @@ export class ReaderSlot {
   }
 }
 
-/** The slot must last for as long as any of its readers needs it. */
+/** The place must last for as long as any of its readers needs it. */
 function longestLife(lives: readonly Life[]): Life {
   const pids = new Set<number>()
   for (const life of lives) {

@@ -21,7 +21,7 @@ const SELECTED_DATABASE_WAIT_MS = 250
 
 type Client = Omit<RedisClient, 'connect'>
 
-export class Admission {
+export class FirstLeaseChecks {
   readonly #client: Client
   readonly #settings: Settings
   readonly #connections: ConnectionProvider

@@ -29,7 +29,7 @@ interface Views {
 }
 
 /** The place of one lease. Its times only schedule the thread's requests: the application never reads them back. */
-export class Slot {
+export class LeaseSlot {
   readonly index: number
   readonly size: number
   readonly #views: Views
@@ -133,7 +133,7 @@ export class Slot {
 export const textOf = ({ owner, key }: HeldRef): string => owner + key.namespace + key.name
 
 /** Returns the slots of a page, which follows `count` earlier slots. */
-export function slotsOf(page: SharedArrayBuffer, count: number): Slot[] {
+export function slotsOf(page: SharedArrayBuffer, count: number): LeaseSlot[] {
   const views = {
     cells: new Int32Array(page),
     numbers: new Float64Array(page),
@@ -141,37 +141,37 @@ export function slotsOf(page: SharedArrayBuffer, count: number): Slot[] {
     bytes: Buffer.from(page),
   }
   const size = page.byteLength / SLOTS_PER_PAGE
-  return Array.from({ length: SLOTS_PER_PAGE }, (_, index) => new Slot(views, count + index, size))
+  return Array.from({ length: SLOTS_PER_PAGE }, (_, index) => new LeaseSlot(views, count + index, size))
 }
 
 /** Hands out empty slots, and adds pages as they are needed. The slots of one page have one size. */
-export class SlotPool {
+export class LeaseSlotPool {
   readonly #onPage: (page: SharedArrayBuffer) => void
   /** By size. */
-  readonly #free = new Map<number, Slot[]>()
+  readonly #free = new Map<number, LeaseSlot[]>()
   #count = 0
 
   constructor(onPage: (page: SharedArrayBuffer) => void) {
     this.#onPage = onPage
   }
 
-  take(text: string): Slot {
+  take(text: string): LeaseSlot {
     let size = SMALLEST_SLOT_BYTES
     for (const needed = FIELD_BYTES + Buffer.byteLength(text); size < needed;) size *= 2
     return this.#free.get(size)?.pop() ?? this.#takeFromNewPage(size)
   }
 
-  giveBack(slot: Slot): void {
+  giveBack(slot: LeaseSlot): void {
     slot.clear()
     this.#free.get(slot.size)?.push(slot)
   }
 
-  #takeFromNewPage(size: number): Slot {
+  #takeFromNewPage(size: number): LeaseSlot {
     const page = new SharedArrayBuffer(SLOTS_PER_PAGE * size)
     const slots = slotsOf(page, this.#count)
     this.#count += slots.length
     this.#free.set(size, slots)
     this.#onPage(page)
-    return slots.pop() as Slot
+    return slots.pop() as LeaseSlot
   }
 }

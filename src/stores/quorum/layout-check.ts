@@ -11,7 +11,7 @@ import { noMajorityError } from './votes.js'
 /** A member that hangs delays the first lease by this much. Voting must still fit into the rest of the call. */
 const LATE_MEMBER_WAIT = { maxMs: 500, perRemainingTime: 3 }
 
-export class Admission {
+export class QuorumLayoutCheck {
   readonly #context: QuorumContext
   readonly #redis: readonly Member[]
   readonly #layout = new LayoutGate()

@@ -29,7 +29,7 @@ const LAST_REPORT_MS = 750
 
 type Report = Omit<StoredReplica, 'order'>
 
-export class Presence {
+export class ReplicaReporter {
   readonly #jobs: Jobs
   readonly #identity: Pick<Report, 'id' | 'label' | 'version' | 'withdraws' | 'startedAt'>
   readonly #members = new Set<Schedule>()
