@@ -76,7 +76,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'untrue',
     'a miss names the wrong holder',
     ['slow'],
-    cron('job', "shorten(holder ?? 'another process')", "'operator'"),
+    cron('start-loop', "shorten(holder ?? 'another process')", "'operator'"),
     6,
   ],
   [
@@ -103,7 +103,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'not triggered',
     'a sleeping schedule is not woken',
     ['trigger'],
-    cron('job', 'if (this.#triggers.next())', 'if (false)'),
+    cron('start-loop', 'if (this.#triggers.next())', 'if (false)'),
   ],
   [
     'withdrawn but run',
@@ -126,7 +126,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     ['withdraw'],
     history('current-status', '.filter(({ mayStillRun }) => mayStillRun)', '.slice()'),
   ],
-  ['no alert', 'only the runner reports', ['crash later'], cron('job', 'this.#monitor.examine(record)', '{}')],
+  ['no alert', 'only the runner reports', ['crash later'], cron('job', 'monitor.examine(record)', '{}')],
   [
     'no warning',
     'a replica looks only once at a run in progress',
@@ -306,7 +306,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     gauge("#status = 'unread'", "#status = 'complete'"),
   ],
   ['wrong replica', 'a replica reports only once', ['throw'], cron('replica-reporter', 'this.#plan(pauseMs)', '')],
-  ['over the limit', 'a job does not wait for its place', ['limit', 'slow'], cron('job', ' || sleepMs > 0', '')],
+  ['over the limit', 'a job does not wait for its place', ['limit', 'slow'], cron('start-loop', ' || sleepMs > 0', '')],
 ])
   test(`mutant, ${rule}: ${name}`, async (t) => {
     await assertCaught(t, rule, only, { code: await codeWith(t, edit) }, firstSeed)
