@@ -51,9 +51,7 @@ export interface StoredRun extends Ordered {
   readonly fence?: string
   readonly startedAt?: number
   readonly endedAt?: number
-  /** Always written, because 0.9.5 otherwise warns that the runner ignores pauses and triggers. */
-  readonly controlled?: 1
-  /** Written with the start of a run. Without it, `stopJob()` answers `unsupported`, also in 0.9.5. */
+  /** Written with the start of a run. Without it, `stopJob()` answers `unsupported`, also in 0.10.0. */
   readonly stoppable?: 1
   readonly stoppedBy?: string
   /** Set if a schedule would retry the run: the most attempts, and the latest start of the next. */
@@ -119,8 +117,6 @@ export interface Confirmation {
   readonly givenUp?: number | undefined
   /** Set if the writer has several schedules for the key, so that they are no conflict between replicas. */
   readonly shared?: true | undefined
-  /** Always written, because 0.9.5 otherwise reports that a withdrawn trigger may still run. */
-  readonly withdraws?: 1
 }
 
 export interface StoredHistory {

@@ -19,8 +19,6 @@ export interface StoredReplica {
   readonly id: string
   readonly label: string
   readonly version: string
-  /** Always written, because 0.9.5 otherwise reports that a withdrawn trigger may still run. */
-  readonly withdraws?: 1
   readonly state: 'alive' | 'asleep' | 'stopped'
   readonly startedAt: number
   readonly at: number

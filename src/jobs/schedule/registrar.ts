@@ -253,7 +253,7 @@ export class Registrar {
     const by = at + Math.ceil(SILENT_INTERVALS * this.#poller.confirmEveryMs)
     // A wait for a place among the running jobs is intended too, so readers then allow the greatest possible jitter.
     const isLimited = Number.isFinite(this.#schedule.jobs.host.settings.maxRunningJobs)
-    const terms = { at, since, withdraws: 1 as const, jitterMs: isLimited ? undefined : this.#schedule.jitterMs }
+    const terms = { at, since, jitterMs: isLimited ? undefined : this.#schedule.jitterMs }
     if (this.#idlePollMs === undefined) return { ...terms, by }
     // However long a schedule sleeps, it writes the start or the miss of its next time.
     return { ...terms, by: Math.min(by, Math.max(due, at) + DEFAULT_SILENCE_MS), idlePollMs: this.#idlePollMs }

@@ -31,7 +31,7 @@ type Report = Omit<StoredReplica, 'order'>
 
 export class ReplicaReporter {
   readonly #jobs: Jobs
-  readonly #identity: Pick<Report, 'id' | 'label' | 'version' | 'withdraws' | 'startedAt'>
+  readonly #identity: Pick<Report, 'id' | 'label' | 'version' | 'startedAt'>
   readonly #members = new Set<Schedule>()
   /** The keys that were stopped within the last minute, with when. The last report has them. */
   readonly #left = new Map<string, number>()
@@ -54,7 +54,6 @@ export class ReplicaReporter {
       id: jobs.host.settings.environment.random.id().slice(0, 12),
       label: shorten(jobs.host.options.resolve('try').label),
       version: PACKAGE_VERSION,
-      withdraws: 1,
       startedAt: Math.floor(jobs.clock.wall()),
     }
   }

@@ -15,7 +15,7 @@ import type {
 } from '../../store.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
 import type { Observer, Snapshot } from './expiry.js'
-import { FIRST_VERSION, sameVersion } from './expiry.js'
+import { sameVersion } from './expiry.js'
 import type { Transaction } from './lease-file.js'
 import type { Turns } from './turns.js'
 
@@ -58,7 +58,7 @@ export function acquire(
   if (free) {
     const fence = validateFence(nextFence(rows.meta().fence, claim.fenceFloor, wallMs))
     rows.setFence(fence)
-    rows.put(key, { ...common, fence, renewals: FIRST_VERSION, expires: now + term, term, granted: now })
+    rows.put(key, { ...common, fence, renewals: 0, expires: now + term, term, granted: now })
     observer.afterWrite(rows, key)
     return { kind: 'granted', fence, ttlMs }
   }
