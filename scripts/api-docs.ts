@@ -1,4 +1,4 @@
-/** `npm run docs:api` writes the signatures and examples of every export to docs/api/. */
+/** `npm run docs:api` writes the signatures and examples of every export, and the CLI's options, to docs/api/. */
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'

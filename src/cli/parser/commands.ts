@@ -1,4 +1,4 @@
-/** The table of commands, built from `specs/`. It drives the parser, `--help`, the manual page and shell completion. */
+/** The table of commands, built from `specs/`. It drives the parser, the help, both references and completion. */
 
 import { shellWord } from '../../display/shell.js'
 import { nearest } from '../../util/nearest.js'

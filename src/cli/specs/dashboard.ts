@@ -8,7 +8,7 @@ export const DASHBOARD_FLAGS = {
     name: 'password-file',
     value: 'FILE',
     choice: 'file',
-    help: 'ask for the password in this file, with any user name; required unless HOST is a loopback address',
+    help: 'ask for the password in this UTF-8 file, with any user name; required unless HOST is a loopback address',
   },
   expect: { name: 'expect', value: 'KEY', repeatable: true, help: 'this job must exist; repeatable' },
   refreshMs: {

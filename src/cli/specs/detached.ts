@@ -3,10 +3,15 @@
 import { STORES_WITH } from '../../util/stores-with.js'
 import { pickFlags, positiveDuration } from '../parser/flags.js'
 import { RUN_FLAGS, WAIT_FLAGS } from './run.js'
-import { type CommandSpec, type Flags, HELP, JSON_OPTION, STORE } from './spec.js'
+import { type CommandSpec, type Flags, HELP, JSON_OPTION, type OptionSpec, STORE } from './spec.js'
 
 const TAKES_KEY = { positionals: ['key'], required: 1, choice: 'key', wraps: false } as const
 const READS_VARIABLES = 'Reads HOLDFAST_OWNER and HOLDFAST_FENCE, as printed by holdfast acquire.'
+
+const jsonWith = (fields: string): OptionSpec => ({
+  ...JSON_OPTION,
+  help: `print a JSON object with namespace, key, fence (a string), ${fields}`,
+})
 
 export const ACQUIRE: CommandSpec = {
   name: 'acquire',
@@ -17,7 +22,7 @@ export const ACQUIRE: CommandSpec = {
     { ...RUN_FLAGS.ttlMs, help: 'how long the lease lasts without holdfast renew (required)' },
     ...Object.values(WAIT_FLAGS),
     ...Object.values(pickFlags(RUN_FLAGS, 'lockDelayMs', 'trustRestart', 'fenceFloor', 'label', 'quiet')),
-    JSON_OPTION,
+    jsonWith('owner and ttlMs'),
     ...STORE,
     HELP,
   ],
@@ -48,7 +53,12 @@ export const RENEW: CommandSpec = {
   usage: 'holdfast renew [options] <key>',
   summary: 'extend a lease taken with acquire',
   ...TAKES_KEY,
-  options: [...Object.values(RENEW_FLAGS), JSON_OPTION, ...STORE, HELP],
+  options: [
+    ...Object.values(RENEW_FLAGS),
+    jsonWith('outcome: renewed with ttlMs, or lost with reason'),
+    ...STORE,
+    HELP,
+  ],
   notes: [`${READS_VARIABLES} They stay valid. Stop the work if this command fails.`],
   examples: [
     ['holdfast renew deploy', 'restart the TTL'],
@@ -61,7 +71,7 @@ export const RELEASE: CommandSpec = {
   usage: 'holdfast release [options] <key>',
   summary: 'release a lease taken with acquire',
   ...TAKES_KEY,
-  options: [JSON_OPTION, ...STORE, HELP],
+  options: [jsonWith('outcome: released, or lost with reason'), ...STORE, HELP],
   notes: [`${READS_VARIABLES} It never affects a later holder, and exits with 76 if the lease had already ended.`],
   examples: [
     ['holdfast release deploy', 'free the key'],

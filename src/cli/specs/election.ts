@@ -43,8 +43,12 @@ export const LEADER: CommandSpec = {
   choice: 'key',
   wraps: false,
   options: [
-    { name: 'follow', short: 'f', help: 'print a line for each change, or - if there is no leader, until Ctrl-C' },
-    JSON_OPTION,
+    {
+      name: 'follow',
+      short: 'f',
+      help: 'print a line for each change, or - if there is no leader, until Ctrl-C; continues through outages',
+    },
+    { ...JSON_OPTION, help: 'print JSON, such as {"label":"web-1","fence":"17"}, or null' },
     ...STORE,
     HELP,
   ],

@@ -29,7 +29,7 @@ const STORE_COMMANDS = [
 ]
 const OFFLINE_COMMANDS = ['schema', 'fence', 'simulate', 'completion', 'help']
 
-/** Exit codes for `--help` and the manual page. A test compares docs/reference/cli.md with this table. */
+/** Exit codes for `--help`, the manual page and docs/api/cli.md. */
 export const EXIT_CODES: readonly ExitCode[] = [
   {
     code: "the command's own",

@@ -11,9 +11,15 @@ export const FENCE: CommandSpec = {
   choice: ['sql'],
   wraps: false,
   options: [
-    { name: 'dialect', value: 'NAME', choice: DIALECTS, help: `SQL dialect: ${DIALECTS.join(', ')}` },
+    { name: 'dialect', value: 'NAME', choice: DIALECTS, help: `SQL dialect: ${DIALECTS.join(', ')} (required)` },
     { name: 'table', value: 'NAME', help: 'add a fencing token column and triggers to this table' },
-    { name: 'schema', value: 'NAME', help: "with --table: the schema (default: the connection's schema)" },
+    {
+      name: 'schema',
+      value: 'NAME',
+      help:
+        'with --table: the schema; on MySQL, the SQL fails unless this is the current database (default: the ' +
+        "connection's schema)",
+    },
     { name: 'column', value: 'NAME', help: 'with --table: the column name (default: lock_version)' },
     { name: 'undo', help: 'print the SQL that reverts the migration' },
     { ...JSON_OPTION, help: 'print the statements as a JSON array, for migration tools' },

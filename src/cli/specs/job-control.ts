@@ -8,7 +8,10 @@ const TAKES_JOB = { positionals: ['key'], required: 1, wraps: false } as const
 
 const OPERATOR_FLAGS = {
   label: { name: 'label', value: 'TEXT', help: 'who is asking, as shown by jobs and history (default: user@host)' },
-  json: { name: 'json', help: 'print a JSON object' },
+  json: {
+    name: 'json',
+    help: 'print a JSON object with key, and with resumed or the fields of JobPause, TriggerResult or StopResult',
+  },
 } satisfies Flags
 
 export const PAUSE_FLAGS = {
@@ -16,7 +19,7 @@ export const PAUSE_FLAGS = {
     name: 'for',
     value: 'DURATION',
     parse: period(MAX_RETAIN_MS),
-    help: 'end the pause after this long (default: until holdfast resume)',
+    help: 'end the pause after this long, up to 3660d (default: until holdfast resume)',
   },
   reason: { name: 'reason', value: 'TEXT', help: 'why, as shown by jobs and history; at most 256 bytes' },
   ...OPERATOR_FLAGS,
@@ -59,7 +62,9 @@ export const TRIGGER_FLAGS = {
     name: 'planned-at',
     value: 'TIME',
     parse: parseInstant,
-    help: "the run's HOLDFAST_PLANNED_AT, with Z or an offset, such as 2026-03-04T02:30+01:00 (default: now)",
+    help:
+      "the run's HOLDFAST_PLANNED_AT, with Z or an offset, such as 2026-03-04T02:30+01:00 or as history prints it" +
+      ' (default: now, moved forward if another run could have that time)',
   },
   force: {
     name: 'force',
@@ -96,7 +101,11 @@ export const TRIGGER: CommandSpec = {
 
 export const STOP_FLAGS = {
   waitMs: { ...TRIGGER_FLAGS.waitMs, help: 'wait this long, or forever, for the run to end' },
-  cancelTriggers: { name: 'cancel-triggers', help: 'also withdraw the triggers that are waiting' },
+  cancelTriggers: {
+    name: 'cancel-triggers',
+    help: 'also withdraw the triggers that are waiting',
+    see: 'docs/reference/jobs.md#withdrawing-triggers',
+  },
   ...OPERATOR_FLAGS,
 } satisfies Flags
 

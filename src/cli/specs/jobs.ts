@@ -3,7 +3,7 @@ import type * as job from '../../jobs/schedule/options.js'
 import { MAX_RETAIN_MS } from '../../jobs/slot-record.js'
 import { usageError } from '../exit.js'
 import { integer, oneOf, positiveDuration } from '../parser/flags.js'
-import { SUPERVISE_FLAGS } from './run.js'
+import { SLOT_FLAGS, SUPERVISE_FLAGS } from './run.js'
 import { type CommandSpec, type Flags, HELP, type OptionSpec, STORE } from './spec.js'
 
 // The types keep these equal to the library's limits. Importing them would load the scheduler for every command.
@@ -29,45 +29,60 @@ export const CRON_FLAGS = {
   timeZone: {
     name: 'time-zone',
     value: 'ZONE',
-    help: 'the zone of the expression, such as Europe/Berlin (default: UTC; a crontab may require it)',
+    help:
+      "the IANA zone of the expression, such as Europe/Berlin (default: UTC, never the host's zone; a crontab may" +
+      ' require it)',
   },
   catchUpMs: {
     name: 'catch-up',
     value: 'DURATION',
     parse: parseCatchUp,
-    help: 'how late a run may start, or a retry after a failure, or forever; never after the next time (default: 1h)',
+    help:
+      'how late a run may start, or a retry after a failure: at least 1s, or forever; never after the next time ' +
+      '(default: 1h)',
+    see: 'docs/reference/jobs.md#late-runs-and-retries',
   },
   retries: {
     name: 'retries',
     value: 'N',
     parse: integer(0, MAX_RETRIES),
-    help: 'how often a run that failed or died is started again (default: 0)',
+    help:
+      'how often a run that failed, lost its lease or died is started again; a shutdown uses up no retry ' +
+      '(default: 0)',
+    see: 'docs/reference/jobs.md#late-runs-and-retries',
   },
   retryDelayMs: {
     name: 'retry-delay',
     value: 'DURATION',
     parse: (flag: string, text: string) => positiveDuration(flag, text),
-    help: 'with --retries: the shortest pause before a retry, which doubles up to 30s (default: 1s)',
+    help:
+      'with --retries: the shortest pause before a retry, which doubles up to 30s; less than --catch-up (default:' +
+      ' 1s)',
+    see: 'docs/api/cron.md#scheduleoptions',
   },
   jitterMs: {
     name: 'jitter',
     value: 'DURATION',
     parse: (flag: string, text: string) => (isBareZero(text) ? 0 : parseDuration(flag, text)),
-    help: 'start up to this much later, at random, so that jobs spread over the hosts (default: 0s)',
+    help:
+      'start up to this much later, at random, so that jobs spread over the hosts; at most half of the catch-up ' +
+      'window is used (default: 0s)',
   },
   skipWhileRunning: {
     name: 'skip-while-running',
     help: 'with --max-hold: skip the times that come during a run, instead of starting late or missing them',
+    see: 'docs/guides/scheduled-jobs.md#when-a-time-is-missed',
   },
   recordErrors: {
     name: 'record-output',
-    help: "store the end of a failed run's output, which can contain secrets, for holdfast history",
+    help: SLOT_FLAGS.recordErrors.help,
   },
   idlePollMs: {
     name: 'idle-poll',
     value: 'DURATION',
     parse: parseIdlePoll,
-    help: 'how often to look for triggers between runs, or never (default: 4.8s)',
+    help: 'how often to look for triggers between runs: at least 1s, or never (default: 4.8s)',
+    see: 'docs/reference/jobs.md#idle-schedules',
   },
 } satisfies Flags
 
@@ -90,23 +105,36 @@ export const CRON_PROCESS_FLAGS = {
     value: 'FILE',
     choice: 'file',
     help: 'run every line of this crontab, instead of one command; HUP reloads it',
+    see: 'docs/guides/crontab.md',
   },
   isSystem: {
     name: 'system',
     needs: ['file'],
-    help: 'with --file: the lines have a user column, as in /etc/crontab',
+    help: 'with --file: the lines have a user column, as in /etc/crontab, which must name the user who runs holdfast',
   },
-  isWatching: { name: 'watch', needs: ['file'], help: 'with --file: reload the file when it changes' },
+  isWatching: {
+    name: 'watch',
+    needs: ['file'],
+    help: 'with --file: reload the file when it changes',
+    see: 'docs/guides/crontab.md#reloading',
+  },
   directory: {
     name: 'chdir',
     value: 'DIR',
     choice: 'file',
     needs: ['file'],
     parse: parseDirectory,
-    help: 'with --file: start the commands in this directory (default: HOME)',
+    help: 'with --file: start the commands in this directory (default: HOME, or / if that does not exist)',
   },
-  prefixesOutput: { name: 'prefix-output', help: "write the commands' output as whole lines that begin with [KEY]" },
-  isDryRun: { name: 'dry-run', help: "print each job's key, zone, next three times and settings, without a store" },
+  prefixesOutput: {
+    name: 'prefix-output',
+    help: "write the commands' output as whole lines that begin with [KEY]; lines over 64 KiB may be split",
+  },
+  isDryRun: {
+    name: 'dry-run',
+    help: "print each job's key, zone, next three times and settings; needs no store or command",
+    see: 'docs/guides/crontab.md#settings-for-one-job',
+  },
   isStrict: {
     name: 'strict',
     needs: ['dry-run'],
@@ -117,6 +145,7 @@ export const CRON_PROCESS_FLAGS = {
     value: 'N',
     parse: integer(1, 1_000_000),
     help: 'how many jobs this process runs at once; the others wait or run elsewhere (default: no limit)',
+    see: 'docs/reference/jobs.md#many-jobs-in-one-process',
   },
   drainMs: {
     name: 'drain',
@@ -130,12 +159,14 @@ export const CRON_PROCESS_FLAGS = {
     choice: LEFTOVERS,
     parse: oneOf(LEFTOVERS),
     help: 'for processes that a command leaves running: wait, kill or leave (default: wait)',
+    see: 'docs/reference/cli.md#background-work',
   },
   onFailure: {
     name: 'on-failure',
     value: 'TEXT',
     parse: parseHook,
     help: 'run TEXT with /bin/sh -c when a last attempt has failed, was lost or died, or a time was missed',
+    see: 'docs/reference/cli.md#hooks',
   },
   onSuccess: {
     name: 'on-success',
@@ -193,10 +224,14 @@ export const JOBS_FLAGS = {
     value: 'KEY',
     repeatable: true,
     needs: ['check', 'metrics'],
-    help: 'with --check or --metrics: this job must exist; repeatable',
+    help: 'with --check or --metrics: count this job as failed if it has no history, whatever the prefix; repeatable',
   },
-  metrics: { name: 'metrics', help: 'print Prometheus metrics' },
-  json: { name: 'json', help: 'print a JSON array' },
+  metrics: {
+    name: 'metrics',
+    help: 'print Prometheus metrics; not with --json',
+    see: 'docs/reference/monitoring.md#jobs-in-the-store',
+  },
+  json: { name: 'json', help: 'print a JSON array of JobStatus', see: 'docs/api/holdfast.md#jobstatus' },
 } satisfies Flags
 
 export const JOBS: CommandSpec = {
@@ -224,8 +259,13 @@ export const HISTORY_FLAGS = {
     name: 'future-slots',
     needs: ['clear'],
     help: 'with --clear: also free the times that a clock that was ahead has used',
+    see: 'docs/reference/jobs.md#wrong-clocks',
   },
-  json: { name: 'json', help: 'print a JSON object, or null' },
+  json: {
+    name: 'json',
+    help: 'print a JobStatus as JSON, or null; with --clear, print key, cleared and any pause',
+    see: 'docs/api/holdfast.md#jobstatus',
+  },
 } satisfies Flags
 
 export const HISTORY: CommandSpec = {

@@ -1,7 +1,7 @@
 import { type CommandSpec, type Flags, HELP, JSON_OPTION, STORE, WATCH } from './spec.js'
 
 export const LS_FLAGS = {
-  keys: { name: 'keys', help: 'print only the keys, one per line' },
+  keys: { name: 'keys', help: 'print only the keys, one per line; not with --json or --watch' },
   skipEscaped: {
     name: 'skip-escaped',
     needs: ['keys'],

@@ -12,7 +12,11 @@ export const REVOKE: CommandSpec = {
     { name: 'force', help: 'free the key immediately; unsafe, because the holder may still be running' },
     { name: 'fence', value: 'N', help: 'with --force: free only the lease with this fencing token' },
     { name: 'yes', help: 'with --force: skip the confirmation prompt' },
-    JSON_OPTION,
+    {
+      ...JSON_OPTION,
+      help: 'print JSON with key, outcome and, if other locks were affected, alsoFreed',
+      see: 'docs/api/holdfast.md#revokeoutcome',
+    },
     ...STORE,
     HELP,
   ],

@@ -25,23 +25,29 @@ export const SLOT_FLAGS = {
     name: 'once-per',
     value: 'DURATION',
     parse: period(MAX_RETAIN_MS / 2, MONTHLY_ADVICE),
-    help: 'run at most once in each period of this length, counted in UTC; a repeat exits with 75 (see -E)',
+    help:
+      'run at most once in each period of this length, up to 1830d, counted in UTC; a repeat exits with 75 (see ' +
+      '-E)',
+    see: 'docs/reference/jobs.md#once-and-slots',
   },
   timeZone: {
     name: 'time-zone',
     value: 'ZONE',
     needs: ['once-per'],
-    help: 'with --once-per in whole days: count calendar days in this zone, such as Europe/Berlin',
+    help: 'with --once-per in whole days: count calendar days in this IANA zone, such as Europe/Berlin',
   },
   slot: {
     name: 'slot',
     value: 'NAME',
     help: 'run at most once for this name, such as 2026-03; a repeat exits with 75, or with 1 if the run failed',
+    see: 'docs/reference/jobs.md#once-and-slots',
   },
   retry: {
     name: 'retry',
     needs: ['once-per', 'slot'],
-    help: 'with --once-per or --slot: a run that fails does not count, so a later call repeats it',
+    help:
+      'with --once-per or --slot: a run that fails does not count, so a later call repeats it; exit with 69 if a ' +
+      'success cannot be recorded',
   },
   noRetry: {
     name: 'no-retry',
@@ -53,11 +59,15 @@ export const SLOT_FLAGS = {
     value: 'DURATION',
     parse: period(MAX_RETAIN_MS),
     needs: ['once-per', 'slot'],
-    help: "how long slots are remembered after the key's last run (default: 400d for --slot, else 7d or two periods)",
+    help:
+      "how long slots are remembered after the key's last run, from two periods to 3660d (default: 400d for " +
+      '--slot, else 7d or two periods)',
   },
   recordErrors: {
     name: 'record-output',
-    help: "store the end of a failed run's output, which can contain secrets, for holdfast history",
+    help:
+      "store the last 2 KB of a failed run's output, which can contain secrets, for holdfast history; the command" +
+      ' then writes to pipes',
     needs: ['once-per', 'slot'],
   },
   overdueAfterMs: {
@@ -65,7 +75,9 @@ export const SLOT_FLAGS = {
     value: 'DURATION',
     parse: period(MAX_RETAIN_MS),
     needs: ['once-per', 'slot'],
-    help: 'holdfast jobs reports the job as overdue when its last success is older than this',
+    help:
+      'holdfast jobs reports the job as overdue when its last success is older than this, from one period to ' +
+      '3660d',
   },
 } satisfies Flags
 
@@ -97,6 +109,7 @@ export const RUN_FLAGS = {
     value: 'DURATION',
     parse: parseDuration,
     help: 'lease duration; the lease is renewed while the command runs (default: 10s)',
+    see: 'docs/guides/ttl-and-shutdown.md',
   },
   ...WAIT_FLAGS,
   exclusive: { name: 'exclusive', short: 'x', help: 'take an exclusive lock, as in flock; this is the default' },
@@ -111,7 +124,9 @@ export const RUN_FLAGS = {
     short: 'E',
     value: 'N',
     parse: exitCode,
-    help: 'exit with N instead of 75 if the key is still held when the wait ends',
+    help:
+      'exit with N (0 to 255) instead of 75 if the key is still held when the wait ends; with 0, --quiet does not' +
+      ' report that',
   },
   notReadyExitCode: {
     name: 'not-ready-exit-code',
@@ -124,9 +139,14 @@ export const RUN_FLAGS = {
     value: 'DURATION',
     parse: parseDuration,
     help: 'time from TERM to KILL (default: the smaller of 5s and a fifth of the TTL)',
+    see: 'docs/reference/run.md#lease-loss',
   },
   ...SLOT_FLAGS,
-  read: { name: 'read', help: 'share the key with other --read commands, but not with a --write command' },
+  read: {
+    name: 'read',
+    help: 'share the key with other --read commands, up to 64 in all, but not with a --write command',
+    see: 'docs/guides/semaphores.md#readers-and-writers',
+  },
   fencedReads: {
     name: 'fenced',
     help: 'with --read: set HOLDFAST_READ_FENCE, with which a guard shuts out earlier writers',
@@ -148,28 +168,31 @@ export const RUN_FLAGS = {
     name: 'min-hold',
     value: 'DURATION',
     parse: parseDuration,
-    help: 'keep the key locked for at least this long, even if the command exits sooner',
+    help: 'once the command has started, keep the key locked for at least this long, even if it exits sooner',
   },
   lockDelayMs: {
     name: 'lock-delay',
     value: 'DURATION',
     parse: parseDuration,
-    help: 'keep the key locked for this much longer if the lease is lost (default: 0s)',
+    help: 'keep the key locked for this much longer if the lease is lost, to cover writes in flight (default: 0s)',
   },
   trustRestart: {
     name: 'trust-restart',
     help: `${STORES_WITH.restartGrace}: skip the restart grace period; this can allow two holders`,
+    see: 'docs/stores/README.md#restart-grace-period',
   },
   fenceFloor: {
     name: 'fence-floor',
     value: 'N',
     parse: bigInteger(0, MAX_FENCE_FLOOR),
     help: 'the lowest fencing token to grant, for use after changing stores',
+    see: 'docs/stores/changing-stores.md',
   },
   label: { name: 'label', value: 'TEXT', help: 'holder name shown by ls and show (default: host:pid)' },
   cgroup: {
     name: 'cgroup',
     help: 'run the command in its own cgroup, so that no descendant can escape (Linux; needs a delegated cgroup)',
+    see: 'docs/reference/run.md#limits',
   },
   noInheritStore: {
     name: 'no-inherit-store',
@@ -180,11 +203,13 @@ export const RUN_FLAGS = {
     value: 'FILE',
     choice: 'file',
     help: "write metrics to FILE (*.prom) for node_exporter's textfile collector",
+    see: 'docs/reference/monitoring.md',
   },
   metricsListen: {
     name: 'metrics-listen',
     value: 'ADDRESS',
     help: 'serve /metrics for Prometheus, /healthz and /readyz on PORT (of 127.0.0.1) or HOST:PORT',
+    see: 'docs/reference/monitoring.md#long-running-commands',
   },
   quiet: { name: 'quiet', short: 'q', help: 'print only errors and warnings' },
   jsonLog: {
@@ -192,6 +217,7 @@ export const RUN_FLAGS = {
     value: 'FILE',
     choice: 'file',
     help: 'append events to FILE as JSON lines; the last line records the outcome',
+    see: 'docs/reference/run.md#json-log',
   },
 } satisfies Flags
 

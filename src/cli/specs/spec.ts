@@ -21,6 +21,8 @@ export interface OptionSpec {
   /** The flag is refused unless one of these is given too. */
   readonly needs?: readonly string[]
   readonly help: string
+  /** The page of the manual to which the generated reference links. */
+  readonly see?: string
 }
 
 /** Flags in the order of the help text, each under the name of the library option that it sets, if there is one. */
@@ -61,12 +63,15 @@ export const STORE_FLAGS = {
     help:
       'store URL, such as sqlite:/var/lib/app/leases.db or redis://host:6379; repeat for a quorum of three or ' +
       'more servers (default: $HOLDFAST_STORE, or a per-user lease file, which cron and elect refuse)',
+    see: 'docs/stores/README.md#store-urls',
   },
   allowFewer: { name: 'allow-fewer', help: 'allow a quorum of two stores, which is unavailable if either fails' },
   namespace: { name: 'namespace', value: 'NAME', help: 'namespace of the keys (default: default)' },
   allowUnusualNames: {
     name: 'allow-unusual-names',
-    help: 'accept a namespace or key that looks like a mistake, such as one that ends with a carriage return',
+    help:
+      'accept a namespace with quotes or white space around it, or a key that ends with a carriage return or is a' +
+      ' store URL',
   },
 } satisfies Flags
 export const STORE: readonly OptionSpec[] = Object.values(STORE_FLAGS)
@@ -83,13 +88,19 @@ function parseInterval(flag: string, text: string): number {
 
 /** Options shared by `ls` and `show`. */
 export const WATCH_FLAGS = {
-  watch: { name: 'watch', short: 'w', help: 'refresh until Ctrl-C; if stdout is not a terminal, print each change' },
+  watch: {
+    name: 'watch',
+    short: 'w',
+    help:
+      'refresh until Ctrl-C, also through an outage after the first poll; if stdout is not a terminal, print each' +
+      ' change except renewals',
+  },
   intervalMs: {
     name: 'interval',
     value: 'DURATION',
     parse: parseInterval,
     needs: ['watch'],
-    help: 'with --watch: the polling interval (default: 1s)',
+    help: 'with --watch: the polling interval, at least 100ms (default: 1s)',
   },
 } satisfies Flags
 export const WATCH: readonly OptionSpec[] = Object.values(WATCH_FLAGS)

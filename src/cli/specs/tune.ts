@@ -16,11 +16,15 @@ export const TUNE_FLAGS = {
     name: 'failover',
     value: 'DURATION',
     parse: upToADay,
-    help: 'the longest time for which a failed holder may keep a key locked',
+    help:
+      'the longest time for which a failed holder may keep a key locked; shortens the recommendation, but never ' +
+      'below the minimum TTL',
   },
   trustRestart: {
     name: 'trust-restart',
-    help: `${STORES_WITH.restartGrace}: skip the restart grace period; this can allow two holders`,
+    help:
+      `${STORES_WITH.restartGrace}: skip the restart grace period, instead of waiting for up to a minute; ` +
+      'this can allow two holders',
   },
 } satisfies Flags
 

@@ -1,4 +1,4 @@
-/** Triggers the exit codes in docs/reference/cli.md and checks the matching outcome in the JSON log. */
+/** Triggers the exit codes in docs/api/cli.md and checks the matching outcome in the JSON log. */
 import assert from 'node:assert/strict'
 import { chmodSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

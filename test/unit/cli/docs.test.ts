@@ -2,24 +2,16 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
+import { cliReference } from '../../../scripts/api-docs/cli.js'
 import { EXIT } from '../../../src/cli/exit.js'
-import { COMMANDS } from '../../../src/cli/parser/commands.js'
+import { COMMAND_GROUPS, COMMANDS } from '../../../src/cli/parser/commands.js'
 import { formatOverview } from '../../../src/cli/parser/help.js'
 import { EXIT_CODES } from '../../../src/cli/specs/exit-codes.js'
-import { CHILD_VARIABLES, INPUT_VARIABLES } from '../../../src/cli/specs/variables.js'
 
 const file = (path: string): string => fileURLToPath(new URL(`../../../../${path}`, import.meta.url))
 
 describe('docs/reference/cli.md', () => {
   const page = readFileSync(file('docs/reference/cli.md'), 'utf8')
-  /** Returns the body rows of the table under a heading. */
-  const rows = (heading: string): string[] => {
-    const section = page.split(`\n## ${heading}\n`)[1]?.split('\n## ')[0] ?? ''
-    return section
-      .split('\n')
-      .filter((line) => line.startsWith('| ') || /^\|[^-]/.test(line))
-      .slice(1)
-  }
   test('groups the commands as the help does', () => {
     const table = [...page.split('\n## ')[0].matchAll(/^\| (.+?) \| (\[.+) \|$/gm)]
     const documented = table.map(([, title, commands]) => [title, commands.match(/(?<=`)[a-z]+/g)])
@@ -28,27 +20,26 @@ describe('docs/reference/cli.md', () => {
     assert.deepEqual(printed.slice(0, -1), [...documented, ['Other', ['simulate', 'completion', 'help']]])
     assert.match(formatOverview(), /^holdfast: .*\bjobs\b/)
   })
-  test('lists the same exit codes as the help', () => {
-    const expected = EXIT_CODES.map(
-      ({ code, commands, meaning }) =>
-        `| ${code} | ${meaning} | ${commands ? commands.map((each) => `\`${each}\``).join(', ') : 'all'} |`,
-    )
-    assert.deepEqual(rows('Exit codes'), expected)
+  test('has a section for each command that the table names', () => {
+    const headings = page.match(/^## .*/gm).join()
+    for (const { name } of Object.values(COMMAND_GROUPS).flat()) assert.ok(headings.includes(`holdfast ${name}`), name)
   })
-  test('lists the same environment variables as the manual page', () => {
-    const row = (use: string) => (each: { name: string; meaning: string }) =>
-      `| \`${each.name}\` | ${use} | ${each.meaning} |`
-    assert.deepEqual(rows('Environment'), [...INPUT_VARIABLES.map(row('read')), ...CHILD_VARIABLES.map(row('set'))])
+})
+
+describe('the generated reference', () => {
+  const sections = cliReference().join('\n\n').split(/^## /m)
+  const section = (title: string) => sections.find((each) => each.startsWith(`${title}\n`))
+  test('names every option under its command, and describes a shared one only once', () => {
+    for (const { name, options } of COMMANDS)
+      for (const option of options)
+        assert.match(section(`\`holdfast ${name}\``), new RegExp(`\`--${option.name}[ \`]`), `${name} --${option.name}`)
+    for (const flag of ['--grace', '--namespace'])
+      assert.equal(sections.filter((each) => each.includes(`\n| \`${flag} `)).length, 1, flag)
+    assert.match(section('`holdfast elect`'), /^As for \[`run`\]\(#holdfast-run\): .*`--grace`/m)
   })
-  test('documents every command and option', () => {
-    assert.ok(page.includes('--help'))
-    for (const { name, options } of COMMANDS) {
-      assert.ok(page.includes(`holdfast ${name}`), name)
-      const own = { simulate: 'docs/internals/simulator.md', torture: 'docs/internals/torture.md' }[name]
-      const text = own ? readFileSync(file(own), 'utf8') : page
-      for (const option of options.filter((each) => each.name !== 'help'))
-        assert.ok(text.includes(`--${option.name}`), `${name} --${option.name}`)
-    }
+  test('keeps the plain text of the help from being read as Markdown or HTML', () => {
+    assert.ok(section('`holdfast run`').includes('FILE (\\*.prom) for node\\_exporter'))
+    assert.doesNotMatch(sections.join().replace(/```.*?```|`[^`]+`/gs, ''), /(?<!\\)[<*$]/)
   })
 })
 

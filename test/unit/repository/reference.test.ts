@@ -15,7 +15,8 @@ const readAll = (directory: string) =>
     .map((path) => readFileSync(join(root, directory, path), 'utf8'))
     .join('\n')
 
-const manual = ['docs/reference', 'docs/stores', 'docs/guides'].map(readAll).join('\n')
+const cliReference = readFileSync(join(root, 'docs/api/cli.md'), 'utf8')
+const manual = [...['docs/reference', 'docs/stores', 'docs/guides'].map(readAll), cliReference].join('\n')
 const documented = new Set((manual.match(/```.*?```|`[^`]+`/gs) ?? []).join(' ').match(/\w+/g))
 const undocumented = (names: string[]) => [...new Set(names)].filter((name) => !documented.has(name))
 
@@ -120,7 +121,10 @@ test('every error code, warning code and environment variable is documented', ()
 
 test('every error code and warning code has a heading in the reference', () => {
   const source = readAll('src')
-  const variables = new Set([...readAll('docs/reference').match(/(?<=^\| `)HOLDFAST_\w+/gm), 'HOLDFAST_TUNE_DIRECTORY'])
+  const variables = new Set([
+    ...(readAll('docs/reference') + cliReference).match(/(?<=^\| `)HOLDFAST_\w+/gm),
+    'HOLDFAST_TUNE_DIRECTORY',
+  ])
   const codes = new Set(source.match(/(?<=')(?:ERR_LEASE|HOLDFAST)_\w+(?=')/g))
   const headings = anchors(readFileSync(join(root, 'docs/reference/errors.md'), 'utf8'))
   assert.ok(codes.has('HOLDFAST_LONG_TTL') && !variables.has('HOLDFAST_LONG_TTL'))
