@@ -93,8 +93,10 @@ export interface CallOptions {
   readonly waitMs?: number | undefined
   /**
    * Reports that the servers are responding, but that `acquire` needs further requests to reach its result. The core
-   * then waits twice as long for this call. In `list` and `listRecords`, each report restarts the timeout, as each
-   * item does, so a store reports every page that it has read.
+   * then waits twice as long for this call. In `list` and `listRecords`, each report restarts the timeout, as each item
+   * does, so a store reports every page that it has read.
+   *
+   * A copy such as `{ ...call }` lacks this method, so a wrapper should pass on the original object.
    */
   reportProgress?(): void
 }
@@ -118,7 +120,7 @@ export interface ProbeOptions extends CallOptions {
   readonly incidentsOnly?: boolean
   /** The keys that the caller asks about. A store can then leave out clients that hold none of them. */
   readonly keys?: readonly string[] | undefined
-  /** Set by a quorum, which accepts a `partial` result. */
+  /** Set by a quorum. With this or `brief`, the result may be `partial`. */
   readonly asMember?: boolean
 }
 
@@ -169,7 +171,7 @@ export type AcquireOutcome =
       readonly restartGrace?: boolean
       /**
        * The store pauses only as a precaution, which ends in `retryAfterMs`. For example, it has noticed a promotion
-       * that may be hours old. The call then waits and asks again, even if its own `waitMs` has passed.
+       * that may be hours old. The call then waits and asks again, for up to six minutes beyond its own `waitMs`.
        */
       readonly waitOut?: boolean
     }
@@ -307,7 +309,7 @@ export interface Probe {
   readonly anonymous?: boolean
   /** Changes when the server restarts or loses its data. */
   readonly incarnation: string
-  /** The server's wall clock, in milliseconds since 1970. */
+  /** The server's wall clock, in milliseconds since 1970. A scheduler warns if its own is far ahead. */
   readonly serverTimeMs?: number
   /** The servers among which the keys are divided. A quorum checks the identity and the clock of each. */
   readonly shards?: readonly { readonly id: string; readonly location: string; readonly serverTimeMs: number }[]
@@ -414,7 +416,11 @@ export interface TtlAdvice {
     readonly option: string
     /** What to know before raising it, as a clause. */
     readonly caveat: string
-    /** Set if the limit is a session timeout: the server may lower it, and it takes the TTL's place in `failover`. */
+    /**
+     * Set if the limit is a session timeout: the server may lower it, and it takes the TTL's place in `failover`.
+     * Messages then advise one and a half times the TTL for it, and `holdfast tune` computes the tolerated pause for a
+     * grant of at most half of that timeout.
+     */
     readonly isSessionTimeout?: boolean
   }
   /** An unresponsive holder keeps its key for up to `max(ttlMs, minTtlMs) + extraMs`. Default: by `traits.expiry`. */
@@ -434,23 +440,37 @@ export interface Store {
   /** What messages say about the store's TTL. */
   readonly ttlAdvice?: TtlAdvice
   /**
-   * Atomically acquires the key if it is free. Repeating a granted request with the same owner token resets the TTL and
-   * returns the same fencing token. An unsuccessful attempt does not affect the holder.
+   * Atomically acquires the key if it is free, for the longer of `ttlMs + lockDelayMs` and `minHoldMs`. The fencing
+   * token exceeds all earlier ones, and is at least `fenceFloor`. An unsuccessful attempt does not affect the holder.
+   *
+   * Repeating a granted request with the same owner token resets the TTL and returns the same fencing token. The core
+   * may send that retry while the first request is still pending, and accepts a grant from either. A request that
+   * fails, is cancelled or is answered late must therefore leave the grant alone. Reject with the effect `unknown`, and
+   * let the core release it.
    */
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome>
-  /** Resets the TTL if the owner token and fencing token match. Never recreates a missing or expired lease. */
+  /**
+   * Resets the TTL if the owner token and fencing token match. Never shortens a lease, or recreates a missing or
+   * expired one. A renewal can have a longer `lockDelayMs` than the grant, to extend the minimum hold of a group's
+   * early keys.
+   */
   renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome>
-  /** Removes the lease or queue entry that belongs to the owner token. Idempotent. */
+  /** Removes the lease or queue entry that belongs to the owner token, even before `minHoldMs`. Idempotent. */
   release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome>
   /** Returns the current lease on the key, or `null` if the key is free. */
   inspect(key: Key, call: CallOptions): Promise<Holding | null>
-  /** Lists the leases in the namespace whose names start with `prefix`, sorted by name. */
+  /**
+   * Lists the leases in the namespace whose names start with `prefix`, sorted by name. The core waits `callTimeoutMs`
+   * for each item, so a store that reads several pages before its next item calls `reportProgress` after each.
+   */
   list?(namespace: string, prefix: string, call: CallOptions): AsyncIterable<Holding>
   /** Revokes the current lease without its owner token. With `force`, frees the key immediately. */
   revoke?(key: Key, how: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome>
   /**
-   * Like a forced `revoke`, but atomically with a check that `inspect` would report this fencing token. Any other lease
-   * is left alone, and the result is `absent`. It is `asked` if the store cannot free the lease on its own.
+   * Like a forced `revoke`, but atomically with a check that `inspect` would report this fencing token. Any other
+   * lease is left alone, and the result is `absent`. It is `asked` if the store cannot free the lease on its own.
+   *
+   * A forced revocation needs this method to compare a `fence`, and to free the reader's places that a writer holds.
    */
   revokeGrant?(key: Key, fence: bigint, call: CallOptions): Promise<RevokeOutcome>
   /**
@@ -468,13 +488,18 @@ export interface Store {
    */
   writeRecord?(held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome>
   /**
-   * Reads the key's record without a lease, and writes nothing. The result is empty if there is no unexpired record.
-   * A quorum returns the values of a majority.
+   * Reads the key's record without a lease, even while another owner holds the key or during a restart grace period. It
+   * writes nothing, and does not even create a missing table. The result is empty if there is no unexpired record. A
+   * quorum returns the values of a majority.
    */
   peekRecord?(key: Key, call: ReadOptions): Promise<readonly string[]>
   /**
    * Yields at least every unexpired value that matches the filter, in any order and possibly more than once. Every
-   * value starts with `valuePrefix`, but may belong to another key. Takes no lease and writes nothing.
+   * value starts with `valuePrefix`, but may belong to another key. The rules of `peekRecord` apply. A quorum yields
+   * each member's copy, and fails unless a majority responds.
+   *
+   * Filter on the server or by name, and read in pages, so that a large number of other records does not delay leases.
+   * The core waits two minutes for each item or call of `reportProgress`.
    */
   listRecords?(filter: RecordFilter, call: CallOptions): AsyncIterable<string>
   /**
@@ -486,6 +511,8 @@ export interface Store {
    * Atomically replaces the owner token and resets the TTL, keeping the fencing token. Refuses an expired or revoked
    * lease. Repeating the request with the same `newOwner` succeeds. When the owner changes, the new TTL replaces the
    * remaining time even if it is shorter. Requires `traits.detachable`.
+   *
+   * A store that only extends the remaining time is safe, but `leases.adopt()` cannot shorten its leases.
    */
   adopt?(adoption: Adoption, call: CallOptions): Promise<RenewOutcome>
   /** Queries the server for its identity and checks its configuration. */
@@ -495,12 +522,19 @@ export interface Store {
    * none. While another process keeps a copy of it open, the lease survives the exit of this process.
    */
   carrier?(ref: ClaimRef): number | null
-  /** Returns the key of another lock library that a lease on `key` also holds. Such a key has only exclusive leases. */
+  /**
+   * Returns the key of another lock library that a lease on `key` also holds. Such a key has only exclusive leases.
+   * While that key is taken, `acquire` returns `queued: true` even without `Claim.queue`, because the caller has a
+   * partial grant to release.
+   */
   plainKeyOf?(key: Key): string | undefined
   /** Returns what is delaying calls at this moment, if the store knows. The core adds it to a timeout's message. */
   explainTimeout?(): string | undefined
   /** Subscribes to the store's warnings, including earlier ones. Returns a function that unsubscribes. */
   onWarning?(listener: WarningListener): () => void
-  /** Closes the connections that the store opened, but not a client that was passed to it. Idempotent. */
+  /**
+   * Closes the connections that the store opened, but not a client that was passed to it. Idempotent. Later calls to
+   * other methods reject.
+   */
   close(): Promise<void>
 }

@@ -19,7 +19,7 @@ export interface CasEntry<V> {
 export interface CasWrite {
   /** Unique to this write, so it can serve as the new version. */
   readonly id: string
-  /** JSON text, which `read` must return unchanged. */
+  /** JSON text, which `read` must return unchanged. With a full record, it can exceed 16 kB. */
   readonly value: string
   /** The time of the read that this write is based on, or an estimate if there was none. */
   readonly nowMs: number
@@ -40,7 +40,10 @@ export interface CasRead<V> {
 export interface CasReport<V> {
   /** The write succeeded. `nowMs` is the server's time at some moment during this request, as in `CasRead`. */
   written(version: V, nowMs: number): void
-  /** The request was sent more than once, so a conflict may be with its own copy. */
+  /**
+   * The request was sent more than once, so a conflict may be with its own copy. Without this call, such a conflict can
+   * make a release report a lost lease.
+   */
   repeated(): void
 }
 
@@ -77,7 +80,7 @@ export interface CasBackend<V> {
   readonly clockResolutionMs: number
   /** Set if creating an entry that already exists counts against a quota. The store then risks that less often. */
   readonly chargesFailedCreations?: boolean
-  /** Overrides the limits on load. */
+  /** Overrides the limits on load, which are 64 calls, 128 renewals, one waiter per key and a `maxPollMs` of 1,000. */
   readonly tuning?: StoreTuning
   /** Returns the latest entry. The key may have the empty namespace, which the store uses for its own entries. */
   read(key: Key, signal: AbortSignal): Promise<CasRead<V>>
@@ -88,7 +91,10 @@ export interface CasBackend<V> {
   write(key: Key, version: V | undefined, next: CasWrite, signal: AbortSignal, report?: CasReport<V>): Promise<boolean>
   /** Returns the first page of a namespace's entries. It may include others. Listing leases and jobs requires it. */
   list?(namespace: string, signal: AbortSignal, filter?: CasFilter): Promise<CasListing<V>>
-  /** Deletes the entry if it has `version`. With `list`, it lets the store prune. Omit it if the server does that. */
+  /**
+   * Deletes the entry if it has `version`. With `list`, it lets the store prune, with up to 16 calls at once. Omit it
+   * if the server does that.
+   */
   delete?(key: Key, version: V, signal: AbortSignal): Promise<void>
   /** Throws if entries cannot exist at this location. Called when `inspect` or a listing has found no entry. */
   checkLocation?(signal: AbortSignal): Promise<void>
