@@ -1,3 +1,32 @@
+/**
+ * Compares holdfast with advisory locks that a service takes itself. It takes about five minutes, and needs Linux and
+ * PgBouncer. All services share one server with durable commits. They run in the benchmark's own process, except for
+ * the holders that it kills or pauses. A request locks an account, reads it, calls another service and writes it. The
+ * result has these rows:
+ *
+ * - "holdfast" is the table on the service's pool, with `postgresGuard()` and the default TTL of 10 s.
+ * - "By URL" opens the table with `connect()`, as the README does. holdfast then has its own connections.
+ * - "Transaction lock" is `pg_advisory_xact_lock`, and "session lock" is `pg_advisory_lock`.
+ * - "Timeouts" adds a `lock_timeout` of 1 s, after which the request tries again. It also sets
+ *   `idle_in_transaction_session_timeout` or `idle_session_timeout` to 10 s.
+ * - "Polling" calls `pg_try_advisory_xact_lock` about every 50 ms, and returns the connection in between.
+ * - "Second pool" gives the requests that take a lock ten further connections.
+ *
+ * An advisory lock sends `BEGIN`, its settings and the lock in one message, works on the lock's connection, and aborts
+ * its work when that connection reports an error. holdfast tells its holder through `lease.signal`.
+ *
+ * A "wait" is the time of an unrelated query, either while 40 requests want one key or while ten keys are held for slow
+ * calls. "Overlap" is the time in which both the former and the next holder work. PgBouncer runs in transaction mode.
+ *
+ * The pools are open before each measurement of load, and the run fails if a deposit is lost under that load. Each
+ * uncontended lock has a new key. Through PgBouncer, two services send ten requests for one key, and count as stuck
+ * after five seconds.
+ *
+ * A fault strikes during the call to the other service, while a second service is waiting for the key. The trials
+ * spread that moment over the time between two renewals, and the faults of one trial run side by side. A proxy drops
+ * the traffic, and its host still acknowledges packets, so the benchmark does not show what TCP keepalives would
+ * detect.
+ */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pgbouncer } from '../test/support/servers/pgbouncer.js'
 import { type PostgresServer, postgresServer } from '../test/support/servers/postgres.js'

@@ -1,3 +1,8 @@
+/**
+ * Lets 3, 10 and 30 processes take turns on one key of a PostgreSQL server, with the contestants of `held`. It takes
+ * about two and a half minutes. Each round warms up for 1.5 s, so that the waits reach their usual length, and measures
+ * 2.5 s. The contestants go one after another, because the idle processes of one would disturb the next.
+ */
 import assert from 'node:assert/strict'
 import { parseArgs } from 'node:util'
 import { postgresServer } from '../test/support/servers/postgres.js'

@@ -1,3 +1,23 @@
+/**
+ * Measures leases that are held for 100 ms or 1 s. It takes under five minutes, and needs Linux. `--only redis` or
+ * `--only postgres` selects one server.
+ *
+ * On Redis, it compares holdfast with redlock 5 and redis-semaphore. On PostgreSQL, it compares the table, opened with
+ * `connect()`, with two contestants of `postgres`: advisory locks, and a naive table. Both prepare their statements,
+ * and neither renews a lock. The naive table has no token, polls every 5 ms, and deletes expired rows once a second.
+ *
+ * Each caller takes a new key, holds it for 0.5 to 1.5 times the stated time, and repeats. holdfast's callers use
+ * `run()`, and redlock's use `using()`. The hold limits the rate, so the contestants differ mainly in CPU time and
+ * bytes. No lease lasts long enough to be renewed; `redis-holding` measures renewals.
+ *
+ * On PostgreSQL, the benchmark also measures one lease at a time, and one key that three processes want. For other
+ * numbers of callers in one process, on the application's own pool, use `npm run bench -- postgres --only contention`.
+ *
+ * Each contestant has its own server on loopback. The server's CPU time includes PostgreSQL's background processes, and
+ * the client's includes the callers' timers. Bytes are counted on the client's sockets, in both directions. The run
+ * fails if a caller gets no lease, if a lease ends before its work, or if two callers hold one key at once. To check
+ * the last on Redis too, every contestant's warm-up includes a busy key.
+ */
 import assert from 'node:assert/strict'
 import { loadavg } from 'node:os'
 import { parseArgs } from 'node:util'

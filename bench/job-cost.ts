@@ -1,3 +1,7 @@
+/**
+ * Counts the store calls and bytes of one scheduled run, by call and kind of record. It uses virtual time, so its
+ * figures repeat exactly.
+ */
 import assert from 'node:assert/strict'
 import { type Clock, createLeases, type Key, type Store, sleep } from '../src/index.js'
 import { schedule } from '../src/jobs/schedule/index.js'

@@ -1,3 +1,7 @@
+/**
+ * Measures a job's heap after 10, 70 and 300 runs in virtual time. It counts what closing the replicas frees, which
+ * leaves out the store.
+ */
 import assert from 'node:assert/strict'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'

@@ -1,3 +1,23 @@
+/**
+ * Compares schedules with BullMQ, Graphile Worker and pg-boss, which it installs in `tools/schedulers`. Each contestant
+ * gets three replicas and a new server, behind a relay that adds 2 ms to each round trip. Redis has no persistence. The
+ * output lists each library's settings.
+ *
+ * Before holdfast's replicas start, each job gets the records of at least 110 runs, which the scheduler produces in
+ * virtual time. The peers' replicas load no earlier runs, so they only warm up. Two planned times warm up, and the
+ * minute around the third is measured. The run fails unless each job starts once within 45 s and holdfast's records are
+ * full. A contestant takes three minutes. Idle ones are measured together. CPU time and traffic are those of all
+ * replicas, and memory is that of one.
+ *
+ * - `--jobs idle,1000,10000` chooses one daily job that is not due, or a number of every-minute jobs. From
+ *   10,000, the default contestants are those on Redis.
+ * - `--semi-space 8` measures each contestant a second time, with that value of `--max-semi-space-size`.
+ * - `--only ID,…` selects from `holdfast-redis`, `bullmq`, `holdfast-postgres`, `graphile`, `graphile-batched` and
+ *   `pg-boss`.
+ * - `--warm-up N` sets the number of planned times before the measured one.
+ * - `--profile DIRECTORY` writes a CPU profile of the first replica's measured minute, and then a heap snapshot.
+ *   Profiling inflates the figures.
+ */
 import { mkdirSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { parseArgs } from 'node:util'

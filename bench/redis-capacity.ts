@@ -1,3 +1,9 @@
+/**
+ * Two cores cannot run enough clients to saturate a quorum. This benchmark therefore records the requests of a client
+ * with 256 calls in flight, and replays them as fast as a server takes them. The replay leaves out small batches,
+ * disagreements between several clients, waiting, renewals, the network, TLS and persistence. Its "client cores" are
+ * calculated from the CPU time.
+ */
 import { type RedisServer, redisServer } from '../test/support/servers/redis.js'
 import type { Id } from './contestants/index.js'
 import { medianOf } from './support/median.js'

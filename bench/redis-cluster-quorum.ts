@@ -1,3 +1,10 @@
+/**
+ * A Cluster gets smaller batches than a single server, because holdfast spreads the keys over 64 hash slots. A quorum
+ * of Clusters therefore gains only with more than two masters in each. To size one, multiply the wanted rate by the CPU
+ * time per lease that this benchmark reports for servers and for clients. The result is the number of fully busy
+ * masters in each Cluster, and of client processes. It is a calculation: the test machine has too few cores to measure
+ * such a rate.
+ */
 import { type RedisServer, redisServer } from '../src/verification/torture/servers/redis.js'
 import { redisCluster } from '../src/verification/torture/servers/redis-cluster.js'
 import { commandCounts, executed, serverCpuUs } from './support/redis-counters.js'

@@ -1,4 +1,14 @@
-/** Runs holdfast and other Redlock libraries through the faults of `holdfast torture`, on five Redis servers. */
+/**
+ * Runs holdfast and other Redlock libraries through the faults of `holdfast torture`, on five Redis servers.
+ *
+ * The other libraries run as their READMEs show, with `using()` and with `RedlockMutex` and `isAcquired`, except that
+ * redis-semaphore polls every 100 ms. The tuned variants use holdfast's renewal interval and per-server timeout, and no
+ * offline queue. Tuned redlock extends its lock manually and checks `lock.expiration`.
+ *
+ * The harness's faults last until the holder has lost its lock, so a separate step measures short stalls. Each library
+ * takes 30 locks at even intervals over one TTL. The traffic to all five servers is then held back for 1.2 s, and the
+ * step counts the locks that are lost one TTL later.
+ */
 import { parseArgs } from 'node:util'
 import { launchRedis } from '../src/verification/torture/deployments/redis.js'
 import { FAULTS, type FaultName } from '../src/verification/torture/names.js'

@@ -1,3 +1,8 @@
+/**
+ * Times one call at a time through a relay, and rounds the best of three tries down. Each call follows the previous one
+ * by 0.3 s. For the lease after a pause, a client takes a key that it last used at least 35 s ago, and has made no call
+ * since. `docs/internals/benchmarks.md` lists the conditions that change the counts.
+ */
 import { availableParallelism, loadavg } from 'node:os'
 import { errorMessage } from '../src/util/error-message.js'
 import { launchDeployment } from '../src/verification/torture/deployments/launch.js'

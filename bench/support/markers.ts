@@ -1,4 +1,13 @@
-/** Compares `guard.once()` with `guard.write()`, and with itself on a fence table that has many markers. */
+/**
+ * Compares `guard.once()` with `guard.write()`, and with itself on a fence table that has many markers.
+ *
+ * Three calls update one row on a driver's pool: `guard.write()`, `guard.once()` on a fence table that starts empty,
+ * and `guard.once()` on one that has a million markers of the same key. The new markers fall at random places between
+ * those, and none is old enough to be pruned.
+ *
+ * The three take turns call by call, and a round's time is the median of 100 calls. Other load on the machine therefore
+ * changes the ratios much less than the times.
+ */
 import assert from 'node:assert/strict'
 import { mysqlGuard, postgresGuard } from '../../src/fencing/index.js'
 import type { Lease } from '../../src/index.js'

@@ -1,4 +1,31 @@
-/** Strikes scheduled jobs around their commit. `guard.once()` must never repeat an effect, and `guard.write()` must. */
+/**
+ * Strikes scheduled jobs around their commit. `guard.once()` must never repeat an effect, and `guard.write()` must.
+ *
+ * The soak takes about six minutes. It runs twelve jobs side by side: with `guard.once()` and with `guard.write()`, on
+ * PostgreSQL and MariaDB, through the driver's pool, Kysely and Drizzle. Each job has two processes, keeps its leases
+ * in the table of the same database, and inserts one row for each planned time. The TTL is 3 s, the call timeout 1.5 s,
+ * and `idleMs` 6 s. A job gets a new cron expression for each time, so that no next time cancels a retry.
+ *
+ * A planned time meets up to three faults, one in each attempt. `--seed` chooses each fault and its point: the job's
+ * `start`, after its `insert`, while a proxy holds the `commit` or the `reply` to it, or at the job's `end`. Some
+ * faults follow their point by up to 15 ms while the attempt goes on. A seed repeats the sequence of faults, but not
+ * the timing.
+ *
+ * - `kill`: the process gets `SIGKILL`, and is replaced.
+ * - `pause`: the process is stopped for 1.1 to 2.5 TTLs.
+ * - `drain`: the process calls `close()` with a `drainMs` of up to 700, and is replaced.
+ * - `disconnect`: the proxies close all its connections for 1.1 to 2.5 TTLs, and drop what they hold.
+ * - `partition`: the proxies hold back its traffic for as long, and then deliver it.
+ * - `lost-reply`: the guard's connection closes after the server has committed. In half of the cases, it cannot
+ *   reconnect for up to 1 s.
+ * - `late-commit`: the guard's connection closes, and its `COMMIT` reaches the server up to 1.5 s later.
+ *
+ * The run fails if a process crashes, if a planned time has no row or does not finish within 180 s, or if `once()`
+ * inserts a second row. A time has also finished if its process has died between the writes of its slot and its
+ * history, which then shows `unknown`. It also fails if `write()` never repeats or `once()` never finds a marker,
+ * because the faults have then shown nothing. `--faults` sets the least number of faults for each of the two methods.
+ * The slow tier has a short run.
+ */
 import { parseArgs } from 'node:util'
 import { table } from '../../bench/support/table.js'
 import { shutDown } from '../../src/verification/torture/servers/process.js'

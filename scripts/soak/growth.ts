@@ -1,4 +1,26 @@
-/** Uses new keys at a steady rate, and checks that the number of entries on the server levels off. */
+/**
+ * Uses new keys at a steady rate, and checks that the number of entries on the server levels off.
+ *
+ * MongoDB and DynamoDB need the whole machine, and Kubernetes needs more time, so they have separate results.
+ *
+ * One process uses 100 new keys a second, or 20 on Kubernetes. It takes turns between `run()`, `once()` and `once()`
+ * without history, with a `retainMs` of 2 s. Each second, the test asks the server how many entries it holds. The first
+ * third of the run fills the store. A store fails if the mean of the last third exceeds that of the second by more than
+ * 0.15 entries per key.
+ *
+ * Some waits are shortened or cannot be observed:
+ *
+ * - Kubernetes and MongoDB keep an unused entry for an hour. The test subtracts that hour from the deletion time in
+ *   each write.
+ * - Kubernetes has `prunePlainNames` set. It prunes once a minute, as by default, so it needs `--seconds 360`. MongoDB
+ *   needs 45.
+ * - MongoDB looks for expired documents every second, and ZooKeeper for empty containers every 2 s, instead of once a
+ *   minute. ZooKeeper's limit of 10,000 deletions a minute is unchanged.
+ * - dynalite deletes nothing, so the test checks that every item's `deleteAfter` is an hour after its use.
+ *
+ * The counts leave out space that a server reclaims later, such as etcd's old revisions and PostgreSQL's dead rows. The
+ * quorum has three members, and its count is their sum.
+ */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'

@@ -1,4 +1,8 @@
-/** Runs the faults between servers on each replicated deployment, and prints the table of the evidence page. */
+/**
+ * Runs the faults between servers on each replicated deployment, and prints the table of the evidence page.
+ *
+ * With `--cycles 4`, three cycles isolate the primary, and one stalls a replica.
+ */
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'

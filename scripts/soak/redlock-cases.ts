@@ -1,4 +1,11 @@
-/** Stages the disputed Redlock cases on real Redis servers, and compares each outcome with the simulator's. */
+/**
+ * Stages the disputed Redlock cases on real Redis servers, and compares each outcome with the simulator's.
+ *
+ * The soak needs libfaketime. In the clock and restart cases, A holds the key on servers 1 to 3, the fault hits server
+ * 3, and B tries servers 3 to 5. The script checks the order of events, and fails on an unexplained difference from the
+ * simulator. One difference is expected: a simulated server times its own grace period, whereas a Redis client notices
+ * a jump of 24 s and uses its own clock.
+ */
 
 import { errorMessage } from '../../src/util/error-message.js'
 import { SCENARIOS, type Scenario } from '../../src/verification/simulation/scenarios/index.js'

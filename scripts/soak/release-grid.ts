@@ -1,4 +1,10 @@
-/** Runs one seeded grid of ordinary programs and faults on several builds, and fails if the last one did worse. */
+/**
+ * Runs one seeded grid of ordinary programs and faults on several builds, and fails if the last one did worse.
+ *
+ * Arguments such as `store=pg ttl=3000,5000` narrow the grid. `store=redis fault=slow-lookups,lost-lookup` tests the
+ * limit on lookups. With `resolver=node`, a cell runs two lookups at a time, as Node.js does. With `resolver=replaced`,
+ * it runs them all at once, as a replacement of `dns.lookup` can, while other lookups occupy Node.js's threads.
+ */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
@@ -16,6 +22,7 @@ export const summary =
 const OPTIONS = {
   /** Default: the last release. */
   against: { type: 'string', multiple: true },
+  /** Tests a release instead of the checkout. */
   build: { type: 'string', default: 'current' },
   seed: { type: 'string', default: '1' },
   /** Runs every combination of the values. */

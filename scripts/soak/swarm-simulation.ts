@@ -11,7 +11,9 @@ export const summary =
 const OPTIONS = {
   seeds: { type: 'string', default: '2000' },
   first: { type: 'string', default: '1' },
+  /** Prints the configuration and timeline of this seed. */
   seed: { type: 'string' },
+  /** Makes each pattern ignore each of its options in turn, and fails unless a check notices. */
   mutants: { type: 'boolean' },
 } as const
 const BATCH = 500

@@ -1,4 +1,11 @@
-/** Runs the schedule and read-write workloads and the heartbeat thread on each store, and prints a table. */
+/**
+ * Runs the schedule and read-write workloads and the heartbeat thread on each store, and prints a table.
+ *
+ * It kills a holder and restarts the server for `schedule`, and adds a pause for `read-write`. For `thread`, it blocks
+ * a holder and partitions it. Its table counts the planned times that started or were reported as missed, and the
+ * blocks that kept the lease or outlasted `maxBlockedMs`. A writer takes 65 leases, so an overloaded server can time
+ * out its calls while it still serves readers.
+ */
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
