@@ -2,8 +2,8 @@
  * Measures the recovery from a silent failover, and takes about ten minutes. For each store and each length of outage,
  * it runs eight clients in one process, behind a relay. Their renewals are spread over one interval, so that the outage
  * meets them at different points. The relay closes the server's side of the old connections, and never answers those
- * that are opened during the outage. The server itself keeps running, so the times include no election. With `--commit
- * HASH`, the benchmark measures that commit's library instead.
+ * that are opened during the outage. The server itself keeps running, so the times include no election. With
+ * `--commit HASH`, the benchmark measures that commit's library instead.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
