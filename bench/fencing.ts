@@ -2,6 +2,7 @@ import { createLeases } from '../src/index.js'
 import { memoryStore } from '../src/stores/memory.js'
 import { EMPTY, KINDS, migrate, openResource } from '../test/support/fencing/fenced-resources.js'
 import { FencingFixture } from '../test/support/fencing/paused-holders.js'
+import { guardTimes } from './support/guard-costs.js'
 import { MARKERS_HEAD, measureMarkers } from './support/markers.js'
 import { medianOf } from './support/median.js'
 import { interval } from './support/rounds.js'
@@ -55,4 +56,5 @@ export async function run([rounds = '9']: readonly string[]): Promise<void> {
   }
   console.log(table(['', 'plain ms', 'guarded ms', 'guarded / plain'], rows))
   console.log(`\n${table(MARKERS_HEAD, markerRows)}`)
+  console.log(`\n${await guardTimes()}`)
 }

@@ -5,10 +5,11 @@ import { KINDS, type Kind } from '../src/verification/torture/names.js'
 import { shutDown } from '../src/verification/torture/servers/process.js'
 import { WorkerProcess } from '../src/verification/torture/worker-process.js'
 import type { Report, Timings } from './jobs/round-trips.js'
+import { guardRoundTrips } from './support/guard-costs.js'
 import { storeName } from './support/store-names.js'
 import { table } from './support/table.js'
 
-export const summary = 'round trips of a lease, a lease after a pause, once() and the first lease: [KIND...]'
+export const summary = 'round trips of a lease, once() and the SQL guards: [KIND... | guards]'
 
 const ROUND_TRIP_MS = 100
 const TTL_MS = 5_000
@@ -25,6 +26,15 @@ const COLUMNS: Record<keyof Timings, string> = {
 }
 
 export async function run(args: readonly string[]): Promise<void> {
+  const isOnlyGuards = args.join() === 'guards'
+  // This comes first, because no server can start once the stores' have been shut down.
+  const guards = isOnlyGuards || args.length === 0 ? await guardRoundTrips() : undefined
+  if (!isOnlyGuards) await measureStores(args)
+  if (!guards) return
+  console.log(`\nRound trips of the SQL guards, counted by a relay. Each transaction has one statement.\n\n${guards}`)
+}
+
+async function measureStores(args: readonly string[]): Promise<void> {
   const unknown = args.find((name) => !NETWORK_KINDS.includes(name as Kind))
   if (unknown) throw new Error(`unknown kind ${JSON.stringify(unknown)}. Valid names: ${NETWORK_KINDS.join(', ')}`)
   const kinds = args.length > 0 ? (args as Kind[]) : NETWORK_KINDS

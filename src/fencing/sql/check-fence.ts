@@ -11,6 +11,7 @@ import {
 } from '../fenced.js'
 import { type Claim, type FencedGroup, presentAll } from '../group.js'
 import { assertClaimAccepted, FENCE_TABLE, type FenceTableName, fenceStatements, storedFences } from './fence-table.js'
+import { hasColumn } from './results.js'
 import { checkDialect, type Run, type SqlDialect } from './statement.js'
 import { assertInTransaction, type FenceResults } from './transaction-check.js'
 
@@ -92,15 +93,16 @@ const TOKENS_PER_STATEMENT = 300
 /**
  * Checks and records the tokens in the given order. Returns the client's results for the last of them.
  * @param markers Rows that follow the tokens, normally in the same statement. What is stored for them is not checked.
+ * A guard always passes this list, and `checkFence()` never does.
  */
 export async function raiseFences(
   dialect: SqlDialect,
   run: Run,
   tableName: FenceTableName,
   claims: readonly Claim[],
-  markers: readonly PresentedFence[] = [],
+  markers?: readonly PresentedFence[],
 ): Promise<FenceResults & { readonly markers: readonly StoredFence[] }> {
-  const all = [...claims.map(({ presented }) => presented), ...markers]
+  const all = [...claims.map(({ presented }) => presented), ...(markers ?? [])]
   const found: (StoredFence | null)[] = []
   for (;;) {
     const start = found.length
@@ -109,9 +111,9 @@ export async function raiseFences(
     const end = start + (ended < 0 ? TOKENS_PER_STATEMENT : Math.max(ended, 1))
     const mayInsert = ended !== 0
     const tokens = all.slice(start, end)
-    const { raise, read } = fenceStatements(dialect, tableName, tokens, mayInsert)
+    const { raise, read } = fenceStatements(dialect, tableName, tokens, mayInsert, markers !== undefined)
     const raised = await run(raise)
-    const stored = read ? await run(read) : raised
+    const stored = read && !(markers && hasColumn(raised, 'fence')) ? await run(read) : raised
     found.push(...storedFences(dialect, tokens, stored, mayInsert))
     for (const [index, claim] of claims.slice(start, end).entries()) assertClaimAccepted(claim, found[start + index])
     if (found.length < all.length) continue

@@ -14,11 +14,18 @@ function withLowerCaseNames(row: Record<string, unknown>): Record<string, unknow
   return Object.fromEntries(columns.map(([name, value]) => [name.toLowerCase(), value]))
 }
 
+/** Tells whether a result has a row with this column. Unlike {@link extractRows}, it accepts any result. */
+export const hasColumn = (result: unknown, name: string): boolean => findRows(result)?.[0]?.[name] !== undefined
+
 function rowsOf(result: unknown): readonly Record<string, unknown>[] {
-  if (Array.isArray(result)) return Array.isArray(result[0]) ? result[0] : result
-  if (isObject(result) && Array.isArray(result.rows)) return result.rows
-  if (isObject(result) && Array.isArray(result.records)) return result.records
+  const rows = findRows(result)
+  if (rows) return rows
   throw new TypeError(describeMissing('rows', result))
+}
+
+function findRows(result: unknown): readonly Record<string, unknown>[] | undefined {
+  if (Array.isArray(result)) return Array.isArray(result[0]) ? result[0] : result
+  return isObject(result) ? [result.rows, result.records].find(Array.isArray) : undefined
 }
 
 const COUNT_FIELDS = ['rowCount', 'affectedRows', 'changes', 'numAffectedRows', 'rowsAffected', 'affected']

@@ -3,6 +3,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { quoteInput } from '../../util/redact.js'
 import { TableWatch } from '../../util/table-watch.js'
 import { emitProcessWarning } from '../../util/warnings.js'
+import { hasEnded, lossOf } from '../ended.js'
 import type { PresentedFence, StoredFence } from '../fenced.js'
 import type { Claim } from '../group.js'
 import { type FenceTable, type FenceTableName, qualifiedName } from './fence-table.js'
@@ -82,3 +83,10 @@ export function watchOf(
 
 /** The callback of `advance()`. */
 export const recordOnly = (): undefined => undefined
+
+/**
+ * Tells whether the call's check may commit by itself, because nothing could make the guard roll it back. A stale token
+ * changes nothing, but in a group it must undo the others. A lease that is known to be lost must record nothing.
+ */
+export const needsNoTransaction = (claims: readonly Claim[], work: unknown): boolean =>
+  work === recordOnly && claims.length === 1 && claims.every(({ lease }) => !hasEnded(lease) && !lossOf(lease))

@@ -115,10 +115,11 @@ for (const database of [postgres, mysql])
       const { guard, table, insert } = await poolOfOne(t, database, { lend })
       const lease = { key: table, fence: 1n }
       await guard.advance(lease)
-      for (const given of [lease, { ...lease, held: false }, groupOf([table, `${table} b`, `${table} c`])]) {
+      const ended = { ...lease, held: false }
+      for (const given of [lease, ended, groupOf([table, `${table} b`, `${table} c`])]) {
         sent = 0
         await guard.write(given, (client) => client.query(insert))
-        assert.equal(sent, database === postgres ? 4 : 8)
+        assert.equal(sent, database === postgres ? 3 : given === ended ? 7 : 6)
       }
     })
 

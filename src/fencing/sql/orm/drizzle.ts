@@ -60,6 +60,7 @@ export function drizzleTransactions<Transaction extends { execute(sql: string): 
       }
     },
     query: (tx, sql) => tx.execute(sql),
+    queryAlone: (sql) => ((db as Any).$primary ?? db).execute(sql),
   })
 }
 

@@ -23,6 +23,9 @@ export function hasState(error: unknown, pattern: RegExp, depth = 6): boolean {
 export const classifyError = (error: unknown): ErrorKind =>
   hasState(error, MISSING_TABLE) ? 'missing-table' : hasState(error, CONFLICT) ? 'conflict' : null
 
+/** Whether PostgreSQL has refused a statement for lack of a privilege. */
+export const isDenied = (error: unknown): boolean => hasState(error, /^42501$/)
+
 export const isRefusedCommit = (error: unknown): boolean => hasState(error, REFUSED_COMMIT)
 
 /** The codes and messages that report a connection which the server or a pooler has closed. */

@@ -32,6 +32,7 @@ export function knexTransactions<Transaction extends { raw(sql: string): Promise
     database: client.dialect,
     open: (work, gate) => knex.transaction(gated(work, gate), options),
     query: (trx, sql) => trx.raw(sql),
+    queryAlone: (sql) => (knex as Any).raw(sql),
   })
 }
 

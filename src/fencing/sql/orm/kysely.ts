@@ -44,12 +44,13 @@ export function kyselyTransactions<Transaction extends { executeQuery(query: Any
         watchExecutor((trx as Any).getExecutor(), gate)
         return work(trx)
       }),
-    query(trx, sql) {
-      const query = { kind: 'RawNode', sqlFragments: [sql], parameters: [] }
-      // A plugin would get the result of a query that it has not seen, and could change it.
-      return (trx as Any)
-        .withoutPlugins()
-        .executeQuery({ sql, parameters: [], query, queryId: { queryId: 'holdfast' } })
-    },
+    query: execute,
+    queryAlone: (sql) => execute(db, sql),
   })
+}
+
+function execute(db: Any, sql: string): Promise<unknown> {
+  const query = { kind: 'RawNode', sqlFragments: [sql], parameters: [] }
+  // A plugin would get the result of a query that it has not seen, and could change it.
+  return db.withoutPlugins().executeQuery({ sql, parameters: [], query, queryId: { queryId: 'holdfast' } })
 }

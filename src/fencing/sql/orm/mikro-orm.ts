@@ -46,6 +46,7 @@ export function mikroOrmTransactions<Manager extends EntityManager>(
         { ...options },
       ),
     query: (em, sql) => em.execute(sql),
+    queryAlone: (sql) => root.fork().execute(sql),
     flush: (em) => em.flush(),
     hasCommitHook: (em) =>
       [...(em as Any).getEventManager().getSubscribers()].some((each) => each.beforeTransactionCommit),

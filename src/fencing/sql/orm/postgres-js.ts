@@ -25,5 +25,6 @@ export function postgresJsTransactions<Transaction extends { unsafe(sql: string)
     database: 'postgres.js',
     open: (work) => sql.begin(mode, work),
     query: (tx, statement) => tx.unsafe(statement),
+    queryAlone: (statement) => (sql as Any).unsafe(statement),
   })
 }

@@ -69,6 +69,7 @@ function prisma7(client: Any, options: Any): Orm<Any> {
     },
     flush: async (tx) => assertInTime(tx),
     query: (tx, sql) => unextended(tx).$queryRawUnsafe(sql),
+    queryAlone: (sql) => unextended(client).$queryRawUnsafe(sql),
   }
 }
 
@@ -85,5 +86,6 @@ function prisma8(client: Any, options: unknown): Orm<Any> {
     open: (work) => client.transaction(work, options),
     query,
     queryAlone: (sql) => query(client, sql),
+    overlooksRollback: true,
   }
 }

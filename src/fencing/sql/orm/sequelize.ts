@@ -48,5 +48,6 @@ export function sequelizeTransactions<Transaction, Options>(
         return work(transaction)
       }),
     query: (transaction, sql) => sequelize.query(sql, { transaction }),
+    queryAlone: (sql) => sequelize.query(sql, { transaction: null, useMaster: true }),
   })
 }

@@ -2,6 +2,7 @@
 import { errorMessage } from '../../../util/error-message.js'
 import { unknownOutcomeError, wrapDriverError } from '../errors.js'
 import { TRANSACTION_START } from '../fence-table.js'
+import { inlineMysql, inlinePostgres } from '../inline.js'
 import { extractRows } from '../results.js'
 import type { Statement } from '../statement.js'
 import { hasState, isRefusedCommit } from './errors.js'
@@ -15,7 +16,7 @@ export interface OrmSession {
   run(statement: Statement): Promise<unknown>
   /** Throws unless the transaction that `run` has used is still open, and can commit. */
   verify(): Promise<void>
-  /** Commits, if the idle timeout would otherwise not last until the commit. The ORM's own commit then does nothing. */
+  /** Commits and restores, if the idle timeout would otherwise not last until the ORM's own commit. */
   commit?(): Promise<void>
   /** Tells after a failed statement whether the transaction is still open. Never rejects. */
   isInTransaction?(): Promise<boolean>
@@ -24,10 +25,6 @@ export interface OrmSession {
   /** Undoes the changes to the connection. Never rejects. */
   restore?(): Promise<void>
 }
-
-/** Each ORM has its own placeholders. Escaped text contains none, and no setting changes its meaning. */
-const inline = ({ strings, params }: Statement, literal: (value: string) => string): string =>
-  strings.reduce((all, next, index) => all + literal(params[index - 1]) + next)
 
 export const endedError = (): Error =>
   new Error(
@@ -43,9 +40,6 @@ const notCommittedError = (cause: unknown): Error =>
   )
 
 export function postgresSession(query: Query, idleMs: number): OrmSession {
-  // The result of convert_from() would have the collation "C", which keeps the server from using the index.
-  const escaped = (unit: string) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`
-  const literal = (value: string) => `E'${value.toWellFormed().replace(/[^\w-]/g, escaped)}'`
   const idle = `set_config('idle_in_transaction_session_timeout', '${idleMs}', true) AS idle`
   /** All rows arrive in one column, because Prisma 8 must know a result's columns in advance. */
   async function rowsOf(sql: string): Promise<readonly Record<string, unknown>[]> {
@@ -58,7 +52,7 @@ export function postgresSession(query: Query, idleMs: number): OrmSession {
   return {
     async run(statement) {
       const returning = /^(?:DELETE|UPDATE)/.test(statement.sql) ? ' RETURNING 1' : ''
-      const rows = await rowsOf(inline(statement, literal) + returning)
+      const rows = await rowsOf(inlinePostgres(statement) + returning)
       began ??= rows[0]?.began
       return rows
     },
@@ -85,14 +79,19 @@ export function postgresSession(query: Query, idleMs: number): OrmSession {
 /** The variable is still set if an ORM has ended a transaction before the guard could restore the timeout. */
 const configureSession = (idleMs: number): string =>
   'SET @holdfast_orm_wait = CAST(COALESCE(@holdfast_orm_wait, @@SESSION.wait_timeout) AS UNSIGNED), ' +
-  `SESSION wait_timeout = ${Math.ceil(idleMs / 1000)}`
+  `@holdfast_autocommit = @@SESSION.autocommit, SESSION wait_timeout = ${Math.ceil(idleMs / 1000)}`
 const RESTORE_SESSION = 'SET SESSION wait_timeout = @holdfast_orm_wait, @holdfast_orm_wait = NULL'
+/** Turning autocommit on commits the open transaction. The ORM's own COMMIT follows in any case. */
+const COMMIT_AND_RESTORE =
+  `${RESTORE_SESSION}, SESSION autocommit = 0, SESSION autocommit = 1 /* COMMIT */, ` +
+  'SESSION autocommit = @holdfast_autocommit'
 
-export function mysqlSession(query: Query, idleMs: number): OrmSession {
+export function mysqlSession(query: Query, idleMs: number, hasCallback: boolean): OrmSession {
   let isConfigured = false
   async function begin(): Promise<void> {
     await query(configureSession(idleMs))
     isConfigured = true
+    if (!hasCallback) return
     await query('SAVEPOINT holdfast').catch((cause: unknown) => {
       if (!hasState(cause, /^1295$/)) throw cause
       throw new Error(
@@ -105,8 +104,7 @@ export function mysqlSession(query: Query, idleMs: number): OrmSession {
   return {
     async run(statement) {
       if (!isConfigured) await begin()
-      // Every parameter is an integer, or text in hexadecimal.
-      return query(inline(statement, (value) => `'${value}'`))
+      return query(inlineMysql(statement))
     },
     async verify() {
       await query('RELEASE SAVEPOINT holdfast').catch((cause: unknown) => {
@@ -123,9 +121,10 @@ export function mysqlSession(query: Query, idleMs: number): OrmSession {
           () => false,
         ),
     async commit() {
-      await query('COMMIT').catch((cause: unknown) => {
+      await query(COMMIT_AND_RESTORE).catch((cause: unknown) => {
         throw isRefusedCommit(cause) ? cause : unknownOutcomeError(cause)
       })
+      isConfigured = false
     },
     async restore() {
       if (isConfigured) await query(RESTORE_SESSION).catch(() => {})

@@ -2,15 +2,23 @@
 import { systemEnvironment } from '../../../runtime/environment.js'
 import { within } from '../../../util/within.js'
 import { assertNotLost } from '../../ended.js'
+import type { Claim } from '../../group.js'
 import { waitToRetry } from '../../retry.js'
 import { checkOnce, createClosedTable } from '../api-roles.js'
 import { raiseFences } from '../check-fence.js'
 import { connectionLostError, creationError, unknownOutcomeError } from '../errors.js'
 import { createTable } from '../fence-table.js'
 import { finishResult } from '../returned.js'
-import type { Run, Statement } from '../statement.js'
-import { AFTER_COMMIT_WAIT_MS, enclose, recordOnly, type Transact, watchOf } from '../transaction.js'
-import { classifyError, explainFailure, isClosedConnection, isRefusedCommit } from './errors.js'
+import type { Statement } from '../statement.js'
+import {
+  AFTER_COMMIT_WAIT_MS,
+  enclose,
+  needsNoTransaction,
+  recordOnly,
+  type Transact,
+  watchOf,
+} from '../transaction.js'
+import { classifyError, explainFailure, isClosedConnection, isDenied, isRefusedCommit } from './errors.js'
 import { Gate } from './gate.js'
 import { endedError, mysqlSession, type OrmSession, postgresSession, type Query } from './sessions.js'
 import { type OrmSettings, TRANSACT, type Transactions } from './transactions.js'
@@ -29,8 +37,10 @@ export interface Orm<Transaction> {
   flush?(transaction: Transaction): Promise<void>
   /** Whether the application has a hook that must run in the transaction, just before its commit. */
   hasCommitHook?(transaction: Transaction): boolean
-  /** Like `query`, outside a transaction. Set it if the ORM has no gate, and overlooks a rollback at COMMIT. */
-  queryAlone?(sql: string): PromiseLike<unknown>
+  /** Like `query`, on the primary and outside any transaction, even one that the ORM keeps in the async context. */
+  queryAlone(sql: string): PromiseLike<unknown>
+  /** Set if the ORM has no gate, and overlooks a rollback at COMMIT. */
+  readonly overlooksRollback?: true
 }
 
 /** How far one transaction has got. It bypasses the ORM, which may wrap an error or replace it with its own. */
@@ -57,7 +67,8 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
         'and checkFence for SQLite',
     )
   const watch = watchOf(orm.client, settings, classifyError)
-  const sessionOf = (query: Query) => (dialect === 'postgres' ? postgresSession : mysqlSession)(query, idleMs)
+  const queryAlone: Query = async (sql) => orm.queryAlone(sql)
+  const runAlone = (statement: Statement) => postgresSession(queryAlone, idleMs).run(statement)
 
   async function open(work: (transaction: Transaction, query: Query, gate: Gate) => Promise<void>): Promise<void> {
     const gate = new Gate()
@@ -69,7 +80,7 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
     await open(async (_transaction, query) => {
       const statements =
         dialect === 'postgres'
-          ? await createClosedTable(sessionOf(query).run, tableName)
+          ? await createClosedTable(postgresSession(query, idleMs).run, tableName)
           : [createTable(dialect, tableName)]
       for (const sql of statements) await query(sql)
     }).catch((error: unknown) => {
@@ -78,17 +89,18 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
     })
   }
 
-  /** Reads in a transaction of its own. That is rolled back, so that the application's commit hooks do not run. */
-  async function readAlone(read: (query: Query) => Promise<unknown>): Promise<unknown> {
-    let reading: Promise<unknown> | undefined
-    return open(async (_transaction, query) => {
-      reading = read(query)
-      await reading
-      throw new Error('the read is rolled back')
-    }).catch((error: unknown) => reading ?? Promise.reject(error))
+  /** Records a token with one statement. Returns false if that is denied, because a hook may set the role at BEGIN. */
+  async function recordAlone(claims: readonly Claim[]): Promise<boolean> {
+    enclose(orm.client, tableName, claims)
+    const run = (statement: Statement) => watch.observe(caller, statement.sql, runAlone(statement))
+    try {
+      await raiseFences(dialect, run, tableName, claims, [])
+      return true
+    } catch (error) {
+      if (isDenied(error)) return false
+      throw isClosedConnection(error) ? unknownOutcomeError(error) : error
+    }
   }
-  const runAlone: Run = (statement) => readAlone((query) => sessionOf(query).run(statement))
-  const queryAlone: Query = async (sql) => (orm.queryAlone ? orm.queryAlone(sql) : readAlone((query) => query(sql)))
 
   /** Returns the error of a write whose ORM has rejected with `error`. */
   async function failureOf({ failure, success, hasWorkStarted }: Progress, error: unknown): Promise<unknown> {
@@ -124,7 +136,8 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
     }
     try {
       await open(async (transaction, query, gate) => {
-        const session = sessionOf(query)
+        const session =
+          dialect === 'postgres' ? postgresSession(query, idleMs) : mysqlSession(query, idleMs, work !== recordOnly)
         gate.restore = session.restore
         try {
           await guarded(transaction, session, query, gate)
@@ -141,7 +154,7 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
     // Knex resolves as soon as the callback has ended the transaction.
     if (!progress.success) throw progress.failure ? progress.failure.error : endedError()
     const { value, session, hasHook } = progress.success
-    const status = ((orm.queryAlone || hasHook) && (await session.status?.(queryAlone))) || 'committed'
+    const status = ((orm.overlooksRollback || hasHook) && (await session.status?.(queryAlone))) || 'committed'
     if (status === 'aborted')
       throw new Error('nothing was written: a statement in a hook, or one that was not awaited, has failed')
     if (status !== 'committed') throw unknownOutcomeError(new Error(`the transaction's status is ${status}`))
@@ -166,7 +179,9 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
     for (let count = 1; ; count++) {
       const progress: Progress = {}
       try {
-        const value = await attempt(progress, claims, markers, work)
+        // On MySQL, the next connection of the ORM's pool may have autocommit off.
+        const isRecorded = dialect === 'postgres' && needsNoTransaction(claims, work) && (await recordAlone(claims))
+        const value = isRecorded ? undefined : await attempt(progress, claims, markers, work)
         if (dialect === 'postgres') await checkGrants()
         return value as never
       } catch (error) {

@@ -42,6 +42,10 @@ export function typeormTransactions<Manager extends { query(sql: string): Promis
         }
       }),
     query: (manager, sql) => manager.query(sql),
+    queryAlone(sql) {
+      const runner = source.createQueryRunner('master')
+      return runner.query(sql).finally(() => runner.release())
+    },
     hasCommitHook: () => source.subscribers.some((each: Any) => each.beforeTransactionCommit),
   })
 }

@@ -1,0 +1,144 @@
+/** The round trips of the SQL guards, and the conditions under which saving one could go wrong. */
+import assert from 'node:assert/strict'
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { describe, test } from 'node:test'
+import pg from 'pg'
+import { checkFence, isStaleFence, postgresGuard } from '../../../src/fencing/index.js'
+import { testLeases } from '../../../src/verification/testing/index.js'
+import { relay } from '../../support/network/relay.js'
+import { countRoundTrips } from '../../support/orms/costs.js'
+import { mysqlWithAccounts, postgresWithAccounts } from '../../support/orms/databases.js'
+import { CLIENTS, clientsOf } from '../../support/orms/guarded.js'
+import { mysqlSessionTests } from './mysql-sessions.js'
+
+const [postgres, mariadb] = await Promise.all([postgresWithAccounts('PostgreSQL'), mysqlWithAccounts('mariadb')])
+const tokenOf = (key: string) => postgres.sql(`SELECT fence FROM holdfast_fences WHERE resource = '${key}'`)
+
+async function open(t, name: string, url = postgres.url) {
+  const client = await CLIENTS[name](url)
+  t.after(() => client.close())
+  return { ...client, guard: postgresGuard(client.source) }
+}
+
+describe('round trips on PostgreSQL', () => {
+  for (const name of clientsOf('postgres'))
+    test(name, async () => {
+      const write = { 'the driver': 3, 'Prisma 8': 6 }[name] ?? 5
+      assert.deepEqual(await countRoundTrips(postgres, name), { plain: 3, advance: 1, write, once: write })
+    })
+})
+
+describe('round trips on MariaDB', () => {
+  for (const name of clientsOf('mysql'))
+    test(name, async () => {
+      const [advance, write] = name === 'the driver' ? [2, 6] : [5, 8]
+      assert.deepEqual(await countRoundTrips(mariadb, name), { plain: 3, advance, write, once: write })
+    })
+})
+
+mysqlSessionTests(mariadb)
+
+describe('a key in the text of a statement names the same row as a parameter does', () => {
+  const KEYS = ["'", "\\'; SELECT 1 / 0; --", 'a\\', '\\x41', '\\u0041', '$$', '$1 ? :a', '\t1\n', 'é', "é'", 'é\\']
+  for (const [encoding, settings, keys] of [
+    ['UTF8', [], [...KEYS, '😀', '表']],
+    ['UTF8', ['standard_conforming_strings = off', 'backslash_quote = off'], KEYS],
+    ['SQL_ASCII', [], [...KEYS, '😀']],
+    ['LATIN1', [], KEYS],
+  ] as const)
+    test(`${encoding} ${settings.join(', ')}`, async (t) => {
+      const database = `${encoding}_${settings.length}`.toLowerCase()
+      await postgres.sql(`CREATE DATABASE ${database} TEMPLATE template0 ENCODING '${encoding}' LOCALE 'C'`)
+      for (const setting of settings) await postgres.sql(`ALTER DATABASE ${database} SET ${setting}`)
+      const url = postgres.server.url('postgres', database)
+      const driver = await open(t, 'the driver', url)
+      const byParameter = (lease) =>
+        driver.guard.write({ key: 'transaction', fence: 1n }, (client) =>
+          checkFence(lease, { dialect: 'postgres', run: ({ sql, params }) => client.query(sql, params) }),
+        )
+      let fence = 1n
+      for (const { guard } of [driver, await open(t, 'Knex', url)])
+        for (const key of keys) {
+          const lease = (step: bigint) => ({ key, scope: key, fence: fence + step })
+          await byParameter(lease(1n))
+          await assert.rejects(guard.advance(lease(0n)), isStaleFence, key)
+          await guard.advance(lease(2n))
+          await assert.rejects(byParameter(lease(1n)), isStaleFence, key)
+          assert.equal((await guard.once(lease(3n), `${key}${fence}`, () => {})).ran, true)
+          await assert.rejects(byParameter(lease(2n)), isStaleFence, key)
+          fence += 3n
+        }
+    })
+})
+
+describe('advance() without a transaction', () => {
+  for (const name of ['the driver', 'Kysely'])
+    test(`${name}: a lost lease records nothing, and a lost reply is an unknown outcome`, async (t) => {
+      let isLosing = false
+      let isSent = false
+      const proxy = await relay(
+        postgres.server.port,
+        (chunk, socket) => (isLosing && isSent ? socket.resetAndDestroy() : socket.write(chunk)),
+        (chunk, upstream) => {
+          isSent = chunk.includes('INSERT')
+          upstream.write(chunk)
+        },
+      )
+      const { guard } = await open(t, name, postgres.url.replace(`:${postgres.server.port}`, `:${proxy.port}`))
+      const { leases, lose, close } = testLeases()
+      t.after(() => Promise.all([close(), proxy.close()]))
+      const lease = await leases.acquire(name)
+      const earlier = { key: name, scope: lease.scope, fence: 1n }
+      await guard.advance(earlier)
+      await lease.release()
+      const lost = await leases.acquire(name)
+      await lose(name)
+      await assert.rejects(guard.advance(lost), (error) => error === lost.signal.reason)
+      assert.deepEqual(await tokenOf(name), ['1'])
+      isLosing = true
+      await assert.rejects(guard.advance({ ...earlier, fence: 7n }), { effect: 'unknown', code: 'ECONNRESET' })
+      assert.deepEqual(await tokenOf(name), ['7'])
+    })
+
+  const AMBIENT = {
+    Sequelize(t, sequelize, work) {
+      const storage = new AsyncLocalStorage<Map<string, unknown>>()
+      sequelize.constructor.useCLS({
+        run: (callback) => storage.run(new Map(), callback),
+        bind: (callback) => callback,
+        get: (name) => storage.getStore()?.get(name),
+        set: (name, value) => storage.getStore().set(name, value),
+      })
+      t.after(() => delete sequelize.constructor._cls)
+      return sequelize.transaction(work)
+    },
+    MikroORM: (_t, orm, work) => orm.em.fork().transactional(work),
+  }
+  for (const [name, inTransaction] of Object.entries(AMBIENT))
+    test(`${name}: it does not join the transaction of the async context`, async (t) => {
+      const { guard, root } = await open(t, name)
+      await inTransaction(t, root, async () => {
+        await guard.advance({ key: name, fence: 2n })
+        assert.deepEqual(await tokenOf(name), ['2'])
+      })
+    })
+
+  test('TypeORM: it still works if the privileges come from a role that a hook sets at BEGIN', async (t) => {
+    await (await open(t, 'the driver')).guard.advance({ key: 'role', fence: 1n })
+    await postgres.sql('CREATE ROLE worker; GRANT ALL ON holdfast_fences TO worker')
+    await postgres.sql('CREATE ROLE entrance LOGIN NOINHERIT IN ROLE worker')
+    const { guard, root } = await open(t, 'TypeORM', postgres.server.url('entrance'))
+    root.subscribers.push({ afterTransactionStart: ({ queryRunner }) => queryRunner.query('SET LOCAL ROLE worker') })
+    await guard.advance({ key: 'role', fence: 2n })
+    assert.deepEqual(await tokenOf('role'), ['2'])
+  })
+
+  test('concurrent calls succeed, also if the default level is SERIALIZABLE', async (t) => {
+    const options = '-c default_transaction_isolation=serializable'
+    const pool = new pg.Pool({ connectionString: postgres.url, options })
+    t.after(() => pool.end())
+    const guard = postgresGuard(pool)
+    await Promise.all(Array.from({ length: 30 }, () => guard.advance({ key: 'strict', fence: 2n })))
+    assert.deepEqual(await tokenOf('strict'), ['2'])
+  })
+})
