@@ -28,7 +28,8 @@ export function mysqlSessionTests({ url, sql, title }: Database): void {
         function poolOfOne(t, address = url) {
           const pool = createPool({ uri: address, connectionLimit: 1 })
           pool.on('connection', (connection) => connection.query(`SET autocommit = ${autocommit}, wait_timeout = 777`))
-          t.after(() => pool.promise().end())
+          // A connection that has been cut off fails to end.
+          t.after(() => Promise.allSettled([pool.promise().end()]))
           return pool
         }
 
@@ -72,11 +73,13 @@ export function mysqlSessionTests({ url, sql, title }: Database): void {
           )
           const address = Object.assign(new URL(url), { port: proxy.port }).href
           const [former, next] = [address, url].map((each) => open(poolOfOne(t, each)).source)
-          const advancing = mysqlGuard(former, { idleMs: 1_000 }).advance(lease(987_654_321n))
-          advancing.catch(() => {})
-          await until('the token has been sent', () => isCutOff)
+          const advancing = Promise.allSettled([mysqlGuard(former, { idleMs: 1_000 }).advance(lease(987_654_321n))])
+          t.after(() => proxy.close())
+          await until('the token has been sent', async () => isCutOff)
           await mysqlGuard(next).advance(lease(987_654_322n))
+          assert.deepEqual(await sql(`SELECT fence FROM holdfast_fences WHERE resource = '${table}'`), ['987654322'])
           proxy.close()
+          await advancing
         })
       })
 }

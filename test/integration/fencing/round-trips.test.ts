@@ -31,7 +31,8 @@ describe('round trips on PostgreSQL', () => {
 describe('round trips on MariaDB', () => {
   for (const name of clientsOf('mysql'))
     test(name, async () => {
-      const [advance, write] = name === 'the driver' ? [2, 6] : [5, 8]
+      // Sequelize hides the rows that an INSERT returns.
+      const [advance, write] = { 'the driver': [2, 6], Sequelize: [6, 9] }[name] ?? [5, 8]
       assert.deepEqual(await countRoundTrips(mariadb, name), { plain: 3, advance, write, once: write })
     })
 })
@@ -95,6 +96,7 @@ describe('advance() without a transaction', () => {
       await lose(name)
       await assert.rejects(guard.advance(lost), (error) => error === lost.signal.reason)
       assert.deepEqual(await tokenOf(name), ['1'])
+      await lost.release()
       isLosing = true
       await assert.rejects(guard.advance({ ...earlier, fence: 7n }), { effect: 'unknown', code: 'ECONNRESET' })
       assert.deepEqual(await tokenOf(name), ['7'])
