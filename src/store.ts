@@ -114,7 +114,7 @@ export interface ProbeOptions extends CallOptions {
   readonly namespace?: string | undefined
   /** A lease is waiting for the result, so the store should skip checks that cannot make it unsafe. */
   readonly brief?: boolean
-  /** The caller needs only the findings that have `isIncident`. It asks every few seconds, and may only read. */
+  /** The caller needs only `dataLoss` and the findings that have `isIncident`. It asks often, and may only read. */
   readonly incidentsOnly?: boolean
   /** The keys that the caller asks about. A store can then leave out clients that hold none of them. */
   readonly keys?: readonly string[] | undefined
@@ -299,6 +299,14 @@ export interface Finding {
   readonly message: string
 }
 
+/** An event after which a server may lack writes that had been confirmed. */
+export interface DataLoss {
+  /** `start` applies only to a server that is not known to have kept every write through its restart. */
+  readonly cause: 'start' | 'promotion'
+  /** A promotion may be older than this. It is absent if no client has recorded the promotion yet. */
+  readonly agoMs?: number
+}
+
 /** The identity, capabilities and diagnostics of a running server. */
 export interface Probe {
   /** Identifies the server: stores with equal IDs use the same one. */
@@ -314,6 +322,8 @@ export interface Probe {
   /** Set if `shards` lacks a server that did not respond. A quorum then keeps its wait queues on other members. */
   readonly partial?: boolean
   readonly version?: string
+  /** The latest occasion on which records may have been lost. A store need only report it with `incidentsOnly`. */
+  readonly dataLoss?: DataLoss | undefined
   /** The capabilities of this particular server. `Store.traits` describes the worst case. */
   readonly traits: StoreTraits
   readonly findings: readonly Finding[]

@@ -1,15 +1,21 @@
 /** Decides how a job is presented. A job about which too little is known is never shown as healthy. */
+
+import { zoneOf } from '../display/job-fields.js'
 import { describeWaitForPlace, explain, explainReplicas, mayBeRunning, UNVERIFIED } from '../display/job-reasons.js'
 import { describeLongRun } from '../display/long-run.js'
-import { hasRerunsLeft } from '../display/undone.js'
+import { countUndone, hasRerunsLeft, unresolvedProblem } from '../display/undone.js'
+import { fullTime } from '../display/wall-time.js'
 import type { JobStatus } from '../index.js'
 import type { StoreProblem } from '../jobs/store-problems.js'
+import type { Loss } from './lost-records.js'
 
 export interface Job extends JobStatus {
   /** The job is expected, but has no history. */
   readonly isMissing?: true
   /** Its last run seems to have died, but may hold a lease that this process cannot see. */
   readonly isUnverified?: true
+  /** The store lacks records of the job that an earlier read had. */
+  readonly loss?: Loss
 }
 
 export const withDoubt = (job: Job, problems: readonly StoreProblem[]): Job =>
@@ -39,6 +45,7 @@ export function assess(job: Job, wall: number): Health {
 function assessState(job: Job, wall: number): Health {
   const { isMissing, problem, state, replicas, detailsError, runs } = job
   if (job.isUnverified && problem === 'failed') return { group: 'problems', word: 'unknown', tone: 'warn' }
+  if (job.loss && !problem) return { group: 'problems', word: 'records lost', tone: 'warn' }
   if (isMissing || problem) return { group: 'problems', word: problem ?? 'missing', tone: 'bad' }
   if (describeLongRun(job, wall)) return { group: 'problems', word: 'unusually long', tone: 'warn' }
   if (state === 'paused') return { group: 'paused', word: state, tone: 'warn' }
@@ -53,11 +60,39 @@ function assessState(job: Job, wall: number): Health {
 
 export const isRunning = ({ runs }: Job): boolean => runs.some(({ outcome }) => outcome === 'running')
 
+/** Returns the problem that the job's pause has silenced. */
+export const pausedProblem = (job: Job): Job['problem'] =>
+  job.pause && !job.isUnverified ? unresolvedProblem(job) : undefined
+
+const undoneCounts = new WeakMap<Job, string | undefined>()
+
+export const undoneOf = (job: Job): string | undefined =>
+  job.isUnverified ? undefined : undoneCounts.getOrInsertComputed(job, countUndone)
+
+/** Whether the job's row reports a failure or a miss, although its state asks for no attention. */
+export const isUnresolved = (job: Job, wall: number): boolean =>
+  assess(job, wall).group !== 'problems' && !!(pausedProblem(job) ?? undoneOf(job))
+
+function describeLoss(job: Job, { part, mark, problem }: Loss): string {
+  const seen = `this page saw at ${fullTime(mark.readAt, zoneOf(job))}`
+  const state = { failed: 'had failed', overdue: 'was overdue' }[problem as string]
+  const trouble = state ? `; the job ${state} then` : ''
+  if (part === 'history') return `the store has lost history that ${seen}${trouble}`
+  if (part === 'resume') return `the store has lost the end of this pause, which ${seen}${trouble}`
+  return `the store has lost the pause by ${mark.pause?.by} that ${seen}${trouble}`
+}
+
 /** Says why the job needs attention, is paused or is late. */
-export function reasonsOf(job: Job, wall: number): string[] {
-  if (job.isMissing) return ['the job is expected, but has no history']
+export const reasonsOf = (job: Job, wall: number): string[] =>
+  job.loss ? [describeLoss(job, job.loss), ...storedReasonsOf(job, wall)] : storedReasonsOf(job, wall)
+
+function storedReasonsOf(job: Job, wall: number): string[] {
+  if (job.isMissing) return job.loss ? [] : ['the job is expected, but has no history']
   if (job.isUnverified) return [(job.problem !== 'failed' && explain(job, wall)) || [], UNVERIFIED].flat()
   const unattended = job.replicas?.state === 'absent' ? explainReplicas(job) : ''
-  const reasons = [explain(job, wall), describeLongRun(job, wall), describeWaitForPlace(job), unattended]
+  const { pause, ...unpaused } = job
+  const problem = pausedProblem(job)
+  const silenced = problem && explain({ ...unpaused, problem }, wall)
+  const reasons = [explain(job, wall), silenced, describeLongRun(job, wall), describeWaitForPlace(job), unattended]
   return [...reasons, job.detailsError].flatMap((reason) => reason || [])
 }

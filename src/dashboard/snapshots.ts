@@ -4,12 +4,14 @@ import { keysToCheck, MAX_CHECKED_KEYS, seemsDead } from '../display/job-reasons
 import { findPermits } from '../display/permits.js'
 import { type Entry, groupSlots, inspectWithReaders, withoutRepeatedSlots } from '../display/read-write.js'
 import type { Holding, LeaseError, Leases } from '../index.js'
-import type { StoreProblem } from '../jobs/store-problems.js'
+import type { StoreCheck, StoreProblem } from '../jobs/store-problems.js'
 import type { Survey, UncheckedJob } from '../jobs/survey.js'
 import { systemEnvironment } from '../runtime/environment.js'
+import type { DataLoss } from '../store.js'
 import { BoundedMap } from '../util/bounded-map.js'
 import { Steps } from '../util/steps.js'
 import { type Job, withDoubt } from './health.js'
+import { type Loss, LostRecords, NOTICE_MS } from './lost-records.js'
 import { listsNames, operatorApiOf } from './operator-api.js'
 import type { Settings } from './options.js'
 import { SharedRead, type Snapshot } from './shared-read.js'
@@ -22,6 +24,8 @@ const MAX_SHARED_READS = 200
 /** Shorter than a viewer's wait for a page's data. */
 const PROBE_PATIENCE_MS = 1_500
 const LISTING_PATIENCE_MS = 1_000
+/** As long as a store can make callers wait after a promotion. */
+const PROMOTION_GRACE_MS = 31_000
 /** Nothing is stored under this key. */
 const PROBE_KEY = 'holdfast-dashboard'
 
@@ -38,18 +42,33 @@ export interface Checked {
   readonly hasOtherClients?: boolean
 }
 
+/** A start or a promotion of the store within the last day, in which it may have lost records. */
+export interface StoreEvent {
+  readonly cause: DataLoss['cause']
+  readonly at: number
+  readonly isInGracePeriod: boolean
+}
+
 export interface JobListing extends Listing<Job>, Checked {
+  readonly event: StoreEvent | undefined
+  /** The jobs that have lost records. Of those that have vanished, `items` has only the notable ones. */
+  readonly lostKeys: readonly string[]
   /** The jobs beyond the limit. */
   readonly unchecked: readonly UncheckedJob[]
 }
 
 export interface JobDetails extends Checked {
   readonly job: Job
+  readonly event: StoreEvent | undefined
   /** `undefined` if the account may not see it. */
   readonly holding: Holding | null | undefined
 }
 
 const hasCode = (error: unknown, code: LeaseError['code']): boolean => (error as LeaseError)?.code === code
+
+const missingJob = (key: string): Job => ({ key, state: 'new', runs: [], isMissing: true })
+
+const withLoss = (job: Job, loss: Loss | undefined): Job => (loss ? { ...job, loss } : job)
 
 const hidesAny = (problems: readonly StoreProblem[]): boolean => problems.some(({ hidesLeases }) => hidesLeases)
 
@@ -78,6 +97,9 @@ export class Snapshots {
   readonly #reads = new BoundedMap<string, SharedRead<unknown>>(MAX_SHARED_READS)
   /** There are only a few of these, and requests for other pages must not displace them. */
   readonly #costlyReads = new Map<string, SharedRead<unknown>>()
+  readonly #lostRecords = new LostRecords((key) => operatorApiOf(this.#leases).mark(key))
+  /** When a probe first reported the promotion that no client has dated. */
+  #undatedSince: number | undefined
 
   constructor(leases: Leases, settings: Settings) {
     this.#leases = leases
@@ -101,15 +123,24 @@ export class Snapshots {
   #jobs(name: string, singlesLimit: number, patienceMs?: number): Promise<Snapshot<JobListing>> {
     const { prefix, expect } = this.#settings
     const read = async (): Promise<JobListing> => {
-      const [survey, general] = await Promise.all([this.#survey(prefix, singlesLimit), this.#problems()])
-      const { items = [], unchecked = [], isTruncated } = survey ?? {}
+      const [survey, { problems: general, event }] = await Promise.all([
+        this.#survey(prefix, singlesLimit),
+        this.#check(),
+      ])
+      const { readAt = 0, items = [], unchecked = [], marks = new Map(), isTruncated } = survey ?? {}
       const listed = new Set(items.map(({ key }) => key))
       const others = await Promise.all(expect.filter((key) => !listed.has(key)).map((key) => this.#readJob(key)))
       const all = [...items, ...others]
       const problems = await this.#narrow(general, keysToCheck(all), all.filter(seemsDead))
+      const losses = await this.#lostRecords.compare({ readAt, items: all, marks, unchecked })
+      const unlisted = [...losses].filter(([key, loss]) => loss.isNotable && !listed.has(key) && !expect.includes(key))
+      const present = new Set(unlisted.length > 0 ? unchecked.map(({ key }) => key) : [])
+      const lost = await Promise.all(unlisted.map(([key]) => (present.has(key) ? this.#readJob(key) : missingJob(key))))
       return {
-        items: all.map((job) => withDoubt(job, problems)),
-        unchecked: unchecked.filter(({ key }) => !expect.includes(key)),
+        items: [...all, ...lost].map((job) => withLoss(withDoubt(job, problems), losses.get(job.key))),
+        unchecked: unchecked.filter(({ key }) => !expect.includes(key) && !losses.get(key)?.isNotable),
+        lostKeys: [...losses.keys()],
+        event,
         gap: !survey ? 'unsupported' : isTruncated ? 'truncated' : undefined,
         problems,
       }
@@ -124,14 +155,14 @@ export class Snapshots {
 
   job(key: string): Promise<Snapshot<JobDetails>> {
     return this.#share(`job ${key}`, async () => {
-      const [job, holding, general] = await Promise.all([
+      const [job, holding, { problems: general, event }] = await Promise.all([
         this.#readJob(key),
         this.#leases.inspect(key).catch(() => undefined),
-        this.#problems(),
+        this.#check(),
       ])
       const problems = await this.#narrow(general, [key], [job].filter(seemsDead))
-      const doubted = withDoubt(job, problems)
-      return { job: doubted, holding: doubted.isUnverified ? undefined : holding, problems }
+      const doubted = withLoss(withDoubt(job, problems), await this.#lostRecords.of(job))
+      return { job: doubted, holding: doubted.isUnverified ? undefined : holding, problems, event }
     }).get()
   }
 
@@ -189,11 +220,27 @@ export class Snapshots {
   }
 
   /** All pages share one probe. While it is slow, they show its previous result. */
+  async #check(): Promise<Checked & { readonly event?: StoreEvent | undefined }> {
+    const read = async () => {
+      const check = await operatorApiOf(this.#leases).checkStore()
+      return { problems: check.problems, event: this.#eventOf(check) }
+    }
+    const { last } = await this.#share('problems', read).get(PROBE_PATIENCE_MS)
+    return last?.value ?? { problems: [] }
+  }
+
   async #problems(): Promise<readonly StoreProblem[]> {
-    const { last } = await this.#share('problems', () => operatorApiOf(this.#leases).storeProblems()).get(
-      PROBE_PATIENCE_MS,
-    )
-    return last?.value ?? []
+    return (await this.#check()).problems
+  }
+
+  #eventOf({ dataLoss, problems }: StoreCheck): StoreEvent | undefined {
+    if (!dataLoss) return undefined
+    const wall = systemEnvironment().clock.wall()
+    this.#undatedSince = dataLoss.agoMs === undefined ? (this.#undatedSince ?? wall) : undefined
+    const { cause, agoMs = wall - Number(this.#undatedSince) } = dataLoss
+    const isInGracePeriod =
+      problems.some(({ restartGrace }) => restartGrace) || (cause === 'promotion' && agoMs < PROMOTION_GRACE_MS)
+    return agoMs < NOTICE_MS ? { cause, at: wall - agoMs, isInGracePeriod } : undefined
   }
 
   /**
@@ -203,10 +250,8 @@ export class Snapshots {
   async #narrow(general: readonly StoreProblem[], keys: readonly string[], dead: readonly Job[] = []) {
     if (!hidesAny(general) && dead.length === 0) return general
     const name = `locks ${JSON.stringify([keys, dead.map(({ runs }) => runs[0]?.startedAt)])}`
-    const { last } = await this.#share(name, () => operatorApiOf(this.#leases).storeProblems(keys)).get(
-      PROBE_PATIENCE_MS,
-    )
-    return last?.value ?? general
+    const { last } = await this.#share(name, () => operatorApiOf(this.#leases).checkStore(keys)).get(PROBE_PATIENCE_MS)
+    return last?.value.problems ?? general
   }
 
   /** A listing that hangs looks like a long one, so the probe decides whether the previous one can be trusted. */
@@ -226,7 +271,7 @@ export class Snapshots {
 
   async #readJob(key: string, details = true): Promise<Job> {
     try {
-      return (await this.#leases.history(key, { details })) ?? { key, state: 'new', runs: [], isMissing: true }
+      return (await this.#leases.history(key, { details })) ?? missingJob(key)
     } catch (error) {
       // A store that keeps no histories has not been asked yet.
       if (hasCode(error, 'ERR_LEASE_UNSUPPORTED')) await this.#leases.inspect(key)

@@ -76,6 +76,14 @@ export const mayOfferRerun = ({ triggers = [] }: JobStatus): boolean => !trigger
 
 export const lastEnded = ({ runs }: JobStatus): JobRun | undefined => runs.find(({ outcome }) => outcome !== 'running')
 
+/** Returns the job's problem. A pause silences that, so for a paused job it is the one that its last run would cause. */
+export function unresolvedProblem(job: JobStatus): JobStatus['problem'] {
+  if (!job.pause) return job.problem
+  const ended = lastEnded(job)
+  if (!ended || !isFailureOrMiss(ended)) return undefined
+  return ended.outcome === 'missed' ? 'overdue' : 'failed'
+}
+
 function isInTrouble(job: JobStatus): boolean {
   const ended = lastEnded(job)
   return job.pause ? !!ended && isUndone(ended) : job.problem === 'failed' || job.problem === 'overdue'

@@ -13,6 +13,7 @@ import { HISTORY_SUFFIX, historyFilter, isStandIn, ownerOf, tryParse } from './h
 import { HistoryRecord } from './history/record.js'
 import { type JobStatus, unreadableStatus } from './history/status.js'
 import type { Jobs } from './jobs.js'
+import { type Mark, markOf } from './marks.js'
 import { listReplicas, type Replica, type ReplicaList, readReplicaList, replicasOf } from './replicas/status.js'
 import { SlotRecord } from './slot-record.js'
 
@@ -121,13 +122,14 @@ export async function listHistories(jobs: Jobs, prefix: string): Promise<Histori
   return byKey
 }
 
-/** Reads the other records of the `wanted` jobs, and yields their statuses sorted by key. */
+/** Reads the other records of the `wanted` jobs, and yields their statuses sorted by key. Adds to `marks`. */
 export async function* statusesOf(
   jobs: Jobs,
   wanted: readonly string[],
   byKey: Histories,
   level: DetailLevel,
   needsAll?: (job: JobStatus) => boolean,
+  marks?: Map<string, Mark>,
 ): AsyncGenerator<JobStatus, void> {
   const steps = new Steps(undefined, jobs.clock)
   const keys = await steps.sort(wanted, (key) => key)
@@ -143,6 +145,7 @@ export async function* statusesOf(
   const read = async (key: string) => {
     const records = Promise.all([recordsOf(key), jobs.controls.peek(key)])
     const status = await statusWith(jobs, records, archiveOf(key), replicaList)
+    if (marks) await records.then(([stored, control]) => marks.set(key, markOf(...stored, control, jobs.clock.wall())))
     return status && needsAll?.(status) ? statusWith(jobs, records, archiveFor(jobs, key, 'all'), replicaList) : status
   }
   // A record that cannot be read must hide neither its own job nor the others.

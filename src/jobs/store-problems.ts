@@ -1,12 +1,19 @@
 /** Finds out whether a store that can be read keeps jobs from running, or makes their status wrong. It only reads. */
-import type { Finding, ProbeOptions } from '../store.js'
+import type { DataLoss, ProbeOptions } from '../store.js'
 import { errorMessage } from '../util/error-message.js'
 import { formatDuration } from '../util/format-duration.js'
+import type { GraceFinding } from '../util/trial.js'
 import type { Jobs } from './jobs.js'
 
-export interface StoreProblem extends Pick<Finding, 'topic' | 'hidesLeases' | 'hiddenKeys' | 'message'> {
+export interface StoreProblem
+  extends Pick<GraceFinding, 'topic' | 'hidesLeases' | 'hiddenKeys' | 'message' | 'restartGrace'> {
   /** It was seen earlier, and only another write would show whether it lasts. */
   readonly isPast?: true
+}
+
+export interface StoreCheck {
+  readonly problems: StoreProblem[]
+  readonly dataLoss?: DataLoss | undefined
 }
 
 /** Whether a run of the job that seems to have died may hold a lease that this process cannot see. */
@@ -17,11 +24,11 @@ export const hidesLease = (problems: readonly StoreProblem[], key: string): bool
  * Never rejects. Warnings would not do instead: each is reported once, and nothing reports its end. A session lock does
  * not reveal its namespace, so without `keys` the result includes clients that may belong to another application.
  */
-export async function findStoreProblems(
+export async function checkStore(
   { sideRecords, host }: Jobs,
   keys?: readonly string[],
   minWaitMs = 0,
-): Promise<StoreProblem[]> {
+): Promise<StoreCheck> {
   const { store } = sideRecords.registry.dispatcher
   const options = { namespace: host.settings.namespace, incidentsOnly: true, keys } satisfies Partial<ProbeOptions>
   const probe = async (call: ProbeOptions) => store.probe(Object.assign(call, options))
@@ -29,8 +36,11 @@ export async function findStoreProblems(
   const found = await sideRecords
     .call('check the store', (call) => probe(call).catch(() => undefined), Math.max(sideRecords.patienceMs, minWaitMs))
     .then(
-      (result): StoreProblem[] => result?.findings.filter(({ isIncident }) => isIncident) ?? [],
-      (error): StoreProblem[] => [{ message: errorMessage(error) }],
+      (result): StoreCheck => ({
+        problems: result?.findings.filter(({ isIncident }) => isIncident) ?? [],
+        dataLoss: result?.dataLoss,
+      }),
+      (error): StoreCheck => ({ problems: [{ message: errorMessage(error) }] }),
     )
   const failure = sideRecords.writeFailure
   if (!failure) return found
@@ -38,5 +48,11 @@ export async function findStoreProblems(
   // The error for a missing table has the same remedy as the finding.
   const cause = errorMessage(failure.error)
   const message = `this process could not write to the store when it last tried, ${ago} ago: ${cause}`
-  return [...found.filter(({ topic }) => topic !== 'records'), { message, isPast: true }]
+  return {
+    ...found,
+    problems: [...found.problems.filter(({ topic }) => topic !== 'records'), { message, isPast: true }],
+  }
 }
+
+export const findStoreProblems = async (jobs: Jobs, keys: readonly string[]): Promise<StoreProblem[]> =>
+  (await checkStore(jobs, keys)).problems

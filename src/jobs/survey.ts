@@ -4,6 +4,7 @@ import { Steps } from '../util/steps.js'
 import { HistoryRecord } from './history/record.js'
 import { type JobStatus, statusOf } from './history/status.js'
 import type { Jobs } from './jobs.js'
+import type { Mark } from './marks.js'
 import { type Histories, listHistories, statusesOf } from './queries.js'
 import { MAX_RETAIN_MS, SlotRecord } from './slot-record.js'
 
@@ -14,8 +15,11 @@ export interface UncheckedJob {
 }
 
 export interface Survey {
+  readonly readAt: number
   /** With details, sorted by key. */
   readonly items: readonly JobStatus[]
+  /** For each of `items` that could be read. */
+  readonly marks: ReadonlyMap<string, Mark>
   /** The other jobs, sorted by key. None has a schedule. */
   readonly unchecked: readonly UncheckedJob[]
   /** Whether the history of one of those shows a problem or a run in progress, or suggests a pause. */
@@ -34,8 +38,9 @@ export async function surveyJobs(jobs: Jobs, prefix: string, limit: number, sing
       ? { wanted: [...histories.keys()], unchecked: [], isTruncated: false }
       : await choose(jobs, histories, limit, singlesLimit)
   const items: JobStatus[] = []
-  for await (const status of statusesOf(jobs, wanted, histories, 'all')) items.push(status)
-  return { items, ...rest }
+  const marks = new Map<string, Mark>()
+  for await (const status of statusesOf(jobs, wanted, histories, 'all', undefined, marks)) items.push(status)
+  return { readAt: jobs.clock.wall(), items, marks, ...rest }
 }
 
 async function choose({ clock }: Jobs, histories: Histories, limit: number, singlesLimit: number) {

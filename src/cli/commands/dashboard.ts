@@ -46,7 +46,7 @@ export async function dashboard(parsed: Parsed): Promise<number> {
       // Probes reveal nothing, and send no password.
       if (path === '/healthz' || (path === '/readyz' && (await isReady()))) return textReply(200, 'ok\n')
       if (path === '/readyz') return textReply(503, 'The store has not accepted this process.\n')
-      return refuse(headers) ?? (path === '/metrics' ? metrics(page) : undefined)
+      return refuse(headers) ?? (path === '/metrics' ? metrics(page, settings.expect) : undefined)
     }
     const server = createServer(async (request, response) => {
       const reply = await intercept(request)
@@ -64,13 +64,18 @@ export async function dashboard(parsed: Parsed): Promise<number> {
 }
 
 /** Old or partial values would silence alerts, so the scrape fails instead. */
-async function metrics({ snapshots }: Dashboard): Promise<Reply> {
+async function metrics({ snapshots }: Dashboard, expected: readonly string[]): Promise<Reply> {
   const { last, doubt } = await snapshots.allJobs(SCRAPE_PATIENCE_MS)
   if (doubt || !last) return textReply(503, `${printable(doubt?.error ?? 'The store has not answered yet.')}\n`)
   const { items, gap } = last.value
   if (gap === 'truncated') return textReply(503, `More than ${MAX_LISTED} jobs need to be checked; give a prefix.\n`)
   if (gap && items.length === 0) return textReply(503, 'The store cannot list jobs; name them with --expect.\n')
-  const health = items.map((job) => ({ ...healthOf(job), ...(job.isMissing && { hasFailed: true }) }))
+  const health = items.map((job) => {
+    // An alert must not end, as if the job had recovered, because the store has lost the failure.
+    const problem = job.problem ?? (job.pause || job.loss?.mark.isPaused ? undefined : job.loss?.problem)
+    const isAbsent = job.isMissing && expected.includes(job.key)
+    return { ...healthOf({ ...job, ...(problem && { problem }) }), ...(isAbsent && { hasFailed: true }) }
+  })
   const headers = { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' }
   return textReply(200, formatTextfile(storedJobGauges(health)), headers)
 }

@@ -14,6 +14,7 @@ import { type Content, html, link } from '../html.js'
 import type { JobDetails } from '../snapshots.js'
 import { durationChart, OUTCOME_TONES } from './charts.js'
 import { buttons, confirmation, rerunButton } from './controls.js'
+import { storeEventNotice } from './data-loss.js'
 import type { View, ViewContext } from './layout.js'
 import { describeWaiters } from './leases.js'
 import { absoluteTime, badge, card, commands, empty, fields, note, relativeTime, sentence, table } from './parts.js'
@@ -128,8 +129,11 @@ export function jobView(details: JobDetails, context: ViewContext): View {
   const { job } = details
   const { key, wall, now, settings } = context
   if (job.isMissing) {
-    const advice = 'It has not run yet, its history has expired or was cleared, or it uses another store or namespace.'
-    return { title: key, status: 404, content: [html`<h1>${key}</h1>`, empty('This job has no history', advice)] }
+    const advice = job.loss
+      ? reasonsOf(job, wall).map(sentence)
+      : 'It has not run yet, its history has expired or was cleared, or it uses another store or namespace.'
+    const content = [html`<h1>${key}</h1>`, storeEventNotice(details.event), empty('This job has no history', advice)]
+    return { title: key, status: 404, content }
   }
   const { tone, word, group } = assess(job, wall)
   const messages = [
@@ -143,6 +147,7 @@ export function jobView(details: JobDetails, context: ViewContext): View {
     </div>
     ${settings.hasButtons && confirmation(job, context)}
     ${messages.length > 0 && html`<div class="notice ${tone === 'good' ? 'idle' : tone}">${messages}</div>`}
+    ${storeEventNotice(details.event)}
     <div class="columns">
       <div class="stack">
         ${card('Last failure', lastFailure(job, now))}

@@ -4,12 +4,12 @@ import { causeOf } from '../../display/cause.js'
 import { formatRunDuration, formatSchedule, zoneOf } from '../../display/job-fields.js'
 import { countWaiting, isAbandoned } from '../../display/job-reasons.js'
 import { countReplicas } from '../../display/replica-counts.js'
-import { countUndone } from '../../display/undone.js'
 import type { UncheckedJob } from '../../jobs/survey.js'
-import { assess, GROUPS, isRunning, type Job, reasonsOf } from '../health.js'
+import { assess, GROUPS, isRunning, isUnresolved, type Job, pausedProblem, reasonsOf, undoneOf } from '../health.js'
 import { type Content, html, link } from '../html.js'
 import type { JobListing } from '../snapshots.js'
 import { outcomeStrip } from './charts.js'
+import { lostRecordsNotice, storeEventNotice } from './data-loss.js'
 import type { View, ViewContext } from './layout.js'
 import {
   badge,
@@ -38,13 +38,13 @@ const hasProblem = (job: Job, wall: number): boolean => assess(job, wall).group 
 
 const FILTERS = new Map<string, (job: Job, wall: number) => boolean>([
   ['all', () => true],
-  ['problems', hasProblem],
+  ['problems', (job, wall) => hasProblem(job, wall) || isUnresolved(job, wall)],
   ['running', isRunning],
   ['paused', ({ pause }) => pause !== undefined],
 ])
 
-function cause({ problem, lastFailure }: Job): Content {
-  const text = problem === 'failed' && lastFailure && causeOf(lastFailure)
+function cause(job: Job): Content {
+  const text = (job.problem ?? pausedProblem(job)) === 'failed' && job.lastFailure && causeOf(job.lastFailure)
   return text && html`<code class="cause">${text}</code>`
 }
 
@@ -55,11 +55,13 @@ function row(job: Job, { wall, now }: ViewContext): Content[] {
   const next = Number(job.nextRunAt) < now ? 'due' : relativeTime(job.nextRunAt, now, zone)
   const { tone, word, group } = assess(job, wall)
   const run = job.runs.find(({ startedAt }) => startedAt)
-  const reasons = reasonsOf(job, wall).concat((!job.isUnverified && countUndone(job)) || [])
+  const reasons = reasonsOf(job, wall).concat(undoneOf(job) ?? [])
+  const silenced = pausedProblem(job)
   return [
     [keyLink(job.key), note(reasons.map(sentence).join(' ')), cause(job)],
     [
       badge(tone, word),
+      silenced && [' ', badge('bad', silenced)],
       note(isRunning(job) ? group !== 'running' && 'running' : job.retry && 'will retry'),
       note(countWaiting(job) > 0 && `${plural(countWaiting(job), 'trigger')} waiting`),
       note(job.replicas?.state === 'unknown' && 'replicas unknown'),
@@ -119,10 +121,16 @@ function list(listing: JobList, context: ViewContext): Content {
   ]
 }
 
-function verdict({ items, unchecked, gap, problems }: JobList, count: number): Content {
-  if (count > 0)
-    return html`<p class="verdict bad">${plural(count, 'job')} ${count === 1 ? 'needs' : 'need'} attention</p>`
-  if (items.length === 0 || gap || problems.length > 0) return undefined
+function verdict(listing: JobList, count: number, unresolved: number): Content {
+  const { items, unchecked, gap, problems, lostKeys, event } = listing
+  const subject = plural(unresolved, count > 0 ? 'other job' : 'job')
+  if (count + unresolved > 0)
+    return [
+      count > 0 && html`<p class="verdict bad">${plural(count, 'job')} ${count === 1 ? 'needs' : 'need'} attention</p>`,
+      unresolved > 0 && html`<p class="verdict warn">Unresolved failures in ${subject}</p>`,
+    ]
+  if (items.length === 0 || gap || problems.length > 0 || lostKeys.length > 0 || event?.isInGracePeriod)
+    return undefined
   if (unchecked.length === 0) return html`<p class="verdict good">No problems</p>`
   return html`<p class="verdict idle">No problem in ${plural(items.length, 'checked job')}</p>`
 }
@@ -140,18 +148,20 @@ const uncheckedNote = ({ unchecked, gap }: JobList): Content =>
     <code>once()</code>.</p>`
 
 export function jobsView(listing: JobList, context: ViewContext): View {
-  const { items, unchecked, rows, gap, problems } = listing
-  const count = [...items, ...rows.filter((job) => !job.isMissing)].filter((job) =>
-    hasProblem(job, context.wall),
-  ).length
+  const { items, unchecked, rows, gap, problems, lostKeys } = listing
+  const checked = [...items, ...rows.filter((job) => !job.isMissing)]
+  const count = checked.filter((job) => hasProblem(job, context.wall)).length
+  const unresolved = checked.filter((job) => isUnresolved(job, context.wall)).length
   const advice = html`Jobs of <code>schedule()</code>, <code>once()</code> and <code>holdfast cron</code> appear here.
     If you expected some, check the store, the namespace and the prefix. A replica that cannot write to the store
     does not appear: read its log, or run <code>holdfast doctor</code> with its URL.`
-  const nothing = !gap && problems.length === 0 && empty('No jobs yet', advice)
+  const nothing = !gap && problems.length + lostKeys.length === 0 && empty('No jobs yet', advice)
   return {
     title: count > 0 ? `Jobs (${plural(count, 'problem')})` : 'Jobs',
     content: [
-      html`<div class="row heading"><h1>Jobs</h1>${verdict(listing, count)}${replicaCount(items)}</div>`,
+      html`<div class="row heading"><h1>Jobs</h1>${verdict(listing, count, unresolved)}${replicaCount(items)}</div>`,
+      lostRecordsNotice(listing),
+      storeEventNotice(listing.event),
       gapNotice(listing, 'job'),
       uncheckedNote(listing),
       items.length + unchecked.length > 0 ? list(listing, context) : nothing,

@@ -2,8 +2,8 @@ import type { Backend } from '../sql-session/backend.js'
 import { type Connect, open } from './driver.js'
 import { codeOf, describeError, isServerLimit, markIfStarting, SQLSTATE, sqlStateOf } from './errors.js'
 import { STATEMENT_TIMEOUT } from './facts.js'
-import { failoverFindings } from './failover.js'
-import { isFenceTableUnavailable, isLockTimeout, LOCK_WAIT_MS } from './fences.js'
+import { failoverFindings, findPromotion } from './failover.js'
+import { isFenceTableUnavailable, isLockTimeout, LOCK_WAIT_MS, timelineSeenAt } from './fences.js'
 import { SESSIONS } from './keys.js'
 import { HAS_COUNTER_OR_LEASE_TABLE, HAS_TOKEN_TABLE } from './lock-kinds.js'
 import type { Settings } from './options.js'
@@ -51,6 +51,11 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
     return findSessionMismatches(sessionRunner(session), { schema: settings.schema, timeline }, usage)
   },
   checkFailover: (session) => failoverFindings(sessionRunner(session), session.location),
+  async findPromotion(session) {
+    const { timeline } = session.server as PostgresServerInfo
+    if (!settings.isFenced || timeline === null || timeline === 1) return undefined
+    return findPromotion(sessionRunner(session), timelineSeenAt(settings.schema, timeline))
+  },
   async findTables(session) {
     const text = `select json_build_array(${HAS_TOKEN_TABLE}, ${HAS_COUNTER_OR_LEASE_TABLE})::text`
     const [[hasTokenTable, hasLeaseTable] = []] = await sessionRunner(session).run<boolean[]>(text, [settings.schema])

@@ -1,5 +1,5 @@
-/** Tells `holdfast doctor` whether a partition can give a key two holders, for both kinds of lease. */
-import type { Finding } from '../../store.js'
+/** Reports whether a partition can give a key two holders, and the latest promotion, for both kinds of lease. */
+import type { DataLoss, Finding } from '../../store.js'
 import { UNBOUNDED_OVERLAP } from '../sql-session/remedies.js'
 import { codeOf, SQLSTATE } from './errors.js'
 import { HAS_SYNCHRONOUS_STANDBY } from './replication.js'
@@ -11,6 +11,12 @@ const STANDBYS = `select json_build_array(${HAS_SYNCHRONOUS_STANDBY}, (
   where not exists(select from pg_replication_slots where active_pid = r.pid and slot_type = 'logical')
 ))::text as result`
 const HIDDEN = [SQLSTATE.insufficientPrivilege, SQLSTATE.undefinedTable, SQLSTATE.featureNotSupported]
+
+/** `statement` selects the server's time and the recorded one, in ms, or no row if there has been no promotion. */
+export async function findPromotion(runner: StatementRunner, statement: string): Promise<DataLoss | undefined> {
+  const [row] = await runner.run<[nowMs: number, atMs: number | null]>(statement)
+  return row && { cause: 'promotion', ...(row[1] !== null && { agoMs: Math.max(0, row[0] - row[1]) }) }
+}
 
 export async function failoverFindings(runner: StatementRunner, location: string): Promise<Finding[]> {
   const finding = (level: Finding['level'], text: string) => [{ level, message: `${location}: ${text}` }]

@@ -111,6 +111,11 @@ const stampOf = (timeline: number, xid?: string): string =>
 /** Whether the row `f` was written on this timeline. The first follows no promotion, so any row will do. */
 const isRecorded = (timeline: number): string => (timeline === 1 ? 'true' : `f.step = ${stampOf(timeline, 'f.xmin')}`)
 
+/** Selects the server's time and the time at which the timeline was first seen, in ms. */
+export const timelineSeenAt = (schema: string, timeline: number): string => `select json_build_array(${NOW} / 1000, (
+  select fence / 1000 from ${fenceTable(schema)} f where bucket = ${bucketOf(timeline)} and ${isRecorded(timeline)}
+))::text as result`
+
 /**
  * A row that came with a migration has the time of another server's promotion. A stored row can lack the stamp. Its
  * time is kept unless the row precedes the last replayed commit or a later timeline, or was restored with other rows.

@@ -5,6 +5,7 @@ import type { CallOptions, Finding, Holding, Key, RevokeOutcome, StoreTraits } f
 import { errorMessage } from '../../util/error-message.js'
 import { Steps } from '../../util/steps.js'
 import { type GraceFinding, NO_VOTE, type QuorumProbe } from '../../util/trial.js'
+import { newestFirst } from '../shared/data-loss.js'
 import type { QuorumContext } from './context.js'
 import { fanOut, type Replies, untilMajority } from './fan-out.js'
 import { findGrant, mergeHoldings } from './holdings.js'
@@ -177,6 +178,8 @@ export async function probe(context: QuorumContext, traits: StoreTraits): Promis
     id: `quorum(${ids.join(', ')})`,
     incarnation: incarnations.join(', '),
     ...(ahead !== undefined && { serverTimeMs: context.environment.clock.now() + ahead }),
+    // The other members have the records, unless too few of them remain for a majority.
+    dataLoss: newestFirst(known.map(({ server }) => server.dataLoss))[members.all.length - members.majority],
     traits: { ...traits, ...(isDurable && context.isFenced && { fencing: 'durable' }) },
     findings: [...collectFindings(members), ...members.mismatch.run(), describeTolerance(members)],
     members: members.all.map(({ location, server }) => ({ location, isUnknown: !server })),

@@ -1,6 +1,6 @@
 /** Inspects the server on each new connection: its role, eviction policy, persistence and restart grace period. */
 import { StoreError, StoreUnsafeError } from '../../errors.js'
-import type { Finding } from '../../store.js'
+import type { DataLoss, Finding } from '../../store.js'
 import { formatMs, optionName } from '../../util/message-style.js'
 import { markStarting } from '../../util/trial.js'
 import { graceFinding } from '../shared/grace-advice.js'
@@ -47,6 +47,14 @@ export interface ServerInfo extends GracePeriod {
   readonly serverTimeMs: number
   /** A time on the server's clock by which it had started. */
   readonly startedAtMs: number
+  /** The server's start, unless it is known to have kept its data, or hides its uptime. */
+  readonly restartLoss: DataLoss | undefined
+  /** `hasReceived` is whether this process has ever had data from a master. */
+  readonly replication: {
+    readonly id: string | undefined
+    readonly hasFormerId: boolean
+    readonly hasReceived: boolean
+  }
   readonly findings: readonly Finding[]
 }
 
@@ -92,6 +100,13 @@ export async function inspectServer(
     clockOffsetUs: facts.clockOffsetUs,
     serverTimeMs: facts.serverTimeMs,
     startedAtMs: Math.floor(Math.min(facts.serverTimeMs, latestStartMs(facts))),
+    restartLoss:
+      (durable && facts.survived) || !(facts.uptimeMs >= 0) ? undefined : { cause: 'start', agoMs: facts.uptimeMs },
+    replication: {
+      id: info.get('master_replid'),
+      hasFormerId: info.get('role') === 'master' && /[1-9a-f]/.test(info.get('master_replid2') ?? ''),
+      hasReceived: info.get('total_net_repl_input_bytes') !== '0',
+    },
     findings: collectFindings(facts, durable, settings, grace, unsafeError),
   }
 }

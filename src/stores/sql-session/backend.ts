@@ -1,7 +1,17 @@
 /** What a database implements in order to be used by `SessionStore`. */
 
 import { StoreError } from '../../errors.js'
-import type { Cancellation, Claim, ClaimRef, Finding, Holding, Key, RevokeOutcome, StoreTuning } from '../../store.js'
+import type {
+  Cancellation,
+  Claim,
+  ClaimRef,
+  DataLoss,
+  Finding,
+  Holding,
+  Key,
+  RevokeOutcome,
+  StoreTuning,
+} from '../../store.js'
 import type { Usage } from '../shared/other-clients.js'
 import type { RecordTable } from '../shared/record-table.js'
 import type { ConnectionEvents, Dialect, DriverConnection, Statement } from './driver.js'
@@ -51,6 +61,8 @@ export interface Backend extends Dialect {
   findMismatches(session: Session, usage: Usage): Promise<readonly string[]>
   /** Describes the risks of a failover, if `ServerInfo.findings` cannot without another statement. */
   checkFailover?(session: Executor): Promise<readonly Finding[]>
+  /** Reads the latest promotion, if the server shows one. */
+  findPromotion?(session: Session): Promise<DataLoss | undefined>
 }
 
 /** Another session has locked the fence table or the key's row in it, so even a free key cannot be granted. */

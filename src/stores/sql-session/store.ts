@@ -34,6 +34,7 @@ import {
 } from '../../util/cancellation.js'
 import type { GraceFinding } from '../../util/trial.js'
 import { StoreWarnings } from '../../util/warnings.js'
+import { promotionFor } from '../shared/data-loss.js'
 import { graceFinding } from '../shared/grace-advice.js'
 import { MAX_TTL_ADVICE } from '../shared/options.js'
 import { OtherClients } from '../shared/other-clients.js'
@@ -335,7 +336,8 @@ export class SessionStore implements Store {
     // A quorum compares its members' clocks, so the time read when connecting is too old.
     const serverTimeMs = Number(await session.run(this.#backend.time))
     const fencing = isDurable || this.traits.fencing === 'none' ? this.traits.fencing : 'volatile'
-    return { id, incarnation, serverTimeMs, version, findings, traits: { ...this.traits, fencing } }
+    const dataLoss = await promotionFor(call, async () => this.#backend.findPromotion?.(session))
+    return { id, incarnation, serverTimeMs, version, dataLoss, findings, traits: { ...this.traits, fencing } }
   }
 
   async close(): Promise<void> {

@@ -32,6 +32,7 @@ import { errorMessage } from '../../util/error-message.js'
 import { formatMs } from '../../util/message-style.js'
 import { Steps } from '../../util/steps.js'
 import { StoreWarnings } from '../../util/warnings.js'
+import { newestFirst, promotionFor } from '../shared/data-loss.js'
 import { type Handover, Handovers } from '../shared/handovers.js'
 import { connectTuning, MAX_TTL_ADVICE } from '../shared/options.js'
 import { OtherClients } from '../shared/other-clients.js'
@@ -351,7 +352,10 @@ export class TableStore implements Store {
   probe(call: ProbeOptions): Promise<Probe> {
     if (call.asMember) this.#firstUse.isQuorumMember = true
     const probing = this.#run(call, async () => {
-      const probe = await this.#checks.probe(call, (sql, server) => this.#firstUse.findings(sql, server))
+      const checked = await this.#checks.probe(call, (sql, server) => this.#firstUse.findings(sql, server))
+      // A read-only account makes the server look unsafe, but can see a promotion.
+      const promotion = await promotionFor(call, () => this.#connections.run({ run: (sql) => sql.findPromotion() }))
+      const probe = { ...checked, dataLoss: newestFirst([checked.dataLoss, promotion])[0] }
       if (probe.findings.some(({ level }) => level === 'unsafe')) return probe
       const further = call.brief
         ? []

@@ -5,7 +5,7 @@
 
 import { StoreError } from '../../../errors.js'
 import type { Environment } from '../../../runtime/environment.js'
-import type { Adoption, Claim, ClaimRef, HeldRef, Holding, Key, LossReason } from '../../../store.js'
+import type { Adoption, Claim, ClaimRef, DataLoss, HeldRef, Holding, Key, LossReason } from '../../../store.js'
 import { pauseAfterConflict } from '../../shared/conflict-retry.js'
 import type { Mismatch, Usage } from '../../shared/other-clients.js'
 import { isOnJobRecords, promotionRefusal } from '../../shared/promotion-wait.js'
@@ -37,6 +37,7 @@ import type { LockedGaps } from './locked-gaps.js'
 import {
   isNewLongestWait,
   knownPromotions,
+  latestPromotion,
   NO_PROMOTIONS,
   type Promotions,
   type PromotionWatch,
@@ -146,6 +147,12 @@ export class MysqlTableDialect implements TableDialect {
 
   inspectServer(): Promise<TableServer> {
     return this.#inspector.inspect(this.#executor)
+  }
+
+  async findPromotion(): Promise<DataLoss | undefined> {
+    if (!this.#inspector.hasOneWriter) return undefined
+    const rows = await this.#executor.select(sql.readWithServerId([sql.PRIMARY_ID]))
+    return latestPromotion(rows.map(sql.parseRow)[0])
   }
 
   async findMismatches(usage: Usage): Promise<readonly Mismatch[]> {

@@ -7,7 +7,7 @@
  */
 
 import type { Clock } from '../../../runtime/environment.js'
-import type { Claim, Key } from '../../../store.js'
+import type { Claim, DataLoss, Key } from '../../../store.js'
 import { optionName } from '../../../util/message-style.js'
 import { StoreWarnings } from '../../../util/warnings.js'
 import { pauseAfterConflict } from '../../shared/conflict-retry.js'
@@ -101,6 +101,14 @@ export function knownPromotions(row: sql.LeaseRow | undefined): Promotions | und
   const ageMs = (row.readAtUs - row.grantedAtUs) / 1_000
   // A time in the future is replaced, or a clock that was set back would prolong the wait without limit.
   return row.owner === sql.promotionId(row) && ageMs >= 0 ? { ...known, ageMs } : undefined
+}
+
+/** Returns the latest promotion that the row shows. */
+export function latestPromotion(row: sql.LeaseRow | undefined): DataLoss | undefined {
+  if (row?.serverId === undefined || row.fenceFloor === sql.NO_SERVER) return undefined
+  const known = knownPromotions(row)
+  if (known) return known.count === 0n ? undefined : { cause: 'promotion', agoMs: known.ageMs }
+  return row.fence > 0n || row.fenceFloor !== row.serverId ? { cause: 'promotion' } : undefined
 }
 
 /** Returns what the row says, even if it does not yet include the latest promotion. */

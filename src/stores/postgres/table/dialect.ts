@@ -1,5 +1,15 @@
 import { StoreError } from '../../../errors.js'
-import type { Adoption, ClaimRef, Finding, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../../store.js'
+import type {
+  Adoption,
+  ClaimRef,
+  DataLoss,
+  Finding,
+  HeldRef,
+  Holding,
+  Key,
+  LossReason,
+  RenewOutcome,
+} from '../../../store.js'
 import { sha256 } from '../../shared/key-hash.js'
 import { keyId } from '../../shared/key-id.js'
 import type { Mismatch, Usage } from '../../shared/other-clients.js'
@@ -18,7 +28,7 @@ import {
   type TableServer,
 } from '../../sql-table/dialect.js'
 import type { WaitOf } from '../../sql-table/promotion-wait.js'
-import { failoverFindings } from '../failover.js'
+import { failoverFindings, findPromotion } from '../failover.js'
 import { findTableMismatches } from '../other-clients.js'
 import { PostgresRecords } from '../records.js'
 import { fromHex, identify, rowId, toColumns, toHex, type Values } from './encoding.js'
@@ -119,6 +129,10 @@ export class PostgresTableDialect implements TableDialect {
 
   checkFailover(): Promise<readonly Finding[]> {
     return failoverFindings(this.#executor, this.#executor.location)
+  }
+
+  async findPromotion(): Promise<DataLoss | undefined> {
+    return this.#inspector.hasTimeline ? findPromotion(this.#executor, this.#sql.promotionAge) : undefined
   }
 
   async findMismatches(usage: Usage): Promise<readonly Mismatch[]> {

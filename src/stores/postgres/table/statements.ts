@@ -300,6 +300,8 @@ export function tableStatements(schema: string) {
     handOver: grantStatements(handOver, leases, fences),
     recordTimeline: recordTimeline(fences),
     recordPromotionTime: recordPromotionTime(fences, WITHOUT_WAITING, LATER_TIMES),
+    promotionAge: `select json_build_array(${CLOCK_MS}, ${promotedBy(fences, 'timeline', '0')})::text as result
+      from ${SERVER} where timeline > 1`,
     recordPresentTime: recordPromotionTime(fences, WITHOUT_WAITING, []),
     reserve: reserve(leases),
     testCommit: testCommit(leases),

@@ -1,11 +1,12 @@
 /** Describes a Cluster by inspecting each of its masters. */
 import { createHash } from 'node:crypto'
 import type { Clock } from '../../../runtime/environment.js'
-import type { Cancellation, Finding, Probe, ProbeOptions } from '../../../store.js'
+import type { Cancellation, DataLoss, Finding, Probe, ProbeOptions } from '../../../store.js'
 import { formatAddress } from '../../../util/address.js'
 import { cancellationOf, unlessAborted } from '../../../util/cancellation.js'
 import { errorMessage } from '../../../util/error-message.js'
 import { resultWithin } from '../../../util/within.js'
+import { newestFirst } from '../../shared/data-loss.js'
 import type { MismatchCheck } from '../mismatch.js'
 import type { ServerInfo } from '../server-info.js'
 import type { ClusterNode, ClusterTopology } from './topology.js'
@@ -46,6 +47,7 @@ export async function probeCluster(
   topology: ClusterTopology,
   mismatch: MismatchCheck,
   call: ProbeOptions,
+  findDataLoss: (node: ClusterNode, server: ServerInfo) => Promise<DataLoss | undefined>,
 ): Promise<Omit<Probe, 'traits'>> {
   const { clock, location } = topology
   const signal = cancellationOf(call)
@@ -65,6 +67,7 @@ export async function probeCluster(
   const foreignSeeds = call.brief ? [] : await unlessAborted(topology.describeForeignSeeds(), signal)
 
   const servers = masters.flatMap((master) => (master.server ? [{ ...master.server, address: master.location }] : []))
+  const losses = await Promise.all(masters.map(({ node, server }) => server && findDataLoss(node, server)))
   const [first] = servers
   const runIds = servers.map(({ runId }) => runId).sort()
   const summary = `${location}: ${masters.length} masters (${masters.map((master) => master.location).join(', ')})`
@@ -81,6 +84,7 @@ export async function probeCluster(
     })),
     ...(servers.length < masters.length && { partial: true }),
     version: [...new Set(servers.map(({ version }) => version))].sort().join(', '),
+    dataLoss: newestFirst(losses)[0],
     findings: [
       ...masters.flatMap((master) => master.server?.findings ?? describeMissing(location, master)),
       ...mismatch.findings,

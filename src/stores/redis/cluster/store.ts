@@ -26,6 +26,7 @@ import type {
 import { BoundedMap } from '../../../util/bounded-map.js'
 import { cancellationOf, NEVER_CANCELLED, unlessAborted } from '../../../util/cancellation.js'
 import { finishWithin, resultWithin } from '../../../util/within.js'
+import { wantsDataLoss } from '../../shared/data-loss.js'
 import { MAX_TTL_ADVICE } from '../../shared/options.js'
 import { DEFAULT_STALL_MS } from '../connection.js'
 import { type KeySearch, KeySpace } from '../keys.js'
@@ -197,7 +198,11 @@ export class ClusterStore implements Store {
 
   async probe(call: ProbeOptions): Promise<Probe> {
     if (call.asMember) this.#settings.isClusterInQuorum = true
-    const probe = await probeCluster(this.#topology, this.#mismatch, call)
+    const probe = await probeCluster(this.#topology, this.#mismatch, call, async (node, server) => {
+      // Every bucket records a promotion, so any that the master has will do.
+      const bucket = this.#buckets[BUCKET_SLOTS.findIndex((slot) => this.#topology.owner(slot) === node)]
+      return wantsDataLoss(call) ? bucket?.findDataLoss(server, call) : server.restartLoss
+    })
     this.#touchChanged()
     return { ...probe, traits: { ...this.traits, fencing: 'volatile' } }
   }

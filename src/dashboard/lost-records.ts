@@ -1,0 +1,88 @@
+/** Compares each read of the jobs with the earlier ones, to notice that the store has lost records. */
+import { isScheduled } from '../display/job-reasons.js'
+import { unresolvedProblem } from '../display/undone.js'
+import type { JobStatus, LeaseError } from '../index.js'
+import { findLostPart, type LostPart, type Mark } from '../jobs/marks.js'
+import { DAY_MS } from '../jobs/slot-record.js'
+import type { Survey } from '../jobs/survey.js'
+
+/** Nothing may ever replace a lost record, so its notice ends after this time. */
+export const NOTICE_MS = DAY_MS
+const READS_AT_ONCE = 32
+
+interface Seen {
+  readonly mark: Mark
+  readonly problem: JobStatus['problem']
+  /** Whether the job had a problem, a pause or a schedule. The others may be thousands of keys that were used once. */
+  readonly isNotable: boolean
+}
+
+/** `mark` and `problem` are from the last read before the loss. */
+export interface Loss extends Seen {
+  readonly part: LostPart
+  readonly noticedAt: number
+}
+
+export class LostRecords {
+  readonly #seen = new Map<string, Seen>()
+  readonly #losses = new Map<string, Loss>()
+  readonly #readMark: (key: string) => Promise<Mark>
+
+  constructor(readMark: (key: string) => Promise<Mark>) {
+    this.#readMark = readMark
+  }
+
+  /** Returns all current losses. `items` may include jobs that the listing lacks, and that therefore have no mark. */
+  async compare({ readAt, items, marks, unchecked }: Omit<Survey, 'isTruncated'>): Promise<ReadonlyMap<string, Loss>> {
+    const jobs = new Map(items.map((job) => [job.key, job]))
+    const skipped = new Set(unchecked.map(({ key }) => key))
+    const doubtful: string[] = []
+    for (const key of new Set([...this.#seen.keys(), ...jobs.keys()])) {
+      const [seen, loss, mark] = [this.#seen.get(key), this.#losses.get(key), marks.get(key)]
+      if (mark && (!seen || loss || !findLostPart(seen.mark, mark))) this.#update(key, mark, jobs.get(key))
+      else if (jobs.has(key)) doubtful.push(key)
+      else if (readAt >= Math.min(seen?.mark.keptUntil ?? 0, (loss?.noticedAt ?? readAt) + NOTICE_MS)) this.#forget(key)
+      // A job that is still gone, or a key that still looks healthy, is not worth further reads.
+      else if (skipped.has(key) ? loss || seen?.isNotable : !loss) doubtful.push(key)
+    }
+    // A listing takes time, so it can be older than what another has seen.
+    for (let index = 0; index < doubtful.length; index += READS_AT_ONCE)
+      await Promise.all(doubtful.slice(index, index + READS_AT_ONCE).map((key) => this.#check(key, jobs.get(key))))
+    return new Map(this.#losses)
+  }
+
+  /** Checks a job that was read by itself. Only the list adds jobs, because a visitor can ask for any key. */
+  async of(job: JobStatus): Promise<Loss | undefined> {
+    if (this.#seen.has(job.key)) await this.#check(job.key, job)
+    return this.#losses.get(job.key)
+  }
+
+  async #check(key: string, job: JobStatus | undefined): Promise<void> {
+    try {
+      this.#update(key, await this.#readMark(key), job)
+    } catch (error) {
+      // The job's own row reports these.
+      if (!['ERR_LEASE_BAD_RECORD', 'ERR_LEASE_UNSUPPORTED'].includes((error as LeaseError).code)) throw error
+      this.#forget(key)
+    }
+  }
+
+  #forget(key: string): void {
+    this.#seen.delete(key)
+    this.#losses.delete(key)
+  }
+
+  #update(key: string, mark: Mark, job: JobStatus | undefined): void {
+    const seen = this.#seen.get(key)
+    const part = seen && findLostPart(seen.mark, mark)
+    const noticedAt = this.#losses.get(key)?.noticedAt ?? mark.readAt
+    if (part && mark.readAt < noticedAt + NOTICE_MS) {
+      this.#losses.set(key, { ...seen, part, noticedAt })
+      return
+    }
+    this.#forget(key)
+    if (!job) return
+    const problem = unresolvedProblem(job)
+    this.#seen.set(key, { mark, problem, isNotable: !!problem || !!job.pause || isScheduled(job) })
+  }
+}

@@ -1,0 +1,29 @@
+/** The notices that the store lacks records of jobs, or may lack some. */
+import { fullTime } from '../../display/wall-time.js'
+import { type Content, html } from '../html.js'
+import type { JobListing, StoreEvent } from '../snapshots.js'
+import { notice, plural } from './parts.js'
+
+const NAMED_KEYS = 3
+
+export function storeEventNotice(event: StoreEvent | undefined): Content {
+  if (!event) return undefined
+  const time = fullTime(event.at)
+  const what = event.cause === 'start' ? `started at ${time}` : `was promoted from a replica at or before ${time}`
+  const text = `The store ${what}. Earlier runs and pauses may be missing.`
+  return event.isInGracePeriod
+    ? notice('warn', 'Records may be lost', html`<p>${text}</p>`)
+    : html`<p class="muted">${text}</p>`
+}
+
+export function lostRecordsNotice({ lostKeys }: JobListing): Content {
+  if (lostKeys.length === 0) return undefined
+  const more = lostKeys.length > NAMED_KEYS && ` and ${lostKeys.length - NAMED_KEYS} more`
+  return notice(
+    'warn',
+    'The store has lost records',
+    html`<p>This page has seen records of ${plural(lostKeys.length, 'job')} that the store no longer has:
+      ${lostKeys.slice(0, NAMED_KEYS).join(', ')}${more}.</p>
+      <p>A failure may be hidden, a paused job may run, and work that was done may run again.</p>`,
+  )
+}

@@ -1,0 +1,59 @@
+/** Tells a store that has lost a job's records from a job that was cleared, was resumed or has expired. */
+import { activePause, type Control, type StoredPause } from './control/format.js'
+import { type HistoryRecord, MAX_SKEW_MS } from './history/record.js'
+import type { Jobs } from './jobs.js'
+import { DEFAULT_RETAIN_MS, type SlotRecord } from './slot-record.js'
+
+/** How far a job's records had advanced when they were read. No operation takes them back. */
+export interface Mark {
+  readonly readAt: number
+  readonly isEmpty: boolean
+  readonly cleared: number
+  readonly floor: number
+  /** The revision of the latest start or end of a run, or 0. */
+  readonly lastRun: number
+  /** The newest pause, which may have ended. */
+  readonly pause: StoredPause | undefined
+  readonly isPaused: boolean
+  /** After this time, the records may have expired, or have been cleared without a trace. */
+  readonly keptUntil: number
+}
+
+export type LostPart = 'history' | 'pause' | 'resume'
+
+export function markOf(record: HistoryRecord, slots: SlotRecord, control: Control, readAt: number): Mark {
+  const { isEmpty, cleared, floor, runs } = record
+  // A miss, or a start that is only inferred, can be withdrawn.
+  const started = runs.filter(({ attempt, startedAt }) => attempt > 0 && startedAt !== undefined)
+  const [pause] = control.pauses
+  const expiresAt = Math.max(record.changedAt, pause?.from ?? 0) + record.retainMs - MAX_SKEW_MS
+  return {
+    readAt,
+    isEmpty,
+    cleared,
+    floor,
+    lastRun: Math.max(0, ...started.map(({ order, revised = order }) => revised)),
+    pause,
+    isPaused: !!activePause(control, readAt),
+    keptUntil: Math.min(expiresAt, readAt + (slots.historyMs || DEFAULT_RETAIN_MS)),
+  }
+}
+
+export async function readMark(jobs: Jobs, key: string): Promise<Mark> {
+  const records = Promise.all([jobs.peek(key), jobs.peekSlots(key), jobs.controls.peek(key)])
+  return markOf(...(await jobs.sideRecords.forCaller(records)), jobs.clock.wall())
+}
+
+/** Returns what the store had at `before` and lacks `now`. A later run, pause or clearing replaces what was lost. */
+export function findLostPart(before: Mark, now: Mark): LostPart | undefined {
+  if (now.readAt >= before.keptUntil || now.cleared > before.cleared) return undefined
+  const { pause } = before
+  const hasNewerPause = !!pause && !!now.pause && now.pause.from > pause.from
+  if (pause && !hasNewerPause) {
+    const isDue = before.isPaused && now.readAt < (pause.until ?? Number.POSITIVE_INFINITY)
+    if (isDue && now.pause?.id !== pause.id) return 'pause'
+    if (pause.resumedAt && now.isPaused && !now.pause?.resumedAt) return 'resume'
+  }
+  const isBehind = now.lastRun < before.lastRun && now.floor <= before.floor
+  return isBehind || (now.isEmpty && !before.isEmpty) ? 'history' : undefined
+}

@@ -1,0 +1,186 @@
+/** The dashboard's verdict on servers that lose records. */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { connect } from '../../../src/connect/index.js'
+import { createLeases } from '../../../src/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
+import { MASTER, sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
+import { cliFixture } from '../../support/cli/fixture.js'
+import { RARELY } from '../../support/dashboard/incidents.js'
+import {
+  ANY_NOTICE,
+  fail,
+  LOST,
+  stageHealthy,
+  stageTrouble,
+  succeed,
+  TROUBLE,
+  view,
+  viewer,
+} from '../../support/dashboard/verdict.js'
+import { establishedPostgres, promoteInPlace } from '../../support/servers/postgres.js'
+import { establishedRedis, redisServer } from '../../support/servers/redis.js'
+import { mysqlPair, postgresPair } from '../../support/servers/table-pairs.js'
+import { until } from '../../support/waiting/until.js'
+
+const DAY_MS = 86_400_000
+const OPTIONS = { ttlMs: 30_000, onWarning() {} }
+const cli = cliFixture()
+const trusting = (server) => `${server.url()}?trust-restart=yes`
+const PROMOTED = /^ Jobs Records may be lost The store was promoted from a replica/
+
+/** A page whose process has seen no earlier state. */
+async function showsAfresh(url, pattern: RegExp) {
+  await using leases = await connect(url, OPTIONS)
+  return await view(leases)(pattern)
+}
+
+describe('the verdict', { concurrency: 3 }, () => {
+  test('Redis: a snapshot is rolled back, and then the server starts empty', async (t) => {
+    const server = await redisServer({ clock: true })
+    const running = cli.start(['dashboard', '--listen', '0', '--interval', '100ms', '--store', trusting(server)])
+    t.after(() => running.process.kill() && running.exited.finally(() => server.end()))
+    const [origin] = await running.waitForOutput(/http:\/\/127\.0\.0\.1:\d+(?=\/)/)
+    const shows = viewer((query) => fetch(`${origin}/?${query}`, { headers: { connection: 'close' } }))
+    const get = async (path: string) => (await fetch(origin + path, { headers: { connection: 'close' } })).text()
+    {
+      await using app = await connect(trusting(server), OPTIONS)
+      await stageHealthy(app)
+      await server.send('SAVE')
+      await stageTrouble(app)
+    }
+    await shows(TROUBLE)
+    await server.kill()
+    await server.start()
+    assert.match(await shows(LOST), /Records lost/)
+    await until('it is scraped', async () =>
+      /_failed\{key="backup"\} 1.*_failed\{key="report"\} 0/s.test(await get('/metrics')),
+    )
+    assert.equal(await get('/healthz'), 'ok\n')
+    await showsAfresh(trusting(server), /No problems The store started at .* may be missing/)
+    const text = await showsAfresh(`${server.url()}?max-ttl=5m`, /Records may be lost The store started at/)
+    assert.doesNotMatch(text, /No problems/)
+    await server.kill()
+    await server.start({ empty: true })
+    await shows(/2 jobs need attention.*backup [^·]*Records lost/)
+    await showsAfresh(trusting(server), /The store started at .*No jobs yet/)
+    server.stepClock(DAY_MS + 5_000)
+    assert.doesNotMatch(await showsAfresh(trusting(server), /No jobs yet/), ANY_NOTICE)
+  })
+
+  test('Redis: the notice ends when a replica has written its records again', async (t) => {
+    const server = await redisServer()
+    t.after(() => server.end())
+    await using app = await connect(trusting(server), OPTIONS)
+    await using reader = await connect(trusting(server), OPTIONS)
+    const shows = view(reader)
+    schedule(app, 'report', RARELY, () => {})
+    await until('it is registered', async () => !!(await app.history('report')))
+    await app.triggerJob('report', { waitMs: 30_000 })
+    await shows(/No problems.*report OK/)
+    await server.send('FLUSHALL')
+    await shows(/has lost records/)
+    await app.triggerJob('report', { waitMs: 30_000 }).catch(() => {})
+    await shows(/No problems.*report OK/)
+  })
+
+  test('Redis: a durable server that restarts gets no notice', async (t) => {
+    const server = await establishedRedis()
+    t.after(() => server.end())
+    await using app = await connect(server.url(), OPTIONS)
+    await stageHealthy(app)
+    await server.kill()
+    await server.start()
+    assert.doesNotMatch(await showsAfresh(server.url(), /No problems/), ANY_NOTICE)
+  })
+
+  test('a quorum gets the notice only if too few members have kept their data', async (t) => {
+    const servers = await Promise.all([establishedRedis(), establishedRedis(), redisServer()])
+    t.after(() => Promise.all(servers.map((server) => server.end())))
+    assert.doesNotMatch(await showsAfresh(servers.map(trusting), /No jobs yet/), ANY_NOTICE)
+    await servers[0].kill()
+    await servers[0].start({ empty: true })
+    await showsAfresh(servers.map(trusting), /The store started at/)
+  })
+
+  test('Sentinel: a failover loses what was not replicated', async (t) => {
+    const set = await sentinelSet()
+    t.after(() => set.end())
+    const url = `redis+sentinel://${set.addresses.map(({ host, port }) => `${host}:${port}`).join()}/${MASTER}`
+    const hurried = `${url}?trust-restart=yes`
+    await using reader = await connect(hurried, OPTIONS)
+    const shows = view(reader)
+    {
+      await using app = await connect(hurried, OPTIONS)
+      await stageHealthy(app)
+      await set.waitUntilSettled()
+      await set.stallReplication()
+      await stageTrouble(app)
+    }
+    assert.doesNotMatch(await shows(TROUBLE), /promoted/)
+    await set.replaced(await set.killMaster())
+    await shows(LOST)
+    const careful = `${url}?max-ttl=1s`
+    await using app = await connect(careful, { ...OPTIONS, ttlMs: 1_000 })
+    await view(app)(PROMOTED)
+    // The first request for a lease records the time, which every reader then sees.
+    app.tryAcquire('first').catch(() => {})
+    await shows(/Records may be lost The store was promoted/)
+  })
+
+  test('PostgreSQL: a promotion loses what was not replicated', async (t) => {
+    const { standby, primary, clients, trusting, cutOff, failOver } = await postgresPair(t)
+    let store = primary
+    const current = new Proxy(primary, {
+      get: (_, name) => (typeof store[name] === 'function' ? store[name].bind(store) : store[name]),
+    })
+    const [app, shows] = [createLeases(primary, OPTIONS), view(createLeases(current, OPTIONS))]
+    await stageHealthy(app)
+    assert.doesNotMatch(await shows(/No problems.*All 3/), ANY_NOTICE)
+    await cutOff()
+    await stageTrouble(app)
+    await shows(TROUBLE)
+    await failOver()
+    store = clients['a pool']
+    await shows(LOST)
+    const afresh = (pattern: RegExp) => view(createLeases(clients.PgBouncer, OPTIONS))(pattern)
+    await afresh(PROMOTED)
+    await succeed(createLeases(trusting, OPTIONS), 'after')
+    standby.stepClock(60_000)
+    await afresh(/No problems The store was promoted/)
+    standby.stepClock(DAY_MS + 60_000)
+    assert.doesNotMatch(await afresh(/No problems/), ANY_NOTICE)
+  })
+
+  test('PostgreSQL: a restart gets no notice, and session locks report a promotion', async (t) => {
+    const server = await establishedPostgres()
+    t.after(() => server.end())
+    const url = `${server.url()}?locks=session&trust-restart=yes`
+    const run = async (slot: string) => {
+      await using app = await connect(url, OPTIONS)
+      await succeed(app, 'backup', slot)
+    }
+    await run('first')
+    await server.stopNow()
+    await server.start()
+    assert.doesNotMatch(await showsAfresh(url, /No problems/), ANY_NOTICE)
+    await promoteInPlace(server)
+    await showsAfresh(url, PROMOTED)
+    await run('second')
+    server.stepClock(120_000)
+    await showsAfresh(url, /No problems The store was promoted/)
+  })
+
+  test('MariaDB: a promotion is reported', async (t) => {
+    const { replica, primary, clients, trusting, cutOff, failOver } = await mysqlPair(t)
+    const afresh = (store, pattern: RegExp) => view(createLeases(store, OPTIONS))(pattern)
+    assert.doesNotMatch(await afresh(primary, /No problems/), ANY_NOTICE)
+    await cutOff()
+    await fail(createLeases(primary, OPTIONS), 'setup')
+    await failOver()
+    await afresh(clients['a pool'], PROMOTED)
+    await succeed(createLeases(trusting, OPTIONS), 'after')
+    replica.stepClock(60_000)
+    await afresh(clients['an ORM'], /No problems The store was promoted/)
+  })
+})

@@ -1,0 +1,173 @@
+/** When the list may say "No problems". */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { createLeases } from '../../../src/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
+import { memoryStore } from '../../../src/stores/memory.js'
+import { PLANNED, RARELY } from '../../support/dashboard/incidents.js'
+import { shiftedEnvironment } from '../../support/dashboard/shifted.js'
+import {
+  ANY_NOTICE,
+  fail,
+  LOST,
+  stageHealthy,
+  stageTrouble,
+  succeed,
+  TROUBLE,
+  view,
+} from '../../support/dashboard/verdict.js'
+import { until } from '../../support/waiting/until.js'
+
+const HOUR_MS = 3_600_000
+
+/** The page reads whichever store `state.store` is, and its clock is `state.ms` ahead. */
+function setUp(t, options = {}) {
+  const state = { store: memoryStore(), ms: 0, probe: {} }
+  const open = (store, more = {}) => {
+    const leases = createLeases(store, { ttlMs: 30_000, onWarning() {}, ...more })
+    t.after(() => leases.close())
+    return leases
+  }
+  const probe = async (call) => ({ ...(await state.store.probe(call)), ...state.probe })
+  const current = new Proxy(state.store, { get: (_, name) => (name === 'probe' ? probe : state.store[name]) })
+  const shows = view(open(current, { environment: shiftedEnvironment(state) }), options)
+  const replace = async (stage = async (_leases) => {}) => {
+    const store = memoryStore()
+    const leases = open(store)
+    await stage(leases)
+    state.store = store
+    return leases
+  }
+  return { state, app: open(state.store), shows, replace }
+}
+
+async function register(leases, key: string, work = () => {}) {
+  const job = schedule(leases, key, RARELY, work)
+  await until('it is registered', async () => !!(await leases.history(key)))
+  return job
+}
+
+describe('the verdict', { concurrency: true }, () => {
+  test('a paused job that has failed shows both, and withholds the all-clear until it succeeds', async (t) => {
+    const { app, shows } = setUp(t)
+    await fail(app, 'backup')
+    await app.pauseJob('backup', { by: 'ada' })
+    const text = await shows(/Paused by ada/)
+    assert.match(
+      text,
+      /Unresolved failures in 1 job .*Problems 1 .*Paused 1 .*last run.* failed.*disk full Paused Failed/,
+    )
+    assert.doesNotMatch(text, /No problems|needs attention/)
+    await shows(/backup Paused by ada/, 'show=problems')
+    await shows(/Paused by ada.*last run.* failed/, 'job=backup')
+    await fail(app, 'other')
+    await shows(/1 job needs attention Unresolved failures in 1 other job/)
+    await app.resumeJob('backup')
+    for (const key of ['backup', 'other']) await succeed(app, key)
+    await app.pauseJob('backup')
+    assert.doesNotMatch(await shows(/No problems.*Paused by/), /Failed/)
+  })
+
+  test('a row that reports a time without a rerun withholds the all-clear', async (t) => {
+    const { app, shows } = setUp(t)
+    let runs = 0
+    await register(app, 'invoices', () => assert.ok(++runs > 1))
+    await app.triggerJob('invoices', { plannedAt: PLANNED, waitMs: 30_000 })
+    await app.triggerJob('invoices', { waitMs: 30_000 })
+    assert.match(await shows(/has not been rerun successfully\. OK/), /^ Jobs Unresolved failures in 1 job /)
+    await app.triggerJob('invoices', { plannedAt: PLANNED, waitMs: 30_000 })
+    await shows(/No problems/)
+  })
+
+  test('lost jobs stay listed until something replaces what was lost', async (t) => {
+    const { app, shows, replace } = setUp(t)
+    await stageHealthy(app)
+    await stageTrouble(app)
+    await shows(TROUBLE)
+    const next = await replace()
+    assert.doesNotMatch(await shows(LOST), /No jobs yet/)
+    await shows(/has no history The store has lost history/, 'job=backup')
+    await succeed(next, 'backup')
+    await succeed(next, 'report')
+    await shows(/1 job needs attention.*no longer has: report\./)
+    await shows(/Records lost .*lost the pause by ada/, 'job=report')
+    await next.pauseJob('report')
+    assert.doesNotMatch(await shows(/No problems/), ANY_NOTICE)
+  })
+
+  test('a schedule that registers again does not hide its lost failure, and clearing it ends the notice', async (t) => {
+    const { app, shows, replace } = setUp(t)
+    await register(app, 'invoices', () => assert.fail())
+    await app.triggerJob('invoices', { waitMs: 30_000 })
+    await shows(/1 job needs attention.*Failed/)
+    const next = await replace(async (leases) => void (await register(leases, 'invoices')))
+    await shows(/1 job needs attention.*had failed then\. Records lost/)
+    await next.clearHistory('invoices')
+    await shows(/^(?!.*lost)/)
+  })
+
+  test('a lost resume is reported', async (t) => {
+    const { app, shows, replace, state } = setUp(t)
+    const old = state.store
+    await succeed(app, 'report')
+    await app.pauseJob('report')
+    await replace(async (leases) => {
+      await succeed(leases, 'report')
+      await leases.pauseJob('report')
+      await leases.resumeJob('report')
+    })
+    await shows(/No problems/)
+    state.store = old
+    await shows(/lost the end of this pause/)
+  })
+
+  test('keys that were used once get no rows, and their notice ends after a day', async (t) => {
+    const { app, shows, replace, state } = setUp(t)
+    for (const id of [1, 2, 3, 4, 5]) await succeed(app, `order:${id}`)
+    await shows(/No problems/)
+    await replace((leases) => succeed(leases, 'other'))
+    const text = await shows(/records of 5 jobs .*order:3 and 2 more\..*All 1 /)
+    assert.doesNotMatch(text, /No problem/)
+    state.ms = 25 * HOUR_MS
+    assert.doesNotMatch(await shows(/No problems/), ANY_NOTICE)
+  })
+
+  test('an expected job outside the prefix is compared too', async (t) => {
+    const { shows, replace } = setUp(t, { prefix: 'report', expect: ['backup'] })
+    const next = await replace(stageHealthy)
+    await fail(next, 'backup')
+    await shows(/backup .*Failed/)
+    await replace()
+    await shows(/backup The store has lost history/)
+  })
+
+  test('clearing, resuming and expiry are no loss', async (t) => {
+    const { app, shows, replace, state } = setUp(t)
+    await stageHealthy(app)
+    await stageTrouble(app)
+    await (await register(app, 'retired')).stop()
+    await succeed(app, 'hourly', 'first', { retainMs: HOUR_MS })
+    await shows(/All 4 /)
+    await app.resumeJob('report')
+    for (const key of ['backup', 'retired', 'report']) await app.clearHistory(key)
+    assert.doesNotMatch(await shows(/All 1 /), ANY_NOTICE)
+    state.ms = HOUR_MS
+    await replace()
+    assert.doesNotMatch(await shows(/^(?!.*All 1 )/), ANY_NOTICE)
+  })
+
+  test("a store's start is mentioned for a day, and a promotion first withholds the all-clear", async (t) => {
+    const { app, shows, state } = setUp(t)
+    await stageHealthy(app)
+    state.probe = { dataLoss: { cause: 'start', agoMs: 23 * HOUR_MS } }
+    await shows(/No problems The store started at .* Earlier runs and pauses may be missing/)
+    await shows(/The store started at/, 'job=backup')
+    await shows(/The store started at.*has no history/, 'job=unknown')
+    state.probe = { dataLoss: { cause: 'promotion' } }
+    await shows(/^ Jobs Records may be lost The store was promoted/)
+    state.probe = { dataLoss: { cause: 'promotion', agoMs: 60_000 } }
+    await shows(/No problems The store was promoted/)
+    state.probe = { dataLoss: { cause: 'promotion', agoMs: 24 * HOUR_MS } }
+    await shows(/No problems All/)
+  })
+})
