@@ -57,7 +57,7 @@ export const isSampled = matcher([
   /^integration\/(?:all-stores\/cas-|etcd\/|redis\/|zookeeper\/)every-step\./,
   /^integration\/(?:mysql|postgres)\/every-step\./,
   /^integration\/redis\/plain-key-deploy\./,
-  /^integration\/zookeeper\/ensemble\./,
+  /^integration\/(?:dashboard\/verdict|zookeeper\/ensemble)\./,
   /^integration\/torture\/swarm\./,
   /^matrix\/(?:mysql|orm-guards)\./,
   /^integration\/fencing\/orms-settings\./,

@@ -2,13 +2,14 @@
 import { isScheduled } from '../display/job-reasons.js'
 import { unresolvedProblem } from '../display/undone.js'
 import type { JobStatus, LeaseError } from '../index.js'
-import { findLostPart, type LostPart, type Mark } from '../jobs/marks.js'
-import { DAY_MS } from '../jobs/slot-record.js'
+import type { Mark } from '../jobs/marks.js'
 import type { Survey } from '../jobs/survey.js'
 
 /** Nothing may ever replace a lost record, so its notice ends after this time. */
-export const NOTICE_MS = DAY_MS
+export const NOTICE_MS = 86_400_000
 const READS_AT_ONCE = 32
+
+type LostPart = 'history' | 'pause' | 'resume'
 
 interface Seen {
   readonly mark: Mark
@@ -21,6 +22,20 @@ interface Seen {
 export interface Loss extends Seen {
   readonly part: LostPart
   readonly noticedAt: number
+}
+
+/** Returns what the store had at `before` and lacks `now`. A later run, pause or clearing replaces what was lost. */
+function findLostPart(before: Mark, now: Mark): LostPart | undefined {
+  if (now.readAt >= before.keptUntil || now.cleared > before.cleared) return undefined
+  const { pause } = before
+  const hasNewerPause = !!pause && !!now.pause && now.pause.from > pause.from
+  if (pause && !hasNewerPause) {
+    const isDue = before.isPaused && now.readAt < (pause.until ?? Number.POSITIVE_INFINITY)
+    if (isDue && now.pause?.id !== pause.id) return 'pause'
+    if (pause.resumedAt && now.isPaused && !now.pause?.resumedAt) return 'resume'
+  }
+  const isBehind = now.lastRun < before.lastRun && now.floor <= before.floor
+  return isBehind || (now.isEmpty && !before.isEmpty) ? 'history' : undefined
 }
 
 export class LostRecords {

@@ -1,4 +1,4 @@
-/** Tells a store that has lost a job's records from a job that was cleared, was resumed or has expired. */
+/** What a reader must remember to tell lost records from a job that was cleared, was resumed or has expired. */
 import { activePause, type Control, type StoredPause } from './control/format.js'
 import { type HistoryRecord, MAX_SKEW_MS } from './history/record.js'
 import type { Jobs } from './jobs.js'
@@ -18,8 +18,6 @@ export interface Mark {
   /** After this time, the records may have expired, or have been cleared without a trace. */
   readonly keptUntil: number
 }
-
-export type LostPart = 'history' | 'pause' | 'resume'
 
 export function markOf(record: HistoryRecord, slots: SlotRecord, control: Control, readAt: number): Mark {
   const { isEmpty, cleared, floor, runs } = record
@@ -42,18 +40,4 @@ export function markOf(record: HistoryRecord, slots: SlotRecord, control: Contro
 export async function readMark(jobs: Jobs, key: string): Promise<Mark> {
   const records = Promise.all([jobs.peek(key), jobs.peekSlots(key), jobs.controls.peek(key)])
   return markOf(...(await jobs.sideRecords.forCaller(records)), jobs.clock.wall())
-}
-
-/** Returns what the store had at `before` and lacks `now`. A later run, pause or clearing replaces what was lost. */
-export function findLostPart(before: Mark, now: Mark): LostPart | undefined {
-  if (now.readAt >= before.keptUntil || now.cleared > before.cleared) return undefined
-  const { pause } = before
-  const hasNewerPause = !!pause && !!now.pause && now.pause.from > pause.from
-  if (pause && !hasNewerPause) {
-    const isDue = before.isPaused && now.readAt < (pause.until ?? Number.POSITIVE_INFINITY)
-    if (isDue && now.pause?.id !== pause.id) return 'pause'
-    if (pause.resumedAt && now.isPaused && !now.pause?.resumedAt) return 'resume'
-  }
-  const isBehind = now.lastRun < before.lastRun && now.floor <= before.floor
-  return isBehind || (now.isEmpty && !before.isEmpty) ? 'history' : undefined
 }

@@ -3,10 +3,9 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
 import { createLeases } from '../../../src/index.js'
-import { schedule } from '../../../src/jobs/schedule/index.js'
+import { redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
 import { MASTER, sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
 import { cliFixture } from '../../support/cli/fixture.js'
-import { RARELY } from '../../support/dashboard/incidents.js'
 import {
   ANY_NOTICE,
   fail,
@@ -18,6 +17,8 @@ import {
   view,
   viewer,
 } from '../../support/dashboard/verdict.js'
+import { slowTest } from '../../support/host/sample.js'
+import { slotOfName } from '../../support/redis/cluster-fixture.js'
 import { establishedPostgres, promoteInPlace } from '../../support/servers/postgres.js'
 import { establishedRedis, redisServer } from '../../support/servers/redis.js'
 import { mysqlPair, postgresPair } from '../../support/servers/table-pairs.js'
@@ -68,20 +69,21 @@ describe('the verdict', { concurrency: 3 }, () => {
     assert.doesNotMatch(await showsAfresh(trusting(server), /No jobs yet/), ANY_NOTICE)
   })
 
-  test('Redis: the notice ends when a replica has written its records again', async (t) => {
-    const server = await redisServer()
+  test('Redis: the notice ends when the records are restored', async (t) => {
+    const server = await redisServer({ args: ['--save', ''] })
     t.after(() => server.end())
     await using app = await connect(trusting(server), OPTIONS)
     await using reader = await connect(trusting(server), OPTIONS)
     const shows = view(reader)
-    schedule(app, 'report', RARELY, () => {})
-    await until('it is registered', async () => !!(await app.history('report')))
-    await app.triggerJob('report', { waitMs: 30_000 })
-    await shows(/No problems.*report OK/)
-    await server.send('FLUSHALL')
-    await shows(/has lost records/)
-    await app.triggerJob('report', { waitMs: 30_000 }).catch(() => {})
-    await shows(/No problems.*report OK/)
+    await stageHealthy(app)
+    await stageTrouble(app)
+    await server.send('SAVE')
+    await shows(TROUBLE)
+    await server.send('FLUSHDB')
+    await shows(LOST)
+    await server.kill()
+    await server.start()
+    assert.doesNotMatch(await shows(TROUBLE), /lost/)
   })
 
   test('Redis: a durable server that restarts gets no notice', async (t) => {
@@ -128,6 +130,20 @@ describe('the verdict', { concurrency: 3 }, () => {
     await shows(/Records may be lost The store was promoted/)
   })
 
+  slowTest('Cluster: a failover is reported, with the time that a client has recorded', async (t) => {
+    const cluster = await redisCluster()
+    t.after(() => cluster.end())
+    const url = `redis+cluster://127.0.0.1:${cluster.ports[0]}`
+    await using reader = await connect(`${url}?trust-restart=yes`, OPTIONS)
+    const shows = view(reader)
+    assert.doesNotMatch(await shows(/The store started at/), /promoted/)
+    await cluster.manualFailover(slotOfName('first'))
+    await using app = await connect(`${url}?max-ttl=1s`, { ...OPTIONS, ttlMs: 1_000 })
+    await view(app)(PROMOTED)
+    app.acquire('first').catch(() => {})
+    await shows(PROMOTED)
+  })
+
   test('PostgreSQL: a promotion loses what was not replicated', async (t) => {
     const { standby, primary, clients, trusting, cutOff, failOver } = await postgresPair(t)
     let store = primary
@@ -146,9 +162,11 @@ describe('the verdict', { concurrency: 3 }, () => {
     const afresh = (pattern: RegExp) => view(createLeases(clients.PgBouncer, OPTIONS))(pattern)
     await afresh(PROMOTED)
     await succeed(createLeases(trusting, OPTIONS), 'after')
+    await standby.stopFast()
     standby.stepClock(60_000)
+    await standby.start()
     await afresh(/No problems The store was promoted/)
-    standby.stepClock(DAY_MS + 60_000)
+    standby.stepClock(DAY_MS)
     assert.doesNotMatch(await afresh(/No problems/), ANY_NOTICE)
   })
 
@@ -180,7 +198,9 @@ describe('the verdict', { concurrency: 3 }, () => {
     await failOver()
     await afresh(clients['a pool'], PROMOTED)
     await succeed(createLeases(trusting, OPTIONS), 'after')
+    await replica.kill()
     replica.stepClock(60_000)
+    await replica.start()
     await afresh(clients['an ORM'], /No problems The store was promoted/)
   })
 })
