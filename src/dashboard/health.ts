@@ -60,9 +60,13 @@ function assessState(job: Job, wall: number): Health {
 
 export const isRunning = ({ runs }: Job): boolean => runs.some(({ outcome }) => outcome === 'running')
 
-/** Returns the problem that the job's pause has silenced. */
-export const pausedProblem = (job: Job): Job['problem'] =>
-  job.pause && !job.isUnverified ? unresolvedProblem(job) : undefined
+/** If a pause has silenced the job's problem, returns the job as it would be without that pause. */
+export function withoutPause(job: Job): Job | undefined {
+  const problem = job.pause && !job.isUnverified && unresolvedProblem(job)
+  if (!problem) return undefined
+  const { pause, ...rest } = job
+  return { ...rest, problem }
+}
 
 const undoneCounts = new WeakMap<Job, string | undefined>()
 
@@ -71,7 +75,7 @@ export const undoneOf = (job: Job): string | undefined =>
 
 /** Whether the job's row reports a failure or a miss, although its state asks for no attention. */
 export const isUnresolved = (job: Job, wall: number): boolean =>
-  assess(job, wall).group !== 'problems' && !!(pausedProblem(job) ?? undoneOf(job))
+  assess(job, wall).group !== 'problems' && !!(withoutPause(job) ?? undoneOf(job))
 
 function describeLoss(job: Job, { part, mark, problem }: Loss): string {
   const seen = `this page saw at ${fullTime(mark.readAt, zoneOf(job))}`
@@ -90,9 +94,8 @@ function storedReasonsOf(job: Job, wall: number): string[] {
   if (job.isMissing) return job.loss ? [] : ['the job is expected, but has no history']
   if (job.isUnverified) return [(job.problem !== 'failed' && explain(job, wall)) || [], UNVERIFIED].flat()
   const unattended = job.replicas?.state === 'absent' ? explainReplicas(job) : ''
-  const { pause, ...unpaused } = job
-  const problem = pausedProblem(job)
-  const silenced = problem && explain({ ...unpaused, problem }, wall)
+  const unpaused = withoutPause(job)
+  const silenced = unpaused && explain(unpaused, wall)
   const reasons = [explain(job, wall), silenced, describeLongRun(job, wall), describeWaitForPlace(job), unattended]
   return [...reasons, job.detailsError].flatMap((reason) => reason || [])
 }

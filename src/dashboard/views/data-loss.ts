@@ -6,12 +6,13 @@ import { notice, plural } from './parts.js'
 
 const NAMED_KEYS = 3
 
-export function storeEventNotice(event: StoreEvent | undefined): Content {
+/** If a loss `isKnown`, another notice gives the warning. */
+export function storeEventNotice(event: StoreEvent | undefined, isKnown = false): Content {
   if (!event) return undefined
   const time = fullTime(event.at)
   const what = event.cause === 'start' ? `started at ${time}` : `was promoted from a replica at or before ${time}`
   const text = `The store ${what}. Earlier runs and pauses may be missing.`
-  return event.isInGracePeriod
+  return event.isInGracePeriod && !isKnown
     ? notice('warn', 'Records may be lost', html`<p>${text}</p>`)
     : html`<p class="muted">${text}</p>`
 }

@@ -5,7 +5,7 @@ import { formatRunDuration, formatSchedule, zoneOf } from '../../display/job-fie
 import { countWaiting, isAbandoned } from '../../display/job-reasons.js'
 import { countReplicas } from '../../display/replica-counts.js'
 import type { UncheckedJob } from '../../jobs/survey.js'
-import { assess, GROUPS, isRunning, isUnresolved, type Job, pausedProblem, reasonsOf, undoneOf } from '../health.js'
+import { assess, GROUPS, isRunning, isUnresolved, type Job, reasonsOf, undoneOf, withoutPause } from '../health.js'
 import { type Content, html, link } from '../html.js'
 import type { JobListing } from '../snapshots.js'
 import { outcomeStrip } from './charts.js'
@@ -44,7 +44,7 @@ const FILTERS = new Map<string, (job: Job, wall: number) => boolean>([
 ])
 
 function cause(job: Job): Content {
-  const text = (job.problem ?? pausedProblem(job)) === 'failed' && job.lastFailure && causeOf(job.lastFailure)
+  const text = (withoutPause(job) ?? job).problem === 'failed' && job.lastFailure && causeOf(job.lastFailure)
   return text && html`<code class="cause">${text}</code>`
 }
 
@@ -56,12 +56,13 @@ function row(job: Job, { wall, now }: ViewContext): Content[] {
   const { tone, word, group } = assess(job, wall)
   const run = job.runs.find(({ startedAt }) => startedAt)
   const reasons = reasonsOf(job, wall).concat(undoneOf(job) ?? [])
-  const silenced = pausedProblem(job)
+  const unpaused = withoutPause(job)
+  const silenced = unpaused && assess(unpaused, wall)
   return [
     [keyLink(job.key), note(reasons.map(sentence).join(' ')), cause(job)],
     [
       badge(tone, word),
-      silenced && [' ', badge('bad', silenced)],
+      silenced && [' ', badge(silenced.tone, silenced.word)],
       note(isRunning(job) ? group !== 'running' && 'running' : job.retry && 'will retry'),
       note(countWaiting(job) > 0 && `${plural(countWaiting(job), 'trigger')} waiting`),
       note(job.replicas?.state === 'unknown' && 'replicas unknown'),
@@ -161,7 +162,7 @@ export function jobsView(listing: JobList, context: ViewContext): View {
     content: [
       html`<div class="row heading"><h1>Jobs</h1>${verdict(listing, count, unresolved)}${replicaCount(items)}</div>`,
       lostRecordsNotice(listing),
-      storeEventNotice(listing.event),
+      storeEventNotice(listing.event, lostKeys.length > 0),
       gapNotice(listing, 'job'),
       uncheckedNote(listing),
       items.length + unchecked.length > 0 ? list(listing, context) : nothing,
