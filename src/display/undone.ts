@@ -76,7 +76,7 @@ export const mayOfferRerun = ({ triggers = [] }: JobStatus): boolean => !trigger
 
 export const lastEnded = ({ runs }: JobStatus): JobRun | undefined => runs.find(({ outcome }) => outcome !== 'running')
 
-/** Returns the job's problem. A pause silences that, so for a paused job it is the one that its last run would cause. */
+/** Returns the job's problem or, if a pause has silenced it, the one that its last run would cause. */
 export function unresolvedProblem(job: JobStatus): JobStatus['problem'] {
   if (!job.pause) return job.problem
   const ended = lastEnded(job)

@@ -26,7 +26,7 @@ const ODD = [
 type Input = (name: string) => string
 
 const day = (date: number) => new Date(Date.UTC(2030, 0, date))
-const fresh = (value) => ({ last: { value: { problems: [], ...value }, at: NOW, ageMs: 0 } })
+const fresh = (value) => ({ last: { value: { problems: [], lostKeys: [], ...value }, at: NOW, ageMs: 0 } })
 
 function jobsWith(input: Input) {
   const run = { slot: day(9), attempt: 1, startedAt: day(9), endedAt: day(10), label: input('host') }
@@ -63,6 +63,7 @@ function jobsWith(input: Input) {
     },
     { problem: 'unreadable', schedule: undefined, error: input('damage') },
     { isMissing: true, schedule: undefined },
+    { isMissing: true, loss: { part: 'pause', mark: { readAt: NOW, pause: { by: input('lost pauser') } } } },
   ].map((job) => ({ ...base, ...job }))
 }
 
@@ -74,7 +75,8 @@ function visitsWith(input: Input) {
   const holding = { key, state: 'held', label: input('holder'), waiters }
   const permit = { ...holding, key: `${key}#holdfast-permit-1`, label: input('permit holder') }
   const problems = [{ message: input('problem') }]
-  const listing = fresh({ items: jobs, unchecked: [{ key: input('unchecked') }], problems, gap: 'truncated' })
+  const [unchecked, lostKeys] = [[{ key: input('unchecked') }], [input('lost key')]]
+  const listing = fresh({ items: jobs, unchecked, lostKeys, problems, gap: 'truncated' })
   const confirm = { 'encoded-job': encodeURIComponent(key), reason: input('typed'), 'planned-at': day(9).toJSON() }
   return [
     [200, { show: key, page: key, view: key, asset: key }, listing],
