@@ -250,8 +250,10 @@ export class Snapshots {
   async #narrow(general: readonly StoreProblem[], keys: readonly string[], dead: readonly Job[] = []) {
     if (!hidesAny(general) && dead.length === 0) return general
     const name = `locks ${JSON.stringify([keys, dead.map(({ runs }) => runs[0]?.startedAt)])}`
-    const { last } = await this.#share(name, () => operatorApiOf(this.#leases).checkStore(keys)).get(PROBE_PATIENCE_MS)
-    return last?.value.problems ?? general
+    const { last } = await this.#share(name, () => operatorApiOf(this.#leases).storeProblems(keys)).get(
+      PROBE_PATIENCE_MS,
+    )
+    return last?.value ?? general
   }
 
   /** A listing that hangs looks like a long one, so the probe decides whether the previous one can be trusted. */

@@ -54,5 +54,5 @@ export async function checkStore(
   }
 }
 
-export const findStoreProblems = async (jobs: Jobs, keys: readonly string[]): Promise<StoreProblem[]> =>
-  (await checkStore(jobs, keys)).problems
+export const findStoreProblems = async (jobs: Jobs, keys?: readonly string[], minWaitMs = 0): Promise<StoreProblem[]> =>
+  (await checkStore(jobs, keys, minWaitMs)).problems

@@ -127,7 +127,7 @@ describe('the verdict', { concurrency: 3 }, () => {
     await view(app)(PROMOTED)
     // The first request for a lease records the time, which every reader then sees.
     app.tryAcquire('first').catch(() => {})
-    await shows(/Records may be lost The store was promoted/)
+    await shows(/has lost records.*The store was promoted/)
   })
 
   slowTest('Cluster: a failover is reported, with the time that a client has recorded', async (t) => {

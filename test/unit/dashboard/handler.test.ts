@@ -326,8 +326,8 @@ test('a slow probe neither holds up the pages nor is a problem, and they share i
 
 test('a paused job whose run may be alive elsewhere gets no rerun', async (t) => {
   const { leases, get } = await setUp(t, { authorize() {} })
-  const checkStore = async () => ({ problems: [{ hidesLeases: true, message: 'other locks' }] })
-  Object.defineProperty(leases, OPERATOR_API, { value: { ...leases[OPERATOR_API], checkStore } })
+  const storeProblems = async () => [{ hidesLeases: true, message: 'other locks' }]
+  Object.defineProperty(leases, OPERATOR_API, { value: { ...leases[OPERATOR_API], storeProblems } })
   const job = { key: 'b', schedule: { cron: '0 2 * * *', timeZone: 'UTC' }, state: 'paused' }
   const [pause, runs] = [{ by: 'ada', since: new Date(0) }, [{ slot: new Date(0), outcome: 'unknown' }]]
   leases.history = async () => ({ ...job, pause, runs })
