@@ -2,10 +2,13 @@
 import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'
 import { describe, test } from 'node:test'
+import { inspect } from 'node:util'
 import { createPool } from 'mysql2'
+import { createConnection } from 'mysql2/promise'
 import { isStaleFence, kyselyTransactions, mysqlGuard } from '../../../src/fencing/index.js'
 import { relay } from '../../support/network/relay.js'
 import type { Database } from '../../support/orms/contract.js'
+import { CLIENTS as ALL_CLIENTS, clientsOf } from '../../support/orms/guarded.js'
 import { until } from '../../support/waiting/until.js'
 
 const { Kysely, MysqlDialect, sql: raw } = createRequire(import.meta.url)('kysely')
@@ -82,4 +85,53 @@ export function mysqlSessionTests({ url, sql, title }: Database): void {
           await advancing
         })
       })
+
+  describe(`a failure on ${title}`, () => {
+    async function connectAsRoot(t) {
+      const root = await createConnection(url.replace('app@', 'root@'))
+      t.after(() => root.query('SET GLOBAL read_only = 0').finally(() => root.end()))
+      return root
+    }
+
+    for (const name of clientsOf('mysql').filter((each) => each !== 'the driver'))
+      test(`${name}: a commit that the server refuses leaves no changed setting`, async (t) => {
+        const root = await connectAsRoot(t)
+        // The option read_only does not apply to an administrator.
+        await root.query("CREATE USER IF NOT EXISTS ordinary@'%'")
+        await root.query("GRANT ALL ON test.* TO ordinary@'%'")
+        const client = await ALL_CLIENTS[name](url.replace('app@', 'ordinary@'))
+        t.after(() => client.close())
+        // Without a list of errors, Sequelize repeats every statement that fails.
+        if (name === 'Sequelize') client.root.options.retry = { max: 2, backoffBase: 1 }
+        const guard = mysqlGuard(client.source)
+        const refused = guard.write({ key: name, fence: 1n }, () => root.query('SET GLOBAL read_only = 1'))
+        await assert.rejects(refused, (error) => /read-only/.test(inspect(error)))
+        await root.query('SET GLOBAL read_only = 0')
+        assert.deepEqual(await sql(`SELECT fence FROM holdfast_fences WHERE resource = '${name}'`), [])
+        const state = "CONCAT(@holdfast_autocommit, ' ', @holdfast_orm_wait)"
+        await guard.write({ key: name, fence: 1n }, (tx) =>
+          client.raw(tx, `INSERT INTO holdfast_fences VALUES ('before ${name}', ${state}, 1)`),
+        )
+        const found = await sql(`SELECT scope FROM holdfast_fences WHERE resource = 'before ${name}'`)
+        assert.deepEqual(found, ['1 28800'])
+      })
+
+    test('with completion_type = CHAIN, advance() commits after a deadlock, and leaves no transaction', async (t) => {
+      const root = await connectAsRoot(t)
+      const pool = createPool({ uri: url, connectionLimit: 1 }).promise()
+      t.after(() => pool.end())
+      const guard = mysqlGuard(pool, { table: 'chained' })
+      await guard.advance({ key: 'key', fence: 1n })
+      await pool.query("SET completion_type = 'CHAIN'")
+      await root.query(`CREATE TRIGGER failing BEFORE INSERT ON chained FOR EACH ROW IF @errno IS NOT NULL THEN
+        SET @raised = @errno, @errno = NULL; SIGNAL SQLSTATE '40001' SET MYSQL_ERRNO = @raised; END IF`)
+      await pool.query('SET @errno = 1213')
+      await guard.advance({ key: 'key', fence: 2n })
+      assert.deepEqual(await sql('SELECT fence FROM chained'), ['2'])
+      await pool.query('SET @errno = 1205')
+      await assert.rejects(guard.advance({ key: 'key', fence: 3n }), { errno: 1205 })
+      await pool.query('UPDATE chained SET fence = 4')
+      assert.deepEqual(await sql('SELECT fence FROM chained'), ['4'])
+    })
+  })
 }

@@ -47,7 +47,8 @@ export function sequelizeTransactions<Transaction, Options>(
         })
         return work(transaction)
       }),
-    query: (transaction, sql) => sequelize.query(sql, { transaction }),
+    // If Sequelize repeated a commit that the server has refused, the empty transaction would commit.
+    query: (transaction, sql) => sequelize.query(sql, { transaction, retry: { max: 1 } }),
     queryAlone: (sql) => sequelize.query(sql, { transaction: null, useMaster: true }),
   })
 }

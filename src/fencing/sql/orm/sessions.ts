@@ -76,18 +76,19 @@ export function postgresSession(query: Query, idleMs: number): OrmSession {
   }
 }
 
-/** The variable is still set if an ORM has ended a transaction before the guard could restore the timeout. */
+/** The variable is set until the guard restores the timeout. An ORM may end a transaction before it can. */
+const OWN_TIMEOUT = 'CAST(COALESCE(@holdfast_orm_wait, @@SESSION.wait_timeout) AS UNSIGNED)'
+const OWN_AUTOCOMMIT = 'SESSION autocommit = @holdfast_autocommit'
+
 const configureSession = (idleMs: number): string =>
-  'SET @holdfast_orm_wait = CAST(COALESCE(@holdfast_orm_wait, @@SESSION.wait_timeout) AS UNSIGNED), ' +
-  `@holdfast_autocommit = @@SESSION.autocommit, SESSION wait_timeout = ${Math.ceil(idleMs / 1000)}`
-const RESTORE_SESSION = 'SET SESSION wait_timeout = @holdfast_orm_wait, @holdfast_orm_wait = NULL'
-/** Turning autocommit on commits the open transaction. The ORM's own COMMIT follows in any case. */
-const COMMIT_AND_RESTORE =
-  `${RESTORE_SESSION}, SESSION autocommit = 0, SESSION autocommit = 1 /* COMMIT */, ` +
-  'SESSION autocommit = @holdfast_autocommit'
+  `SET @holdfast_orm_wait = ${OWN_TIMEOUT}, @holdfast_autocommit = @@SESSION.autocommit, ` +
+  `SESSION wait_timeout = ${Math.ceil(idleMs / 1000)}`
+const restoreSession = (...more: string[]): string =>
+  [`SET SESSION wait_timeout = ${OWN_TIMEOUT}, @holdfast_orm_wait = NULL`, ...more].join(', ')
 
 export function mysqlSession(query: Query, idleMs: number, hasCallback: boolean): OrmSession {
   let isConfigured = false
+  let hasSentCommit = false
   async function begin(): Promise<void> {
     await query(configureSession(idleMs))
     isConfigured = true
@@ -121,14 +122,22 @@ export function mysqlSession(query: Query, idleMs: number, hasCallback: boolean)
           () => false,
         ),
     async commit() {
-      await query(COMMIT_AND_RESTORE).catch((cause: unknown) => {
+      hasSentCommit = true
+      // Turning autocommit on commits the open transaction. The ORM's own COMMIT follows in any case.
+      const sql = restoreSession('SESSION autocommit = 0, SESSION autocommit = 1 /* COMMIT */', OWN_AUTOCOMMIT)
+      await query(sql).catch((cause: unknown) => {
         throw isRefusedCommit(cause) ? cause : unknownOutcomeError(cause)
       })
       isConfigured = false
     },
     async restore() {
-      if (isConfigured) await query(RESTORE_SESSION).catch(() => {})
+      if (!isConfigured) return
       isConfigured = false
+      // A commit that fails can leave autocommit off. The rollback ensures that turning it on commits nothing.
+      const restoring = hasSentCommit
+        ? query('ROLLBACK').then(() => query(restoreSession(OWN_AUTOCOMMIT)))
+        : query(restoreSession())
+      await restoring.catch(() => {})
     },
   }
 }
