@@ -3,12 +3,13 @@ import assert from 'node:assert/strict'
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { describe, test } from 'node:test'
 import pg from 'pg'
-import { checkFence, isStaleFence, postgresGuard } from '../../../src/fencing/index.js'
+import { checkFence, drizzleTransactions, isStaleFence, postgresGuard } from '../../../src/fencing/index.js'
 import { testLeases } from '../../../src/verification/testing/index.js'
 import { relay } from '../../support/network/relay.js'
 import { countRoundTrips } from '../../support/orms/costs.js'
 import { mysqlWithAccounts, postgresWithAccounts } from '../../support/orms/databases.js'
 import { CLIENTS, clientsOf } from '../../support/orms/guarded.js'
+import { until } from '../../support/waiting/until.js'
 import { mysqlSessionTests } from './mysql-sessions.js'
 
 const [postgres, mariadb] = await Promise.all([postgresWithAccounts('PostgreSQL'), mysqlWithAccounts('mariadb')])
@@ -102,6 +103,37 @@ describe('advance() without a transaction', () => {
       assert.deepEqual(await tokenOf(name), ['7'])
     })
 
+  for (const name of clientsOf('postgres'))
+    test(`${name}: a connection that closes is an unknown outcome, and a refusal is not`, async (t) => {
+      const key = `closing ${name}`
+      let isSent = false
+      const proxy = await relay(
+        postgres.server.port,
+        (chunk, socket) => (isSent ? socket.end() : socket.write(chunk)),
+        (chunk, upstream) => {
+          isSent = chunk.includes('987654321')
+          upstream.write(chunk)
+        },
+      )
+      const url = postgres.url.replace(`:${postgres.server.port}`, `:${proxy.port}`)
+      const { guard } = await open(t, name, url)
+      t.after(() => proxy.close())
+      await guard.advance({ key, fence: 1n })
+      await assert.rejects(guard.advance({ key, scope: '\0', fence: 2n }), (error) => error.effect === undefined)
+      await assert.rejects(guard.advance({ key, fence: 987_654_321n }), { effect: 'unknown' })
+    })
+
+  for (const name of ['the driver', 'Kysely'])
+    test(`${name}: a timeout in the client is an unknown outcome`, async (t) => {
+      const key = `waiting ${name}`
+      const { guard } = await open(t, name, `${postgres.url}?query_timeout=200`)
+      const other = await open(t, 'the driver')
+      await other.guard.write({ key, fence: 1n }, () =>
+        assert.rejects(guard.advance({ key, fence: 2n }), { effect: 'unknown', message: /timeout/ }),
+      )
+      await until('the server has recorded the token', async () => (await tokenOf(key))[0] === '2')
+    })
+
   const AMBIENT = {
     Sequelize(t, sequelize, work) {
       const storage = new AsyncLocalStorage<Map<string, unknown>>()
@@ -133,6 +165,23 @@ describe('advance() without a transaction', () => {
     root.subscribers.push({ afterTransactionStart: ({ queryRunner }) => queryRunner.query('SET LOCAL ROLE worker') })
     await guard.advance({ key: 'role', fence: 2n })
     assert.deepEqual(await tokenOf('role'), ['2'])
+  })
+
+  test('TypeORM: it still works if row security needs a setting that a hook makes at BEGIN', async (t) => {
+    await postgres.sql(`CREATE TABLE secured (LIKE holdfast_fences INCLUDING ALL); CREATE ROLE tenant LOGIN;
+      GRANT ALL ON secured TO tenant; ALTER TABLE secured ENABLE ROW LEVEL SECURITY;
+      CREATE POLICY own ON secured USING (current_setting('app.tenant')::integer = 7)`)
+    const { source, root } = await open(t, 'TypeORM', postgres.server.url('tenant'))
+    root.subscribers.push({ afterTransactionStart: ({ queryRunner }) => queryRunner.query('SET LOCAL app.tenant = 7') })
+    // The setting is unknown at first, and empty once a transaction has used it.
+    for (const fence of [1n, 2n]) await postgresGuard(source, { table: 'secured' }).advance({ key: 'key', fence })
+    assert.deepEqual(await postgres.sql('SELECT fence FROM secured'), ['2'])
+  })
+
+  test('Drizzle: it still works if only a transaction may write', async (t) => {
+    const { root } = await open(t, 'Drizzle', `${postgres.url}?options=-cdefault_transaction_read_only%3Don`)
+    await postgresGuard(drizzleTransactions(root, { accessMode: 'read write' })).advance({ key: 'mode', fence: 2n })
+    assert.deepEqual(await tokenOf('mode'), ['2'])
   })
 
   test('concurrent calls succeed, also if the default level is SERIALIZABLE', async (t) => {

@@ -23,8 +23,18 @@ export function hasState(error: unknown, pattern: RegExp, depth = 6): boolean {
 export const classifyError = (error: unknown): ErrorKind =>
   hasState(error, MISSING_TABLE) ? 'missing-table' : hasState(error, CONFLICT) ? 'conflict' : null
 
-/** Whether PostgreSQL has refused a statement for lack of a privilege. */
-export const isDenied = (error: unknown): boolean => hasState(error, /^42501$/)
+/** Whether PostgreSQL has refused a statement that another role, access mode or setting could allow. */
+export const isDenied = (error: unknown): boolean =>
+  hasState(error, /^(?:22...|23...|25006|42...|P0...)$/) && classifyError(error) === null
+
+/**
+ * A failure to connect, or an SQLSTATE other than those of a broken connection, a shutdown and an internal failure.
+ * Prisma's own codes, from P1000 upwards, only look like SQLSTATEs.
+ */
+const NOT_COMMITTED = /^(?:ECONNREFUSED|ENOTFOUND|P1001|(?!08|57P|58|XX|40003|P[1-9])(?=.*\d)[0-9A-Z]{5})$/
+
+/** Whether a statement that PostgreSQL would have committed by itself is known to have changed nothing. */
+export const hasHadNoEffect = (error: unknown): boolean => hasState(error, NOT_COMMITTED)
 
 export const isRefusedCommit = (error: unknown): boolean => hasState(error, REFUSED_COMMIT)
 

@@ -18,7 +18,14 @@ import {
   type Transact,
   watchOf,
 } from '../transaction.js'
-import { classifyError, explainFailure, isClosedConnection, isDenied, isRefusedCommit } from './errors.js'
+import {
+  classifyError,
+  explainFailure,
+  hasHadNoEffect,
+  isClosedConnection,
+  isDenied,
+  isRefusedCommit,
+} from './errors.js'
 import { Gate } from './gate.js'
 import { endedError, mysqlSession, type OrmSession, postgresSession, type Query } from './sessions.js'
 import { type OrmSettings, TRANSACT, type Transactions } from './transactions.js'
@@ -89,16 +96,19 @@ function ormTransact<Transaction>(orm: Orm<Transaction>, settings: OrmSettings):
     })
   }
 
-  /** Records a token with one statement. Returns false if that is denied, because a hook may set the role at BEGIN. */
+  /** Records a token with one statement. Returns false if that is denied, because BEGIN or its hooks may allow it. */
   async function recordAlone(claims: readonly Claim[]): Promise<boolean> {
     enclose(orm.client, tableName, claims)
-    const run = (statement: Statement) => watch.observe(caller, statement.sql, runAlone(statement))
+    const run = (statement: Statement) =>
+      watch.observe(caller, statement.sql, runAlone(statement)).catch((cause: unknown) => {
+        throw hasHadNoEffect(cause) ? cause : unknownOutcomeError(cause)
+      })
     try {
       await raiseFences(dialect, run, tableName, claims, [])
       return true
     } catch (error) {
       if (isDenied(error)) return false
-      throw isClosedConnection(error) ? unknownOutcomeError(error) : error
+      throw error
     }
   }
 
