@@ -129,6 +129,7 @@ test('an SQL guard backs off between deadlocks, and gives up after five', async 
     begin,
     async run() {},
     async commit() {},
+    async rollBack() {},
     isReadOnly: () => false,
     end() {},
   }
