@@ -1,4 +1,4 @@
-/** The calls whose costs the tests and benchmarks compare: a guard's three methods, and the client's own transaction. */
+/** The calls whose costs the tests and benchmarks compare: those of a guard, and a plain transaction. */
 import assert from 'node:assert/strict'
 import { mysqlGuard, postgresGuard } from '../../../src/fencing/index.js'
 import { relay } from '../network/relay.js'
