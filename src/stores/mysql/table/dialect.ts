@@ -5,7 +5,7 @@
  * The operations that grant a key are in `grant-batch.ts` and `handover.ts`. The others are here.
  */
 
-import type { Adoption, ClaimRef, HeldRef, Holding, Key, LossReason } from '../../../store.js'
+import type { Adoption, ClaimRef, DataLoss, HeldRef, Holding, Key, LossReason } from '../../../store.js'
 import { pauseAfterConflict } from '../../shared/conflict-retry.js'
 import type { Mismatch, Usage } from '../../shared/other-clients.js'
 import { MAX_PAGE_HOLDINGS, type Page, type PageRange, type RecordTable } from '../../shared/record-table.js'
@@ -30,7 +30,7 @@ import { emptyIfMissing, isMissingTable, type TableExecutor } from './executor.j
 import { type Attempt, GrantBatch, type RunningAcquisitions } from './grant-batch.js'
 import { handOver } from './handover.js'
 import { isRenewedSince, LeaseTable, type Shared } from './lease-table.js'
-import { type Promotions, raiseFloor, recordPrimary } from './promotions.js'
+import { latestPromotion, type Promotions, raiseFloor, recordPrimary } from './promotions.js'
 import { sessionLockQueries } from './session-locks.js'
 import * as sql from './statements.js'
 
@@ -86,6 +86,12 @@ export class MysqlTableDialect implements TableDialect {
 
   inspectServer(): Promise<TableServer> {
     return this.#shared.inspector.inspect(this.#executor)
+  }
+
+  async findPromotion(): Promise<DataLoss | undefined> {
+    if (!this.#shared.inspector.hasOneWriter) return undefined
+    const rows = await this.#executor.select(sql.readWithServerId([sql.PRIMARY_ID]))
+    return latestPromotion(rows.map(sql.parseRow)[0])
   }
 
   async findMismatches(usage: Usage): Promise<readonly Mismatch[]> {
