@@ -6,11 +6,15 @@ import { register } from 'prom-client'
 import { leases, setting } from './services.js'
 
 const digest = (text) => createHash('sha256').update(text).digest()
-const expected = digest(`Basic ${Buffer.from(`admin:${setting('ADMIN_PASSWORD')}`).toString('base64')}`)
+const expected = digest(
+  `Basic ${Buffer.from(`admin:${setting('ADMIN_PASSWORD')}`).toString('base64')}`,
+)
 
 function requireLogin(request, response, next) {
   if (!timingSafeEqual(digest(request.get('Authorization') ?? ''), expected))
-    return response.set('WWW-Authenticate', 'Basic realm="orders", charset="UTF-8"').sendStatus(401)
+    return response
+      .set('WWW-Authenticate', 'Basic realm="orders", charset="UTF-8"')
+      .sendStatus(401)
   request.user = 'admin'
   next()
 }

@@ -1,10 +1,8 @@
-/** A nightly job with retries and an alert. Every replica schedules it, and one runs it. */
+/** A nightly job. Every replica schedules it, and one runs it. */
 import { schedule } from 'holdfast/cron'
-import { postgresGuard } from 'holdfast/fencing'
-import { leases, logger, pool, setting } from './services.js'
+import { guard, leases, logger, setting } from './services.js'
 
 const alertUrl = new URL(setting('ALERT_URL'))
-const guard = postgresGuard(pool)
 
 export function scheduleReport() {
   const options = {
@@ -13,33 +11,39 @@ export function scheduleReport() {
     retries: 3,
     maxHoldMs: 600_000,
     recordErrors: true,
-    onError: (error, { plannedAt, attempt }) => logger.error({ err: error, plannedAt, attempt }, 'the report failed'),
+    onError: (err, { plannedAt, attempt }) =>
+      logger.error({ err, plannedAt, attempt }, 'the report failed'),
     onAlert: sendAlert,
   }
   return schedule(leases, 'report', options, writeReport)
 }
 
-/** The input depends only on the planned time. If the row has been committed, a retry or a rerun skips the callback. */
 async function writeReport(lease, run) {
   const { plannedAt, attempt } = run
-  const { ran } = await guard.once(lease, run, async (client) => {
-    const { rows } = await client.query(
-      "SELECT count(*) FROM orders WHERE confirmed_at < $1 AND confirmed_at >= $1::timestamptz - interval '1 day'",
-      [plannedAt],
-    )
-    await client.query('INSERT INTO reports VALUES ($1, $2)', [plannedAt, rows[0].count])
+  const { ran } = await guard.once(lease, run, async (trx) => {
+    const { orders } = await trx
+      .selectFrom('orders')
+      .select((eb) => eb.fn.countAll().as('orders'))
+      .where('confirmed_at', '>=', new Date(plannedAt - 86_400_000))
+      .where('confirmed_at', '<', plannedAt)
+      .executeTakeFirstOrThrow()
+    await trx
+      .insertInto('reports')
+      .values({ planned_at: plannedAt, orders })
+      .execute()
   })
-  logger.info({ attempt, plannedAt }, ran ? 'wrote the report' : 'found the report written')
+  const message = ran ? 'wrote the report' : 'found the report written'
+  logger.info({ attempt, plannedAt }, message)
 }
 
-/** If this throws, holdfast delivers the alert again. The shutdown waits for it, so it has a timeout. */
 async function sendAlert({ key, outcome, plannedAt, count, unconfirmed }) {
   const response = await fetch(alertUrl, {
     method: 'POST',
     headers: { 'Content-Type': 'application/json' },
     body: JSON.stringify({ key, outcome, plannedAt, count, unconfirmed }),
-    signal: AbortSignal.timeout(5_000),
+    signal: AbortSignal.timeout(5_000), // The shutdown waits for this call.
   })
   await response.body?.cancel()
-  if (!response.ok) throw new Error(`the alert was refused with status ${response.status}`)
+  // If this function throws, holdfast delivers the alert again.
+  if (!response.ok) throw new Error(`alert refused: ${response.status}`)
 }

@@ -245,7 +245,8 @@ test('three replicas serve orders and run their job through a deploy, a crash an
   const statements = readSpans(spansFile).filter(({ statement }) => statement)
   // The guard's statements belong to the job's transaction. Those of the store must not appear.
   const isGuard = ({ statement, path }) =>
-    path.join() === 'holdfast.hold' && /holdfast_fences|SAVEPOINT holdfast|^ROLLBACK|'anon'/.test(statement)
+    path.join() === 'holdfast.hold' &&
+    /holdfast_fences|SAVEPOINT holdfast|^ROLLBACK|'anon'|^(?:begin|commit|rollback)$/.test(statement)
   assert.deepEqual(
     statements.filter((span) => !/\b(?:orders|reports)\b/.test(span.statement) && !isGuard(span)),
     [],
@@ -254,7 +255,7 @@ test('three replicas serve orders and run their job through a deploy, a crash an
     ...new Set(statements.filter(({ statement }) => pattern.test(statement)).map(({ path }) => path.join())),
   ]
   assert.deepEqual(pathsOf(/^UPDATE/i), ['POST,holdfast.hold'])
-  assert.deepEqual(pathsOf(/^INSERT INTO reports/), ['holdfast.hold'])
+  assert.deepEqual(pathsOf(/^insert into "reports"/), ['holdfast.hold'])
 })
 
 test('a replica exits within 30 s although its job hangs and PostgreSQL falls silent', TESTS_A_DEADLINE, async (t) => {
@@ -263,7 +264,7 @@ test('a replica exits within 30 s although its job hangs and PostgreSQL falls si
   const replica = await startReplica(link.port)
   const lock = await postgres.leaveUncommitted('LOCK reports')
   t.after(() => [link.close(), lock.rollBack()])
-  await until("SELECT FROM pg_stat_activity WHERE wait_event = 'relation' AND query LIKE 'INSERT INTO reports%'")
+  await until("SELECT FROM pg_stat_activity WHERE wait_event = 'relation' AND query ILIKE 'INSERT INTO _reports%'")
   const startedAt = performance.now()
   const terminated = terminate(replica)
   await sleep(14_500)
@@ -272,9 +273,15 @@ test('a replica exits within 30 s although its job hangs and PostgreSQL falls si
   assert.ok(performance.now() - startedAt < 30_000)
 })
 
-test('the README quotes the startup and the shutdown that the example has', () => {
+test('the walkthrough quotes the code that the example has', () => {
   const read = (name) => readFileSync(join(cwd, name), 'utf8')
-  const quotes = codeBlocks('', read('README.md')).filter(({ language }) => language === 'js')
-  assert.match(quotes.map(({ code }) => code).join(''), /leases\.check\(\).*function shutDown/s)
-  for (const { code } of quotes) assert.ok(read('server.js').includes(code), code)
+  const source = ['services.js', 'server.js', 'report.js', 'orders.js'].map(read)
+  const quotes = codeBlocks('', read('node_modules/holdfast/docs/guides/production.md'))
+    .filter(({ language, code }) => language === 'js' && !code.includes('Sentry'))
+    .map(({ code }) => code)
+  assert.match(quotes.join(''), /connect\(.*leases\.check\(\).*guard\.once\(.*leases\.run\(.*function shutDown/s)
+  assert.deepEqual(
+    quotes.filter((code) => !source.some((file) => file.includes(code))),
+    [],
+  )
 })

@@ -1,4 +1,4 @@
-/** The operations of a run, for checkers other than ours. docs/reference/torture-history.md defines the format. */
+/** The operations of a run, for checkers other than ours. results/torture-history.md defines the format. */
 import type { CheckName, History, Hold, Write } from './history.js'
 import type { Versions } from './resources.js'
 import type { WorkerEvent } from './worker/protocol.js'

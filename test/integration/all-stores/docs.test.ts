@@ -108,6 +108,7 @@ const SHELLS = ['bash', 'shell', 'console', 'shell-session', 'zsh', 'terminal']
 const pages = new Map(
   readdirSync(root, { encoding: 'utf8' })
     .concat(readdirSync(join(root, 'docs'), { recursive: true, encoding: 'utf8' }).map((path) => `docs/${path}`))
+    .concat('examples/recipes.md')
     .filter((path) => path.endsWith('.md'))
     .sort()
     .map((path) => [path, readFileSync(join(root, path), 'utf8')] as const),
@@ -268,7 +269,7 @@ function compile(programs: readonly CodeBlock[]): { outputOf(block: CodeBlock): 
   return { outputOf: (block) => join(project, 'out', `${nameOf(block)}.mjs`), errors }
 }
 
-/** A sample runs only the README, the pages directly in docs/, and the guides. It still type-checks every page. */
+/** A sample runs only the README, the pages directly in docs/, the guides and the recipes. It still type-checks every page. */
 const isInSample = ({ page }: CodeBlock) => !/^docs\/(?!guides)\w+\//.test(page)
 const isRun = (block: CodeBlock) => !block.marks.has('not run') && (!IS_SAMPLE || isInSample(block))
 /** The blocks in docs/api are declarations, which come from the compiler, and copies of each `@example`. */
@@ -287,7 +288,7 @@ describe('every block of code in the documentation', () => {
   })
 
   test('in the manual fits in 80 columns, unless it is output', () => {
-    const manual = [...pages].filter(([page]) => /^(?:README|docs\/(?!api|internals))/.test(page))
+    const manual = [...pages].filter(([page]) => /^(?:README|examples|docs\/(?!api|internals))/.test(page))
     const wide = manual
       .flatMap(([page, text]) => codeBlocks(page, text))
       .filter(({ language, code }) => language !== 'text' && /^.{81}/m.test(code))

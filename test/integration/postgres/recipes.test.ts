@@ -49,7 +49,7 @@ function pausePoint() {
 }
 
 describe('recording a payment', () => {
-  const code = example('guides/fencing', 'Recording a payment', 'ts')
+  const code = example('../examples/recipes', 'Recording a payment', 'ts')
   const lease = (fence: bigint, key = 'customer:1') => ({ key, fence })
   const rows = () => server.sql("SELECT id || ' ' || coalesce(receipt, 'pending') FROM payments ORDER BY id")
 

@@ -17,7 +17,7 @@ const proxies = await quorum.proxies()
 for (const proxy of proxies) proxy.delay({ requests: 30, replies: 30 })
 const urls = proxies.map(({ port }) => `redis://127.0.0.1:${port}?connect-timeout=20s`)
 
-const page = readFileSync(join(ROOT, 'docs/concepts/performance.md'), 'utf8')
+const page = readFileSync(join(ROOT, 'examples/recipes.md'), 'utf8')
 const recipe = codeBlocks('', page).find(({ code }) => code.includes('function leasesFor')).code
 
 /** The proxies run in this process, so a pause on a busy machine delays every reply. */

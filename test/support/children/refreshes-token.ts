@@ -28,7 +28,7 @@ const scope = {
     return call(`refresh/${process.pid}`)
   },
 }
-const recipe = example('guides/locks', 'Refresh a token or a cache once', 'js')
+const recipe = example('../examples/recipes', 'Refresh a token or a cache once', 'js')
 const getToken = await runExample<() => Promise<string>>(recipe, scope, 'getToken')
 
 for await (const _ of createInterface({ input: process.stdin })) {

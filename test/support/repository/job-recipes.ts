@@ -1,8 +1,8 @@
-/** Reads the code of `docs/guides/job-recipes.md`, so that tests run it as it stands on the page. */
+/** Reads the code of `examples/recipes.md`, so that tests run it as it stands on the page. */
 import { readFileSync } from 'node:fs'
 import { codeBlocks } from './markdown.js'
 
-const PAGE = 'docs/guides/job-recipes.md'
+const PAGE = 'examples/recipes.md'
 const sections = readFileSync(new URL(`../../../../${PAGE}`, import.meta.url), 'utf8').split(/^## /m)
 
 export function recipe(heading: string, language = 'js'): string {

@@ -308,7 +308,7 @@ test('work under a lease that was acquired by hand fails if the lease is revoked
 
 test('a leader that needs 13 s to stop has stopped before the preferred one starts', async (t) => {
   const { leases, other, advance } = setUp(t)
-  const code = example('guides/leader-election', 'A preferred leader', 'js')
+  const code = example('../examples/recipes', 'A preferred leader', 'js')
   const [steps, cleanUp] = [[], deferred()]
   const once = (signal: AbortSignal) => new Promise((resolve) => signal.addEventListener('abort', resolve))
   function start(replica, name: string, PREFERRED: string) {
