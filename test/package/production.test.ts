@@ -244,9 +244,10 @@ test('three replicas serve orders and run their job through a deploy, a crash an
   await Promise.all(replicas.map((replica) => terminate(replica)))
   const statements = readSpans(spansFile).filter(({ statement }) => statement)
   // The guard's statements belong to the job's transaction. Those of the store must not appear.
+  const OF_TRANSACTION = /^(?:begin|commit|rollback)$|idle_in_transaction_session_timeout/
   const isGuard = ({ statement, path }) =>
     path.join() === 'holdfast.hold' &&
-    /holdfast_fences|SAVEPOINT holdfast|^ROLLBACK|'anon'|^(?:begin|commit|rollback)$/.test(statement)
+    (/holdfast_fences|SAVEPOINT holdfast|^ROLLBACK|'anon'/.test(statement) || OF_TRANSACTION.test(statement))
   assert.deepEqual(
     statements.filter((span) => !/\b(?:orders|reports)\b/.test(span.statement) && !isGuard(span)),
     [],

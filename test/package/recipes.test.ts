@@ -90,7 +90,7 @@ test('without a framework, Sentry gets each failed attempt and each lost lease',
 })
 
 test('a NestJS provider runs once for each release at startup, and then by a configured expression', async () => {
-  const code = `${recipe('nestjs.md', 'onApplicationBootstrap')}
+  const code = `${recipe('../../examples/recipes.md', 'onApplicationBootstrap')}
     const [{ Module }, { NestFactory }] = [require('@nestjs/common'), require('@nestjs/core')]
     const store = require('holdfast/memory').memoryStore()
     const start = (env) => {

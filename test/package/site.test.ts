@@ -158,7 +158,7 @@ describe('the site', { skip: IS_SAMPLE && 'the slow tier builds the whole site' 
   })
 
   test('fits 80 columns of code on a laptop', async (t) => {
-    for (const path of ['', 'docs/quick-start.html', 'docs/api/cron.html']) {
+    for (const path of ['', 'docs/guides/production.html', 'docs/api/cron.html']) {
       const { page } = await open(t, path, { viewport: { width: 1280, height: 720 } })
       const lines = await page.$eval(':is(.language-js, .language-ts) code', (code) =>
         [80, 120].map((columns) => {

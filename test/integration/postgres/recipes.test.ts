@@ -229,7 +229,7 @@ describe('the graceful shutdown', () => {
   const code = `${recipe}\n${worker}`
 
   test('is the same in the README and the guides', () => {
-    for (const page of ['README', 'docs/quick-start', 'docs/guides/scheduled-jobs', 'docs/guides/leader-election'])
+    for (const page of ['README', 'docs/guides/scheduled-jobs', 'docs/guides/leader-election'])
       assert.ok(exampleFile(`${page}.md`).includes(recipe), page)
   })
 

@@ -1,4 +1,4 @@
-/** Compiles and runs the example store of docs/reference/store-interface.md. */
+/** Compiles and runs the example store of examples/recipes.md. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
+import { section } from '../../support/repository/manual.js'
 import { codeBlocks } from '../../support/repository/markdown.js'
 
 const root = fileURLToPath(new URL('../../../..', import.meta.url))
@@ -18,8 +19,8 @@ for (const name of ['@types/node', 'undici-types']) {
   symlinkSync(join(root, 'node_modules', name), join(directory, 'node_modules', name))
 }
 
-const page = readFileSync(join(root, 'docs/reference/store-interface.md'), 'utf8')
-const [store = '', suite = ''] = codeBlocks('docs/reference/store-interface.md', page)
+const page = section('../examples/recipes', 'A store on an HTTP server')
+const [store = '', suite = ''] = codeBlocks('examples/recipes.md', page)
   .filter(({ language }) => language === 'ts')
   .map(({ code }) => code)
 

@@ -14,7 +14,7 @@ import { until } from '../waiting/until.js'
 import { codeBlocks } from './markdown.js'
 
 const CLI = join(ROOT, manifest.bin.holdfast)
-export const NPX = 'npx --no-install holdfast'
+const NPX = 'npx --no-install holdfast'
 const PATIENCE_MS = 60_000
 /** A busy machine can cause these warnings in any program. Node.js adds the last line to its first warning. */
 const OF_SLOWNESS = /^.*(?:HOLDFAST_(?:LONG_PAUSE|SCHEDULE_MISSED)|check\(\) keeps trying|--trace-warnings).*$/gm
@@ -71,7 +71,7 @@ function createProject(): { cwd: string; env: NodeJS.ProcessEnv } {
 }
 
 /** Runs the commands of `text`, which must be those of `steps`. Its programs keep their jobs in `store`. */
-export async function follow(t: TestContext, text: string, store: string, steps: readonly Step[]): Promise<void> {
+async function follow(t: TestContext, text: string, store: string, steps: readonly Step[]): Promise<void> {
   assert.deepEqual(
     commandsOf(text),
     steps.map(({ command }) => command),
@@ -138,20 +138,15 @@ export function section(page: string, from: string, to: string): string {
   return text.slice(text.indexOf(from), text.indexOf(to))
 }
 
-/** Returns the quick start as the user of one server reads it, without the subsections for the others. */
-export function quickStartFor(server: 'PostgreSQL' | 'Redis' | 'SQLite'): string {
-  const isForOthers = (part: string) => part.startsWith('### ') && !part.split('\n')[0]?.includes(server)
-  return section('docs/quick-start.md', '# Quick start', '## Next steps')
-    .split(/^(?=##)/m)
-    .filter((part) => !isForOthers(part))
-    .join('')
+/** Follows the README's lock and job with another URL. `warns` is the warning that the first program must give. */
+export function followReadme(t: TestContext, url: string, warns?: RegExp): Promise<void> {
+  const text =
+    section('README.md', '# holdfast', '## Why holdfast') + section('README.md', '## A scheduled job', '## Comparison')
+  return follow(t, text.replaceAll(/postgres:\/\/[^']+/g, url), url, [
+    { command: 'node example.mjs', prints: /^sending invoices with fencing token \d+$/m, ...(warns && { warns }) },
+    { command: 'node scheduler.mjs', schedules: 'invoices' },
+    { command: `export HOLDFAST_STORE='${url}'` },
+    { command: `${NPX} trigger --wait 1m invoices` },
+    { command: `${NPX} dashboard`, serves: /^(?=.*>invoices<)(?=.*succeeded)/s },
+  ])
 }
-
-/** The steps of the quick start that follow the check. The job calls `check()` too, which gives `warns`. */
-export const quickStartSteps = (warns?: RegExp): Step[] => [
-  { command: 'node lock.mjs', prints: /^started with fencing token \d+\nfinished$/m },
-  { command: 'node job.mjs', schedules: 'report', prints: /^report for \d{4}-/m, ...(warns && { warns }) },
-  { command: `${NPX} run invoices --wait 1m -- echo "one at a time"`, prints: /^one at a time$/m },
-  { command: `${NPX} history report`, prints: /succeeded/ },
-  { command: `${NPX} dashboard`, serves: />report</ },
-]

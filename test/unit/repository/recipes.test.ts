@@ -116,12 +116,6 @@ test("a webhook's handler stops before another replica starts, if an outage outl
 describe('an HTTP handler', () => {
   /** Each resolves to a function that posts a request, and resolves to its status. `work` receives the lease. */
   const HANDLERS = {
-    async 'in the guide'(leases, work) {
-      const app = Fastify()
-      const code = edited(example('guides/locks', 'Leases in HTTP handlers', 'js'), /user, lease\.signal/, 'lease')
-      await runExample(code, { ...ERRORS, app, leases, checkout: work })
-      return async () => (await app.inject({ method: 'POST', url: '/checkout/ann' })).statusCode
-    },
     async 'in the Fastify example'(leases, work) {
       const [app] = await fastifyExample(leases, work)
       return async () => (await app.inject({ method: 'POST', url: '/checkout/ann' })).statusCode
