@@ -269,7 +269,7 @@ function compile(programs: readonly CodeBlock[]): { outputOf(block: CodeBlock): 
   return { outputOf: (block) => join(project, 'out', `${nameOf(block)}.mjs`), errors }
 }
 
-/** A sample runs only the README, the pages directly in docs/, the guides and the recipes. It still type-checks every page. */
+/** A sample runs only the README, the pages directly in docs/, the guides and the recipes. It type-checks all pages. */
 const isInSample = ({ page }: CodeBlock) => !/^docs\/(?!guides)\w+\//.test(page)
 const isRun = (block: CodeBlock) => !block.marks.has('not run') && (!IS_SAMPLE || isInSample(block))
 /** The blocks in docs/api are declarations, which come from the compiler, and copies of each `@example`. */
