@@ -3,8 +3,9 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { cpSync, mkdirSync, readFileSync, symlinkSync } from 'node:fs'
 import { createServer } from 'node:http'
+import { connect } from 'node:net'
 import { dirname, join } from 'node:path'
-import { json } from 'node:stream/consumers'
+import { json, text } from 'node:stream/consumers'
 import { after, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { cliFixture, eventually } from '../support/cli/fixture.js'
@@ -257,6 +258,20 @@ test('three replicas serve orders and run their job through a deploy, a crash an
   ]
   assert.deepEqual(pathsOf(/^UPDATE/i), ['POST,holdfast.hold'])
   assert.deepEqual(pathsOf(/^insert into "reports"/), ['holdfast.hold'])
+})
+
+test('a request that is still arriving seconds into the shutdown gets its lease', async () => {
+  const replica = await startReplica()
+  const { id } = await (await post(replica, '/orders')).json()
+  const socket = connect(Number(new URL(replica.url).port), '127.0.0.1')
+  await new Promise((resolve) => socket.write(`POST /orders/${id}/confirm HTTP/1.1\r\nHost: shop\r\n`, resolve))
+  // Once this has been answered, the replica has read the start of the request, so the connection is not idle.
+  await post(replica, '/orders')
+  const terminated = terminate(replica)
+  await sleep(2_500)
+  socket.write('\r\n')
+  assert.match(await text(socket), /^HTTP\/1.1 200 .*"result":"confirmed"/s)
+  await terminated
 })
 
 test('a replica exits within 30 s although its job hangs and PostgreSQL falls silent', TESTS_A_DEADLINE, async (t) => {
