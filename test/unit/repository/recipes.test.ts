@@ -116,12 +116,6 @@ test("a webhook's handler stops before another replica starts, if an outage outl
 describe('an HTTP handler', () => {
   /** Each resolves to a function that posts a request, and resolves to its status. `work` receives the lease. */
   const HANDLERS = {
-    async 'in the guide'(leases, work) {
-      const app = Fastify()
-      const code = edited(example('guides/locks', 'Leases in HTTP handlers', 'js'), /user, lease\.signal/, 'lease')
-      await runExample(code, { ...ERRORS, app, leases, checkout: work })
-      return async () => (await app.inject({ method: 'POST', url: '/checkout/ann' })).statusCode
-    },
     async 'in the Fastify example'(leases, work) {
       const [app] = await fastifyExample(leases, work)
       return async () => (await app.inject({ method: 'POST', url: '/checkout/ann' })).statusCode
@@ -308,7 +302,7 @@ test('work under a lease that was acquired by hand fails if the lease is revoked
 
 test('a leader that needs 13 s to stop has stopped before the preferred one starts', async (t) => {
   const { leases, other, advance } = setUp(t)
-  const code = example('guides/leader-election', 'A preferred leader', 'js')
+  const code = example('../examples/recipes', 'A preferred leader', 'js')
   const [steps, cleanUp] = [[], deferred()]
   const once = (signal: AbortSignal) => new Promise((resolve) => signal.addEventListener('abort', resolve))
   function start(replica, name: string, PREFERRED: string) {
