@@ -103,7 +103,7 @@ export async function run(args: readonly string[]): Promise<void> {
   if (stop.signal.aborted) process.exitCode = 1
 }
 
-/** Returns the first table of the evidence page. `results` is in the order of `LIBRARIES`. */
+/** Returns the table that sums up the lost updates. `results` is in the order of `LIBRARIES`. */
 function summarize(results: readonly Row[][]): string {
   const rows = [...FAULT_GROUPS, FAULTS].map((faults: readonly FaultName[]) => {
     const sum = (all: readonly Row[] | undefined, of: (row: Row) => number) =>

@@ -60,7 +60,7 @@ export async function measure(options: RedisOptions): Promise<void> {
   console.error(`wrote ${options.chart}`)
 }
 
-/** Prints the tables of the performance page. */
+/** Prints the tables of the published result. */
 function printSummary(ids: readonly Id[], columns: readonly Column[]): void {
   const heads = columns.map(([head]) => head)
   const rate = (each: Throughput) => each.perSecond

@@ -1,5 +1,5 @@
 /**
- * Runs the faults between servers on each replicated deployment, and prints the table of the evidence page.
+ * Runs the faults between servers on each replicated deployment, and prints the table of the published result.
  *
  * With `--cycles 4`, three cycles isolate the primary, and one stalls a replica.
  */

@@ -1,4 +1,4 @@
-/** Runs `holdfast torture` on each kind of store, keeps the results, and prints the tables of the evidence page. */
+/** Runs `holdfast torture` on each kind of store, keeps the results, and prints the tables to publish. */
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
