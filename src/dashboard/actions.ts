@@ -145,7 +145,7 @@ export const findAction = (name: string | null): Action | undefined =>
 
 /**
  * These actions are sent as a basic one with a parameter, so that an `authorize()` that denies the basic one denies
- * them too. The parameter is sent twice, because during a deploy the pages and handlers of 0.9.5 use that form.
+ * them too.
  */
 const VARIANTS = [
   { name: 'rerun', action: 'trigger', parameter: 'planned-at' },
@@ -156,13 +156,13 @@ const VARIANTS = [
 export function addressOf(job: string, name: string, parameters: Query, time?: Date): string {
   const variant = VARIANTS.find((each) => each.name === name)
   if (!variant) return link({ job, action: name, ...parameters })
-  const repeated = `&${variant.parameter}=${time?.toJSON() ?? 'yes'}`.repeat(2)
-  return link({ job, action: variant.action, ...parameters }) + repeated
+  return link({ job, action: variant.action, ...parameters, [variant.parameter]: time?.toJSON() ?? 'yes' })
 }
 
 /** Returns `undefined` if a parameter has no single meaning, because `authorize()` may have judged it by another. */
 export function requestedAction(key: string, query: URLSearchParams): Action | undefined {
   const last = new Map(query)
+  // During a deploy, a page of 0.10.0 sends a variant's parameter twice.
   const others = [...query].filter(([name]) => !VARIANTS.some(({ parameter }) => parameter === name))
   const isClear =
     new Map(others).size === others.length && [...query].every(([name, value]) => value === last.get(name))

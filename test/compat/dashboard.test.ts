@@ -114,6 +114,7 @@ test('authorize() judges a rerun as a trigger', async () => {
   const { fleet, mount } = await deployment(current)
   const page = await (await mount(current))('?job=app:idle&confirm=rerun&planned-at=2026-01-01T00:00:00.000Z')
   const target = formOf(await page.text())
+  assert.deepEqual(new URLSearchParams(target).getAll('planned-at'), ['2026-01-01T00:00:00.000Z'])
   const authorize = ({ url }) => new URL(url).searchParams.get('action') !== 'trigger' && 'ana'
   assert.equal((await (await mount(current, { authorize }))(target, 'POST')).status, 403)
   assert.match(await (await (await mount(current))(target, 'POST')).text(), /no longer shows how that time ended/)
