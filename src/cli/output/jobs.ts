@@ -8,10 +8,10 @@ import {
   describePending,
   describeWaitForPlace,
   explain,
+  explainNoMessage,
   hasNoMessage,
   isAbandoned,
   lacksMessage,
-  NO_MESSAGES,
 } from '../../display/job-reasons.js'
 import { describeLongRun } from '../../display/long-run.js'
 import { countUndone, describeUndone } from '../../display/undone.js'
@@ -108,6 +108,7 @@ export function formatHistory(
 ): string {
   const { key, runs, lastSuccessAt, nextRunAt, overdueAt, confirmedAt, lastFailure } = job
   const why = explain(job, wall)
+  const noMessage = explainNoMessage(job)
   const zone = zoneOf(job)
   const fields = formatFields([
     ['key', key],
@@ -129,7 +130,7 @@ export function formatHistory(
     ...more,
     [
       'failed runs',
-      hasNoMessage(job) && runs.some(lacksMessage) && !why?.includes(NO_MESSAGES) ? NO_MESSAGES : undefined,
+      hasNoMessage(job) && runs.some(lacksMessage) && !why?.includes(noMessage) ? noMessage : undefined,
     ],
   ])
   const row = (run: JobRun) => [

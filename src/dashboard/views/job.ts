@@ -43,6 +43,7 @@ function lastFailure(job: Job, wall: number): Content {
   const run = job.lastFailure
   if (!run || job.isUnverified) return undefined
   const { outcome, label = 'an unknown host', message, endedAt = run.startedAt } = run
+  const advice = run.recordErrors === false ? ', or turn on recordErrors or --record-output' : ''
   const frames = run.stack?.split('\n').map((frame) => `    ${frame}`) ?? []
   const lines = message?.trimEnd().replaceAll('\t', '    ').split(/\r?\n/).concat(frames)
   return [
@@ -53,7 +54,7 @@ function lastFailure(job: Job, wall: number): Content {
     !lines &&
       outcome === 'failed' &&
       !run.stoppedBy &&
-      note("No message is stored. See that host's log, or turn on recordErrors or --record-output."),
+      note(`No message is stored. See that host's log${advice}.`),
   ]
 }
 

@@ -100,6 +100,14 @@ export function withHistory(archive: Archive, record: HistoryRecord): Archive {
   return { ...archive, runs: runs.sort(([a], [b]) => b - a), failure, ...(isSuperseded && { message: undefined }) }
 }
 
+/** Like `withHistory`, for a history that has the end of the message's run. A later failure keeps its own message. */
+export function withMessage(archive: Archive, record: HistoryRecord, message: StoredMessage): Archive {
+  const other = withHistory(archive, record)
+  const startedAt = other.message?.startedAt
+  const isLate = startedAt !== undefined && startedAt === other.failure?.startedAt && startedAt !== message.startedAt
+  return isLate ? other : withHistory({ ...archive, message }, record)
+}
+
 function toArchived({ order, outcome, slot, startedAt, endedAt, count = 1 }: StoredRun): ArchivedRun {
   const durationMs = startedAt === undefined || endedAt === undefined ? null : Math.max(endedAt - startedAt, 0)
   const at = startedAt ?? (typeof slot === 'number' ? slot : null)

@@ -27,6 +27,8 @@ export interface JobFailure extends JobRun {
   readonly message?: string
   /** With `recordErrors`: the first five frames of the error's stack, one on each line. */
   readonly stack?: string
+  /** Set if it is known that the run had neither `recordErrors` nor `--record-output`. */
+  readonly recordErrors?: false
 }
 
 export const hasFailed = ({ outcome }: Pick<JobRun, 'outcome'>): boolean =>
@@ -46,6 +48,8 @@ export function earlierRuns(
   const startedAt = Number(last.startedAt)
   const entry = record.runs.find((run) => hasFailed(run) && run.startedAt === startedAt) ?? failure
   const isItsMessage = message?.startedAt === startedAt && message.fence === entry?.fence
+  if (entry?.startedAt === startedAt && entry.recordErrors === false)
+    return { recent, lastFailure: { ...last, recordErrors: false } }
   if (!isItsMessage) return { recent, lastFailure: last }
   return { recent, lastFailure: { ...last, message: message.text, ...(message.stack && { stack: message.stack }) } }
 }

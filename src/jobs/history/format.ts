@@ -69,6 +69,8 @@ export interface StoredRun extends Ordered {
   /** For `running`, with retries: when the run last reported that it was alive. */
   readonly aliveAt?: number
   readonly error?: string
+  /** Set if the run has failed with that option off. 0.10.0 does not write it. */
+  readonly recordErrors?: false
   /** For `missed`: the label of the holder that the writer found when it last tried. */
   readonly holder?: string
   /** For `missed`: the number of times, the first of them, and the one before `slot`. */
