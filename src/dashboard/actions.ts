@@ -46,6 +46,7 @@ export const runOf = ({ runs, retry }: Job): Endable | undefined =>
 const endedAlready = ({ seen }: OperatorRequest, refusal: string): Result => (seen ? 'repeated' : { refusal })
 
 const SEEN_ENDED = 'what your page showed has ended already'
+const PAUSE_ENDED = 'this confirmation was used before, and its pause has ended; to pause the job, press Pause again'
 
 async function stop(leases: Leases, request: OperatorRequest, cancelTriggers: boolean): Promise<Result> {
   const { outcome, run, triggers } = await operatorApiOf(leases).stop(request, cancelTriggers)
@@ -135,6 +136,7 @@ export const ACTIONS = {
     appliesTo: ({ pause }) => pause === undefined,
     async perform(leases, request, query) {
       const other = await operatorApiOf(leases).pause(request, query.get('reason') || undefined)
+      if (other === 'spent') return { refusal: PAUSE_ENDED }
       return typeof other === 'object' ? { refusal: `the job is already ${describePause(other)}` } : other
     },
   },

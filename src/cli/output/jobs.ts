@@ -128,10 +128,7 @@ export function formatHistory(
     ['last failure', lastFailure && describeRun(lastFailure, zone)],
     ...detailFields(job),
     ...more,
-    [
-      'failed runs',
-      hasNoMessage(job) && runs.some(lacksMessage) && !why?.includes(noMessage) ? noMessage : undefined,
-    ],
+    ['failed runs', hasNoMessage(job) && runs.some(lacksMessage) && !why?.includes(noMessage) ? noMessage : undefined],
   ])
   const row = (run: JobRun) => [
     formatSlot(job, run),

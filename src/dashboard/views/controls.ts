@@ -49,8 +49,13 @@ const prompt = (tone: Tone, title: string, body: Content): Content =>
 function result(done: string): Content {
   if (done === 'already-resume') return notice('busy', 'Resumed', 'The pause has ended.')
   if (done === 'already-stop') return notice('busy', 'Nothing is left to stop', 'No run is in progress or waiting.')
-  const repeat = done.startsWith('already') && ' It was confirmed more than once, and counts once.'
-  return notice('busy', 'Request stored', ['Replicas act on it when they next read the store.', repeat])
+  if (!done.startsWith('already'))
+    return notice('busy', 'Request stored', 'Replicas act on it when they next read the store.')
+  // A double click also leads here, so the text must not suggest that the first request was refused.
+  return notice('warn', 'Already confirmed', [
+    'The first confirmation was stored, so nothing was changed this time.',
+    done === 'already-trigger' && ' To ask for another run, press Run now or Rerun again.',
+  ])
 }
 
 export function confirmation(job: Job, { key, query }: ViewContext): Content {

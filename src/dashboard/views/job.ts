@@ -51,10 +51,7 @@ function lastFailure(job: Job, wall: number): Content {
       <span class="muted">${describeRun(run) && `· ${describeRun(run)}`}</span></p>
       ${bothTimes(job, endedAt, wall)}</div>`,
     lines && html`<pre class="scroll" tabindex="0">${lines.map((line) => html`${line}\n`)}</pre>`,
-    !lines &&
-      outcome === 'failed' &&
-      !run.stoppedBy &&
-      note(`No message is stored. See that host's log${advice}.`),
+    !lines && outcome === 'failed' && !run.stoppedBy && note(`No message is stored. See that host's log${advice}.`),
   ]
 }
 

@@ -22,6 +22,9 @@ export interface OperatorRequest {
 /** The request had been stored before, so this call has added nothing. */
 export type Repeated = 'repeated'
 
+/** The request had been stored before, and its pause has ended since. */
+export type Spent = 'spent'
+
 /** Leaves a change under the lease without writing. */
 class Refusal<T> {
   readonly result: T
@@ -75,14 +78,15 @@ export function pauseOnce(
   jobs: Jobs,
   { key, by, id = newId(jobs) }: OperatorRequest,
   reason: string | undefined,
-): Promise<JobPause | Repeated | undefined> {
+): Promise<JobPause | Repeated | Spent | undefined> {
   let isNew = false
   const findObstacle = (control: Control) => {
-    if (!isNew && control.pauses.some((each) => each.id === id)) return 'repeated'
+    if (!isNew && control.pauses.some((each) => each.id === id))
+      return activePause(control, jobs.clock.wall())?.id === id ? 'repeated' : (pauseIn(jobs, control) ?? 'spent')
     isNew = true
     return control.pauses[0]?.id === id ? undefined : pauseIn(jobs, control)
   }
-  return unless<JobPause | Repeated, undefined>(
+  return unless<JobPause | Repeated | Spent, undefined>(
     findObstacle,
     async (assertWanted) => void (await pauseJob(jobs, key, { by, reason }, { id, assertWanted })),
   )

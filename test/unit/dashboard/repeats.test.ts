@@ -34,7 +34,8 @@ async function setUp(t, work = (_lease): unknown => undefined, timing = RARELY) 
     return response.headers.get('location') ?? `${response.status} ${await response.text()}`
   }
   const follow = async (address: string) => (await send(address)).headers.get('location') ?? address
-  return { leases, job, reaches, button, confirm, follow }
+  const show = async (address: string) => (await send(address)).text()
+  return { leases, job, reaches, button, confirm, follow, show }
 }
 
 const untilStopped = ({ signal }) => once(signal, 'abort').then(() => signal.throwIfAborted())
@@ -48,6 +49,34 @@ test('each press on a cached page is a request, and so is each operator who conf
   await reaches(({ triggers, state }) => !triggers && state !== 'running')
   for (const operator of ['ada', 'bob']) assert.match(await confirm(first, operator), /already-trigger/)
   assert.equal(job.runs, 3)
+})
+
+test('an old confirmation of a pause that has ended says that nothing was changed', async (t) => {
+  const { leases, button, confirm, follow } = await setUp(t)
+  const pause = await follow(await button('pause'))
+  assert.deepEqual([await confirm(pause), await confirm(pause)], [STORED, '?job=a&done=already-pause'])
+  assert.equal(await confirm(await button('resume')), STORED)
+  assert.match(await confirm(pause), /^409 .*Nothing was changed.*its pause has ended/s)
+  assert.equal((await leases.history('a')).pause, undefined)
+  await leases.pauseJob('a', { by: 'bob' })
+  assert.match(await confirm(pause), /^409 .*already paused by bob/s)
+})
+
+test('an old confirmation of a rerun that has failed says that nothing was changed', async (t) => {
+  const timing = { cron: '0 0 1 1 *', timeZone: 'UTC', onError() {} }
+  const { leases, job, reaches, button, confirm, follow, show } = await setUp(t, () => assert.fail(), timing)
+  const plannedAt = new Date(Date.UTC(new Date().getUTCFullYear(), 0))
+  await leases.triggerJob('a', { plannedAt, waitMs: 30_000 })
+  const hasFailed = (count: number) => reaches(({ runs }) => runs.length === count && runs[0].outcome === 'failed')
+  const rerun = await follow(await button('rerun'))
+  assert.equal(await confirm(rerun), STORED)
+  await hasFailed(2)
+  const result = await show(await confirm(rerun))
+  assert.match(result, /nothing was changed/)
+  assert.doesNotMatch(result, /Request stored/)
+  assert.deepEqual([job.runs, (await leases.history('a')).triggers], [2, undefined])
+  assert.equal(await confirm(await follow(await button('rerun'))), STORED)
+  await hasFailed(3)
 })
 
 test('Resume leaves a pause that is newer than its page, or has been changed', async (t) => {
