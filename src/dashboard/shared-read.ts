@@ -11,8 +11,8 @@ const REST_FACTOR = 5
 const MAX_REST_MS = 60_000
 
 export interface Snapshot<T> {
-  /** The last successful read, with the wall-clock time at which it began. */
-  readonly last?: { readonly value: T; readonly at: number; readonly ageMs: number } | undefined
+  /** The last successful read, which began at `at` by the wall clock, and at `startedAt` by the monotonic one. */
+  readonly last?: Readonly<{ value: T; at: number; startedAt: number; ageMs: number }> | undefined
   /** Set if `last` is absent or may no longer be true. Without `error`, a read is still waiting for the store. */
   readonly doubt?: { readonly error?: string } | undefined
 }

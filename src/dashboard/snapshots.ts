@@ -19,6 +19,7 @@ export const MAX_LISTED = 10_000
 /** If more keys than this have run once and succeeded, the list checks them only when it shows them. */
 const MAX_SINGLES = 200
 const MAX_SHARED_READS = 200
+const MAX_CHANGED_JOBS = 50
 /** Shorter than a viewer's wait for a page's data. */
 const PROBE_PATIENCE_MS = 1_500
 const LISTING_PATIENCE_MS = 1_000
@@ -78,6 +79,8 @@ export class Snapshots {
   readonly #reads = new BoundedMap<string, SharedRead<unknown>>(MAX_SHARED_READS)
   /** There are only a few of these, and requests for other pages must not displace them. */
   readonly #costlyReads = new Map<string, SharedRead<unknown>>()
+  /** When an operator last changed each job, by the monotonic clock. */
+  readonly #changedAt = new BoundedMap<string, number>(MAX_CHANGED_JOBS)
 
   constructor(leases: Leases, settings: Settings) {
     this.#leases = leases
@@ -89,8 +92,24 @@ export class Snapshots {
     return this.#share('probe', () => this.#readJob(this.#settings.prefix || PROBE_KEY, false)).get()
   }
 
-  jobs(): Promise<Snapshot<JobListing>> {
-    return this.#jobs('jobs', MAX_SINGLES)
+  async jobs(): Promise<Snapshot<JobListing>> {
+    return this.#withChanges(await this.#jobs('jobs', MAX_SINGLES))
+  }
+
+  /** A long listing is shown while the next is in progress, so the jobs that were changed since are read singly. */
+  async #withChanges(snapshot: Snapshot<JobListing>): Promise<Snapshot<JobListing>> {
+    const { last, doubt } = snapshot
+    if (!last || doubt) return snapshot
+    const { items, unchecked } = last.value
+    const isChanged = ({ key }: Job | UncheckedJob) => Number(this.#changedAt.get(key)) >= last.startedAt
+    const changed = [...items.filter(isChanged), ...unchecked.filter(isChanged)]
+    if (changed.length === 0) return snapshot
+    const reads = await Promise.all(changed.map(({ key }) => this.job(key)))
+    const jobs = new Map(
+      [...items, ...reads.flatMap((read) => read.last?.value.job ?? [])].map((job) => [job.key, job]),
+    )
+    const value = { ...last.value, items: [...jobs.values()], unchecked: unchecked.filter(({ key }) => !jobs.has(key)) }
+    return { last: { ...last, value }, doubt: reads.find((read) => read.doubt)?.doubt }
   }
 
   /** Metrics have a series for each key, so they need the healthy ones too. */
@@ -177,7 +196,9 @@ export class Snapshots {
 
   /** Makes an operator's change visible. */
   expire(key: string): void {
+    this.#changedAt.setNewest(key, systemEnvironment().clock.now())
     this.#reads.delete(`job ${key}`)
+    for (const name of this.#reads.keys()) if (name.startsWith('rows ')) this.#reads.delete(name)
     for (const name of ['jobs', 'all jobs']) this.#costlyReads.get(name)?.expire()
   }
 

@@ -347,3 +347,31 @@ test('no rerun is offered while a withdrawn trigger may still run', async (t) =>
   assert.match(page, /was withdrawn, but may still/)
   assert.doesNotMatch(page, /planned-at|Withdraw triggers/)
 })
+
+const holdListings = (leases) =>
+  Object.defineProperty(leases, OPERATOR_API, {
+    value: { ...leases[OPERATOR_API], survey: () => new Promise(() => {}) },
+  })
+
+test('the list shows a pause and a resume at once, while the next listing is still in progress', async (t) => {
+  const { leases, send, keys } = await setUp(t, { authorize: () => 'ada' })
+  assert.deepEqual(await keys('show=paused'), [])
+  holdListings(leases)
+  await send(PAUSE, POST)
+  assert.deepEqual([await keys('show=paused'), await keys()], [['a'], ['a']])
+  await send('job=a&action=resume', POST)
+  await send('job=none&action=pause', POST)
+  assert.deepEqual([await keys('show=paused'), await keys()], [[], ['a']])
+})
+
+test('the list shows a pause and a resume of a job that it checks only when it shows it', async (t) => {
+  const { leases, send, get, keys } = await setUp(t, { authorize: () => 'ada' })
+  for (let index = 0; index < 310; index++) await leases.once(`job-${index}`, { slot: 'only' }, () => {})
+  const state = async () => /class="badge \w+">(\w+)/.exec(await get('q=job-309'))[1]
+  assert.equal(await state(), 'OK')
+  holdListings(leases)
+  await send('job=job-309&action=pause', POST)
+  assert.deepEqual([await state(), await keys('q=job-309')], ['Paused', ['job-309']])
+  await send('job=job-309&action=resume', POST)
+  assert.equal(await state(), 'OK')
+})
