@@ -3,6 +3,7 @@ import { describeWaitForPlace, explain, explainReplicas, mayBeRunning, UNVERIFIE
 import { describeLongRun } from '../display/long-run.js'
 import { hasRerunsLeft } from '../display/undone.js'
 import type { JobStatus } from '../index.js'
+import { wasStopped } from '../jobs/history/job-run.js'
 import type { StoreProblem } from '../jobs/store-problems.js'
 
 export interface Job extends JobStatus {
@@ -39,6 +40,8 @@ export function assess(job: Job, wall: number): Health {
 function assessState(job: Job, wall: number): Health {
   const { isMissing, problem, state, replicas, detailsError, runs } = job
   if (job.isUnverified && problem === 'failed') return { group: 'problems', word: 'unknown', tone: 'warn' }
+  const ended = runs.find(({ outcome }) => outcome !== 'running')
+  if (problem === 'failed' && ended && wasStopped(ended)) return { group: 'problems', word: 'stopped', tone: 'warn' }
   if (isMissing || problem) return { group: 'problems', word: problem ?? 'missing', tone: 'bad' }
   if (describeLongRun(job, wall)) return { group: 'problems', word: 'unusually long', tone: 'warn' }
   if (state === 'paused') return { group: 'paused', word: state, tone: 'warn' }

@@ -1,5 +1,6 @@
 /** Picks from the recorded text of a failure the part that says most, for a list. */
 import type { JobFailure } from '../jobs/archive/status.js'
+import { wasStopped } from '../jobs/history/job-run.js'
 import { isOfCommand } from './job-reasons.js'
 
 const MAX_LENGTH = 200
@@ -11,7 +12,7 @@ const collapse = (lines: readonly string[]): string => lines.join(' ').replace(/
 
 export function causeOf(failure: JobFailure): string | undefined {
   const lines = failure.message?.split(/\r\n?|\n/)
-  if (!lines) return undefined
+  if (!lines || wasStopped(failure)) return undefined
   const text = isOfCommand(failure) ? endOfOutput(lines) : collapse(lines)
   return text.length > MAX_LENGTH ? `${text.slice(0, MAX_LENGTH).toWellFormed()}…` : text || undefined
 }

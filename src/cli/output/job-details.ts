@@ -1,7 +1,7 @@
 /** Formats the earlier runs and the replicas of jobs. */
 
 import { zoneOf } from '../../display/job-fields.js'
-import { explainReplicas } from '../../display/job-reasons.js'
+import { explainReplicas, framesToShow } from '../../display/job-reasons.js'
 import { countReplicas } from '../../display/replica-counts.js'
 import { fullTime } from '../../display/wall-time.js'
 import { hasFailed, type RunSummary } from '../../jobs/archive/status.js'
@@ -25,7 +25,7 @@ export function detailFields(job: JobStatus): Field[] {
   )
   return [
     ...lines('message', lastFailure?.message?.trimEnd().split(/\r?\n/) ?? []),
-    ...lines('stack', lastFailure?.stack?.split('\n') ?? []),
+    ...lines('stack', framesToShow(lastFailure)),
     ...(recent.length > runs.length ? trendFields(recent) : []),
     ...lines('replicas', [explainReplicas(job) ?? [], listed].flat()),
     ['not shown', detailsError],

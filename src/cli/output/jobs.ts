@@ -4,6 +4,7 @@ import { describeDropped } from '../../display/dropped-times.js'
 import { currentOrLastRun, formatRunDuration, formatSchedule, formatSlot, zoneOf } from '../../display/job-fields.js'
 import {
   describeError,
+  describeIgnoredStop,
   describePause,
   describePending,
   describeWaitForPlace,
@@ -50,7 +51,7 @@ const plannedTime = ({ slot }: JobRun): Date | undefined => (slot instanceof Dat
 
 export function formatOutcome(run: JobRun): string {
   const { outcome, count = 1 } = run
-  const error = describeError(run)
+  const error = describeError(run) ?? describeIgnoredStop(run)
   return `${outcome}${count > 1 ? ` ${count} times` : ''}${error === undefined ? '' : ` (${error})`}`
 }
 

@@ -1,26 +1,42 @@
 /** Draws runs as SVG, oldest first. Sizes are attributes, because the content security policy forbids inline styles. */
 import { fullTime } from '../../display/wall-time.js'
-import type { RunOutcome, RunSummary } from '../../index.js'
+import type { JobRun, JobStatus, RunOutcome, RunSummary } from '../../index.js'
+import { wasStopped } from '../../jobs/history/job-run.js'
 import { formatDuration } from '../../util/format-duration.js'
 import type { Tone } from '../health.js'
 import { type Content, html } from '../html.js'
 import { absoluteTime, note } from './parts.js'
 
-export const OUTCOME_TONES: Record<RunOutcome, Tone> = {
+type ShownOutcome = RunOutcome | 'stopped'
+type Bar = Omit<RunSummary, 'outcome'> & { readonly outcome: ShownOutcome }
+
+export const OUTCOME_TONES: Record<ShownOutcome, Tone> = {
   succeeded: 'good',
   running: 'busy',
   failed: 'bad',
   lost: 'bad',
   unknown: 'bad',
   missed: 'warn',
+  stopped: 'warn',
   unrecorded: 'idle',
+}
+
+export const shownOutcome = (run: JobRun): ShownOutcome => (wasStopped(run) ? 'stopped' : run.outcome)
+
+/** The archive does not say which of the earlier failures were stopped. */
+export function recentOf({ runs, recent }: JobStatus): Bar[] {
+  if (!recent) return runs.map((run) => ({ ...run, outcome: shownOutcome(run) }))
+  const stopped = runs.filter(wasStopped).map(({ startedAt }) => Number(startedAt))
+  return recent.map((run) =>
+    run.outcome === 'failed' && stopped.includes(Number(run.at)) ? { ...run, outcome: 'stopped' } : run,
+  )
 }
 
 const STRIP_RUNS = 20
 const MIN_CHART_COLUMNS = 30
 const TREND_RUNS = { min: 3, max: 10 }
 
-function bar(run: RunSummary, x: number, height: number, baseline: number, zone: string | undefined): Content {
+function bar(run: Bar, x: number, height: number, baseline: number, zone: string | undefined): Content {
   const { outcome, at, durationMs, count = 1 } = run
   const time = at && `, ${fullTime(+at, zone)}`
   const duration = durationMs !== undefined && `, ${formatDuration(durationMs)}`
@@ -28,14 +44,14 @@ function bar(run: RunSummary, x: number, height: number, baseline: number, zone:
     rx="1"><title>${outcome}${count > 1 && ` ${count} times`}${duration}${time}</title></rect>`
 }
 
-function tally(runs: readonly RunSummary[]): string {
-  const counts = new Map<RunOutcome, number>()
+function tally(runs: readonly Bar[]): string {
+  const counts = new Map<ShownOutcome, number>()
   for (const { outcome, count = 1 } of runs) counts.set(outcome, (counts.get(outcome) ?? 0) + count)
   return [...counts].map(([outcome, count]) => `${count} ${outcome}`).join(', ')
 }
 
 /** A success is shorter than the other outcomes, so that colour is not the only difference. */
-export function outcomeStrip(recent: readonly RunSummary[], zone?: string): Content {
+export function outcomeStrip(recent: readonly Bar[], zone?: string): Content {
   const runs = recent.slice(0, STRIP_RUNS).reverse()
   if (runs.length === 0) return undefined
   return html`<svg width="${STRIP_RUNS * 7}" height="20" role="img" aria-label="${tally(runs)}">
@@ -46,7 +62,7 @@ const median = (values: readonly number[]): string =>
   formatDuration(values.toSorted((a, b) => a - b)[values.length >> 1] ?? 0)
 
 /** Failures often end early, so only successes are compared. */
-function trend(runs: readonly RunSummary[]): string | undefined {
+function trend(runs: readonly Bar[]): string | undefined {
   const durations = runs.flatMap(({ outcome, durationMs }) => (outcome === 'succeeded' ? (durationMs ?? []) : []))
   const size = Math.min(TREND_RUNS.max, durations.length >> 1)
   if (size < TREND_RUNS.min) return undefined
@@ -54,11 +70,10 @@ function trend(runs: readonly RunSummary[]): string | undefined {
   return `The latest ${size} successes took a median of ${now}, and the earliest ${size} took ${before}.`
 }
 
-export function durationChart(recent: readonly RunSummary[], wall: number, zone?: string): Content {
+export function durationChart(recent: readonly Bar[], wall: number, zone?: string): Content {
   if (recent.every(({ durationMs }) => durationMs === undefined)) return undefined
   // A hung run must stand out.
-  const withElapsed = (run: RunSummary) =>
-    run.outcome === 'running' && run.at ? { ...run, durationMs: wall - +run.at } : run
+  const withElapsed = (run: Bar) => (run.outcome === 'running' && run.at ? { ...run, durationMs: wall - +run.at } : run)
   const runs = recent.map(withElapsed).reverse()
   const longest = Math.max(1, ...runs.map(({ durationMs = 0 }) => durationMs))
   const columns = Math.max(runs.length, MIN_CHART_COLUMNS)

@@ -1,18 +1,26 @@
 /** The page of one job. */
 import { describeDropped } from '../../display/dropped-times.js'
 import { formatRunDuration, formatSchedule, formatSlot, zoneOf } from '../../display/job-fields.js'
-import { describeError, describePending, explainReplicas, isScheduled } from '../../display/job-reasons.js'
+import {
+  describeError,
+  describeIgnoredStop,
+  describePending,
+  explainReplicas,
+  framesToShow,
+  isScheduled,
+} from '../../display/job-reasons.js'
 import { nextTimes } from '../../display/next-times.js'
 import { remedies } from '../../display/remedies.js'
 import { keyCommand } from '../../display/shell.js'
 import { describeUndone, type UndoneTime, undoneTimes } from '../../display/undone.js'
 import type { JobRun, Replica } from '../../index.js'
+import { wasStopped } from '../../jobs/history/job-run.js'
 import { formatDuration } from '../../util/format-duration.js'
 import { ACTIONS, offersReruns } from '../actions.js'
 import { assess, type Job, reasonsOf } from '../health.js'
 import { type Content, html, link } from '../html.js'
 import type { JobDetails } from '../snapshots.js'
-import { durationChart, OUTCOME_TONES } from './charts.js'
+import { durationChart, OUTCOME_TONES, recentOf, shownOutcome } from './charts.js'
 import { buttons, confirmation, rerunButton } from './controls.js'
 import type { View, ViewContext } from './layout.js'
 import { describeWaiters } from './leases.js'
@@ -26,11 +34,14 @@ const bothTimes = (job: Job, date: Date | undefined, wall: number): Content =>
   html`<div>${absoluteTime(date, wall, zoneOf(job))}
     <span class="muted">· ${relativeTime(date, wall, zoneOf(job))}</span></div>`
 
+const outcomeBadge = (run: JobRun): Content => badge(OUTCOME_TONES[shownOutcome(run)], shownOutcome(run))
+
 function describeRun(run: JobRun): string {
   const { count = 1, attempt = 1, trigger, stoppedBy, holder } = run
   return [
     count > 1 && `${count} times`,
     stoppedBy === undefined ? describeError(run) : `stopped by ${stoppedBy}`,
+    describeIgnoredStop(run),
     attempt > 1 && `attempt ${attempt}`,
     trigger && `triggered by ${trigger.by}`,
     holder && `key held by ${holder}`,
@@ -44,10 +55,10 @@ function lastFailure(job: Job, wall: number): Content {
   if (!run || job.isUnverified) return undefined
   const { outcome, label = 'an unknown host', message, endedAt = run.startedAt } = run
   const advice = run.recordErrors === false ? ', or turn on recordErrors or --record-output' : ''
-  const frames = run.stack?.split('\n').map((frame) => `    ${frame}`) ?? []
+  const frames = framesToShow(run).map((frame) => `    ${frame}`)
   const lines = message?.trimEnd().replaceAll('\t', '    ').split(/\r?\n/).concat(frames)
   return [
-    html`<div class="row spread"><p>${badge('bad', outcome)} on <b>${label}</b>
+    html`<div class="row spread"><p>${outcomeBadge(run)} on <b>${label}</b>
       <span class="muted">${describeRun(run) && `· ${describeRun(run)}`}</span></p>
       ${bothTimes(job, endedAt, wall)}</div>`,
     lines && html`<pre class="scroll" tabindex="0">${lines.map((line) => html`${line}\n`)}</pre>`,
@@ -64,7 +75,7 @@ function runTable(job: Job, { wall, settings }: ViewContext): Content {
     const times = offered.filter((each) => each.run === run)
     const isShared = Number(run.count) > 1
     return [
-      html`<div class="row">${badge(OUTCOME_TONES[run.outcome], run.outcome)}
+      html`<div class="row">${outcomeBadge(run)}
         ${!isShared && times.map(({ slot }) => rerunButton(job, slot))}</div>`,
       note(describeRun(run)),
       isShared && times.length > 0 && html`<ul>${times.map(withTime)}</ul>`,
@@ -143,8 +154,8 @@ export function jobView(details: JobDetails, context: ViewContext): View {
     ${messages.length > 0 && html`<div class="notice ${tone === 'good' ? 'idle' : tone}">${messages}</div>`}
     <div class="columns">
       <div class="stack">
-        ${card('Last failure', lastFailure(job, now))}
-        ${card('Durations', durationChart(job.recent ?? [], wall, zoneOf(job)))}
+        ${card(job.lastFailure && wasStopped(job.lastFailure) ? 'Stopped run' : 'Last failure', lastFailure(job, now))}
+        ${card('Durations', durationChart(recentOf(job), wall, zoneOf(job)))}
         ${card('Runs', runTable(job, context))}
       </div>
       <div class="stack">

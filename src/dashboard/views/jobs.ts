@@ -9,7 +9,7 @@ import type { UncheckedJob } from '../../jobs/survey.js'
 import { assess, GROUPS, isRunning, type Job, reasonsOf } from '../health.js'
 import { type Content, html, link } from '../html.js'
 import type { JobListing } from '../snapshots.js'
-import { outcomeStrip } from './charts.js'
+import { outcomeStrip, recentOf } from './charts.js'
 import type { View, ViewContext } from './layout.js'
 import {
   badge,
@@ -64,7 +64,7 @@ function row(job: Job, { wall, now }: ViewContext): Content[] {
       note(countWaiting(job) > 0 && `${plural(countWaiting(job), 'trigger')} waiting`),
       note(job.replicas?.state === 'unknown' && 'replicas unknown'),
     ],
-    outcomeStrip(job.recent ?? job.runs, zone),
+    outcomeStrip(recentOf(job), zone),
     run && [
       relativeTime(run.startedAt, now, zone),
       note([formatRunDuration(run, wall), run.label && ` on ${run.label}`]),

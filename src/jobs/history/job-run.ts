@@ -28,6 +28,8 @@ export interface JobRun {
   readonly error?: string
   /** Who ended the run with `stopJob()`. */
   readonly stoppedBy?: string
+  /** With `succeeded`: who asked in vain to stop the run. Only the job's latest request is kept. */
+  readonly stopAskedBy?: string
   /** With `missed`: how many consecutive times were missed, of which `slot` is the latest. */
   readonly count?: number
   /** With `missed`: who held the key when a scheduler last tried to start the run. */
@@ -37,3 +39,7 @@ export interface JobRun {
 /** Returns whether `close()` ended the run before its work had finished. */
 export const wasShutDown = (outcome: RunOutcome, error: string | undefined): boolean =>
   outcome === 'lost' && !!error?.endsWith('ERR_LEASE_LOST closed')
+
+/** Returns whether the work has ended because `stopJob()` asked it to. */
+export const wasStopped = ({ outcome, stoppedBy }: Pick<JobRun, 'outcome' | 'stoppedBy'>): boolean =>
+  outcome === 'failed' && stoppedBy !== undefined

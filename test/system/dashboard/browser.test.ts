@@ -362,7 +362,7 @@ test('a "Run now" that was stopped is neither offered again nor called a planned
   await confirm(page, 'Run now')
   await shows(page, /invoices\s+Running/)
   await confirm(page, 'Stop run')
-  assert.doesNotMatch(await shows(page, /invoices\s+Failed.*stopped by ada/s), /Rerun|planned-at|planned time/)
+  assert.doesNotMatch(await shows(page, /invoices\s+Stopped.*stopped by ada/s), /Rerun|planned-at|planned time/)
   await photograph(page, 'stopped')
   assert.doesNotMatch((await runIn('mistake', 'history', 'invoices')).stdout, /holdfast trigger/)
   isMistake = false
