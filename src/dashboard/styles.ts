@@ -100,7 +100,9 @@ rect.good { opacity: 0.6 }
   .stack { display: contents }
   [aria-label=Runs] { order: 1 }
   .row:has(> form), form.row, nav.row { width: 100% }
-  nav.row > .button { flex: auto; padding: 7px 4px; font-size: 0.78rem; text-align: center }
+  input, select, button, .button, .small, .copy { height: 44px }
+  .button { line-height: 32px }
+  nav.row > .button { flex: auto; padding-inline: 4px; font-size: 0.78rem; text-align: center }
   input { flex: 1; width: 6em; font-size: 1rem }
   tbody tr { display: grid; grid-template-columns: 1fr 1fr; gap: 8px 12px; padding: 12px 0 }
   tbody tr:first-child { border: 0 }

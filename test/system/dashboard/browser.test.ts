@@ -48,7 +48,14 @@ async function confirm(page, button: string) {
   await settled(page)
 }
 
-const assertFits = async (page) => assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360)
+/** The page fits a phone, and its buttons are high enough for a finger. */
+async function assertFits(page) {
+  const layout = await page.evaluate(() => {
+    const buttons = [...document.querySelectorAll('button, .button')].filter((each) => each.checkVisibility())
+    return [document.documentElement.scrollWidth, ...new Set(buttons.map((each) => each.offsetHeight))]
+  })
+  assert.deepEqual(layout, [360, 44])
+}
 
 const MOUNTS = {
   async 'Express, behind body parsers and a proxy that changes the path and host'(t) {
