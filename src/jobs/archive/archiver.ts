@@ -77,6 +77,7 @@ export class Archiver {
   /** Clearing the history only hides the archive, whose message can be a secret. */
   async erase(key: string): Promise<void> {
     this.#waiting.delete(key)
+    this.#unsaved.delete(key)
     const values = await this.#jobs.sideRecords.peek(archiveRecord(key))
     if (values.length > 0) await this.#rewrite(key, DEFAULT_RETAIN_MS, () => NO_ARCHIVE)
   }
@@ -98,7 +99,8 @@ export class Archiver {
         if (this.#jobs.isClosed) return
         this.#jobs.warn(error)
         const unsaved = additions.findLast(({ message }) => message)
-        if (unsaved && this.#unsaved.size < MAX_WAITING) void this.#retry(key, unsaved)
+        const isReplaced = this.#waiting.get(key)?.some(({ message }) => message)
+        if (unsaved && !isReplaced && this.#unsaved.size < MAX_WAITING) void this.#retry(key, unsaved)
       })
       this.#writing.delete(key)
     }
