@@ -35,6 +35,26 @@ const fail = () => Promise.reject(new RangeError('the work failed'))
 const untilStopped = ({ signal }) => once(signal, 'abort')
 const DETAILS = { details: true }
 
+test(`${previous.name} reads and keeps the mark of a run that has failed without recordErrors`, async () => {
+  const { fleet, upgrade } = await mixedFleet(current)
+  const run = (slot: string, work) => fleet.env.runUntil(fleet.replica().leases.once('job', { slot }, work))
+  const markReadBy = async (version) => {
+    await fleet.env.advance(MINUTE)
+    await upgrade(version)
+    const { error, recordErrors } = (await fleet.history('job', DETAILS)).lastFailure
+    assert.equal(error, 'RangeError')
+    return recordErrors
+  }
+  await assert.rejects(run('new', fail))
+  assert.equal(await markReadBy(previous), undefined)
+  // The failure moves to the archive.
+  for (let count = 0; count < 12; count++) await run(`${count}`, () => {})
+  assert.equal(await markReadBy(current), false)
+  await upgrade(previous)
+  await assert.rejects(run('old', fail))
+  assert.equal(await markReadBy(current), undefined)
+})
+
 for (const [first, second] of BOTH_ORDERS) {
   test(`${second.name} reads and extends the archive of ${first.name}`, async () => {
     const { fleet, upgrade } = await mixedFleet(first)

@@ -41,10 +41,10 @@ function describeRun(run: JobRun): string {
   return [
     count > 1 && `${count} times`,
     stoppedBy === undefined ? describeError(run) : `stopped by ${stoppedBy}`,
-    describeIgnoredStop(run),
     attempt > 1 && `attempt ${attempt}`,
     trigger && `triggered by ${trigger.by}`,
     holder && `key held by ${holder}`,
+    describeIgnoredStop(run),
   ]
     .filter(Boolean)
     .join(', ')
@@ -141,9 +141,11 @@ export function jobView(details: JobDetails, context: ViewContext): View {
     return { title: key, status: 404, content: [html`<h1>${key}</h1>`, empty('This job has no history', advice)] }
   }
   const { tone, word, group } = assess(job, wall)
+  const ignoredStop = job.runs[0] && describeIgnoredStop(job.runs[0])
   const messages = [
     ...reasonsOf(job, wall),
     ...describePending(job),
+    ignoredStop && `the last run was not stopped: ${ignoredStop}`,
     !job.isUnverified && describeUndone(job),
     describeDropped(job, wall),
   ].flatMap((text) => (text ? html`<p>${sentence(text)}</p>` : []))

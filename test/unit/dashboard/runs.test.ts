@@ -60,7 +60,7 @@ test('a run that succeeds despite a request to stop has a note, and the next run
   await stop()
   const note = /ada asked to stop it, but it ran to its end/g
   const { page, cli } = await views()
-  assert.deepEqual([page.match(note)?.length, cli.match(note)?.length], [1, 1])
+  assert.deepEqual([page.match(note)?.length, cli.match(note)?.length], [2, 1], 'a notice, and the row of the run')
   await fleet.env.advance(60 * MINUTE)
   assert.deepEqual(
     (await fleet.history()).runs.map(({ outcome, stopAskedBy }) => [outcome, stopAskedBy]),
