@@ -223,7 +223,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     ['stop', 'throw'],
     [
       cron('starter', '!!stopOf(', 'false && stopOf('),
-      { file: 'jobs/control/format.js', from: ' || stop?.plannedAt === run.slot', to: '' },
+      { file: 'jobs/control/format.js', from: ' || stop.plannedAt === run.slot', to: '' },
     ],
     14,
   ],
