@@ -1,9 +1,15 @@
 /** Decides how a job is presented. A job about which too little is known is never shown as healthy. */
-import { describeWaitForPlace, explain, explainReplicas, mayBeRunning, UNVERIFIED } from '../display/job-reasons.js'
+import {
+  describeWaitForPlace,
+  explain,
+  explainReplicas,
+  mayBeRunning,
+  UNVERIFIED,
+  wasStopped,
+} from '../display/job-reasons.js'
 import { describeLongRun } from '../display/long-run.js'
 import { hasRerunsLeft } from '../display/undone.js'
 import type { JobStatus } from '../index.js'
-import { wasStopped } from '../jobs/history/job-run.js'
 import type { StoreProblem } from '../jobs/store-problems.js'
 
 export interface Job extends JobStatus {

@@ -1,7 +1,6 @@
 /** Picks from the recorded text of a failure the part that says most, for a list. */
 import type { JobFailure } from '../jobs/archive/status.js'
-import { wasStopped } from '../jobs/history/job-run.js'
-import { isOfCommand } from './job-reasons.js'
+import { isOfCommand, wasStopped } from './job-reasons.js'
 
 const MAX_LENGTH = 200
 const MAX_EARLIER_LINES = 2

@@ -1,7 +1,8 @@
 /** Draws runs as SVG, oldest first. Sizes are attributes, because the content security policy forbids inline styles. */
+
+import { wasStopped } from '../../display/job-reasons.js'
 import { fullTime } from '../../display/wall-time.js'
 import type { JobRun, JobStatus, RunOutcome, RunSummary } from '../../index.js'
-import { wasStopped } from '../../jobs/history/job-run.js'
 import { formatDuration } from '../../util/format-duration.js'
 import type { Tone } from '../health.js'
 import { type Content, html } from '../html.js'

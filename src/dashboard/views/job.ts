@@ -8,13 +8,13 @@ import {
   explainReplicas,
   framesToShow,
   isScheduled,
+  wasStopped,
 } from '../../display/job-reasons.js'
 import { nextTimes } from '../../display/next-times.js'
 import { remedies } from '../../display/remedies.js'
 import { keyCommand } from '../../display/shell.js'
 import { describeUndone, type UndoneTime, undoneTimes } from '../../display/undone.js'
 import type { JobRun, Replica } from '../../index.js'
-import { wasStopped } from '../../jobs/history/job-run.js'
 import { formatDuration } from '../../util/format-duration.js'
 import { ACTIONS, offersReruns } from '../actions.js'
 import { assess, type Job, reasonsOf } from '../health.js'

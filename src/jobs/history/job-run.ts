@@ -39,7 +39,3 @@ export interface JobRun {
 /** Returns whether `close()` ended the run before its work had finished. */
 export const wasShutDown = (outcome: RunOutcome, error: string | undefined): boolean =>
   outcome === 'lost' && !!error?.endsWith('ERR_LEASE_LOST closed')
-
-/** Returns whether the work has ended because `stopJob()` asked it to. */
-export const wasStopped = ({ outcome, stoppedBy }: Pick<JobRun, 'outcome' | 'stoppedBy'>): boolean =>
-  outcome === 'failed' && stoppedBy !== undefined
