@@ -22,6 +22,7 @@ import { type Content, html, link } from '../html.js'
 import type { JobDetails } from '../snapshots.js'
 import { durationChart, OUTCOME_TONES, recentOf, shownOutcome } from './charts.js'
 import { buttons, confirmation, rerunButton } from './controls.js'
+import { storeEventNotice } from './data-loss.js'
 import type { View, ViewContext } from './layout.js'
 import { describeWaiters } from './leases.js'
 import { absoluteTime, badge, card, commands, empty, fields, note, relativeTime, sentence, table } from './parts.js'
@@ -137,8 +138,11 @@ export function jobView(details: JobDetails, context: ViewContext): View {
   const { job } = details
   const { key, wall, now, settings } = context
   if (job.isMissing) {
-    const advice = 'It has not run yet, its history has expired or was cleared, or it uses another store or namespace.'
-    return { title: key, status: 404, content: [html`<h1>${key}</h1>`, empty('This job has no history', advice)] }
+    const advice = job.loss
+      ? reasonsOf(job, wall).map(sentence)
+      : 'It has not run yet, its history has expired or was cleared, or it uses another store or namespace.'
+    const content = [html`<h1>${key}</h1>`, storeEventNotice(details.event), empty('This job has no history', advice)]
+    return { title: key, status: 404, content }
   }
   const { tone, word, group } = assess(job, wall)
   const ignoredStop = job.runs[0] && describeIgnoredStop(job.runs[0])
@@ -154,6 +158,7 @@ export function jobView(details: JobDetails, context: ViewContext): View {
     </div>
     ${settings.hasButtons && confirmation(job, context)}
     ${messages.length > 0 && html`<div class="notice ${tone === 'good' ? 'idle' : tone}">${messages}</div>`}
+    ${storeEventNotice(details.event)}
     <div class="columns">
       <div class="stack">
         ${card(job.lastFailure && wasStopped(job.lastFailure) ? 'Stopped run' : 'Last failure', lastFailure(job, now))}

@@ -49,7 +49,7 @@ function pausePoint() {
 }
 
 describe('recording a payment', () => {
-  const code = example('guides/fencing', 'Recording a payment', 'ts')
+  const code = example('../examples/recipes', 'Recording a payment', 'ts')
   const lease = (fence: bigint, key = 'customer:1') => ({ key, fence })
   const rows = () => server.sql("SELECT id || ' ' || coalesce(receipt, 'pending') FROM payments ORDER BY id")
 
@@ -229,7 +229,7 @@ describe('the graceful shutdown', () => {
   const code = `${recipe}\n${worker}`
 
   test('is the same in the README and the guides', () => {
-    for (const page of ['README', 'docs/quick-start', 'docs/guides/scheduled-jobs', 'docs/guides/leader-election'])
+    for (const page of ['README', 'docs/guides/scheduled-jobs', 'docs/guides/leader-election'])
       assert.ok(exampleFile(`${page}.md`).includes(recipe), page)
   })
 

@@ -241,6 +241,7 @@ function* untruths(world, tally) {
         : lives.some((life) => life.name === name && life.from <= to && life.to + DEATH_MS >= from)
     const claims = [
       [/on (replica \d+), failed/, (name) => endedAs(name, 'failed')],
+      [/on (replica \d+), was stopped by/, (name) => endedAs(name, 'failed') && world.stops.length > 0],
       [/on (replica \d+), lost its lease/, (name) => endedAs(name, 'lost') || isDisturbed(0, at)],
       [
         /on (replica \d+), was interrupted because its process shut down/,
