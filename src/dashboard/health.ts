@@ -1,7 +1,14 @@
 /** Decides how a job is presented. A job about which too little is known is never shown as healthy. */
 
 import { zoneOf } from '../display/job-fields.js'
-import { describeWaitForPlace, explain, explainReplicas, mayBeRunning, UNVERIFIED } from '../display/job-reasons.js'
+import {
+  describeWaitForPlace,
+  explain,
+  explainReplicas,
+  mayBeRunning,
+  UNVERIFIED,
+  wasStopped,
+} from '../display/job-reasons.js'
 import { describeLongRun } from '../display/long-run.js'
 import { countUndone, hasRerunsLeft, unresolvedProblem } from '../display/undone.js'
 import { fullTime } from '../display/wall-time.js'
@@ -45,6 +52,8 @@ export function assess(job: Job, wall: number): Health {
 function assessState(job: Job, wall: number): Health {
   const { isMissing, problem, state, replicas, detailsError, runs } = job
   if (job.isUnverified && problem === 'failed') return { group: 'problems', word: 'unknown', tone: 'warn' }
+  const ended = runs.find(({ outcome }) => outcome !== 'running')
+  if (problem === 'failed' && ended && wasStopped(ended)) return { group: 'problems', word: 'stopped', tone: 'warn' }
   if (job.loss && !problem) return { group: 'problems', word: 'records lost', tone: 'warn' }
   if (isMissing || problem) return { group: 'problems', word: problem ?? 'missing', tone: 'bad' }
   if (describeLongRun(job, wall)) return { group: 'problems', word: 'unusually long', tone: 'warn' }

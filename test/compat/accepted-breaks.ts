@@ -5,6 +5,8 @@ const UNREAD = 'Only 0.9.5 and earlier read this field. 0.10.0 writes it, but ne
  * comparison prints. A break that affects a documented use also needs an upgrade step in the changelog.
  */
 const ACCEPTED_BREAKS: Readonly<Record<string, string>> = {
+  'holdfast.createLeases().__@OPERATOR_API.pause(): may now be "spent"':
+    'The operator API is not public. Only the dashboard of the same release calls it.',
   'stored.schedules[].confirmed.withdraws: number': UNREAD,
   'stored.runs[].controlled: number': UNREAD,
   'job#holdfast-history.schedules[].confirmed.withdraws: number': UNREAD,

@@ -4,14 +4,15 @@ import { describeDropped } from '../../display/dropped-times.js'
 import { currentOrLastRun, formatRunDuration, formatSchedule, formatSlot, zoneOf } from '../../display/job-fields.js'
 import {
   describeError,
+  describeIgnoredStop,
   describePause,
   describePending,
   describeWaitForPlace,
   explain,
+  explainNoMessage,
   hasNoMessage,
   isAbandoned,
   lacksMessage,
-  NO_MESSAGES,
 } from '../../display/job-reasons.js'
 import { describeLongRun } from '../../display/long-run.js'
 import { countUndone, describeUndone } from '../../display/undone.js'
@@ -50,7 +51,7 @@ const plannedTime = ({ slot }: JobRun): Date | undefined => (slot instanceof Dat
 
 export function formatOutcome(run: JobRun): string {
   const { outcome, count = 1 } = run
-  const error = describeError(run)
+  const error = describeError(run) ?? describeIgnoredStop(run)
   return `${outcome}${count > 1 ? ` ${count} times` : ''}${error === undefined ? '' : ` (${error})`}`
 }
 
@@ -108,6 +109,7 @@ export function formatHistory(
 ): string {
   const { key, runs, lastSuccessAt, nextRunAt, overdueAt, confirmedAt, lastFailure } = job
   const why = explain(job, wall)
+  const noMessage = explainNoMessage(job)
   const zone = zoneOf(job)
   const fields = formatFields([
     ['key', key],
@@ -127,10 +129,7 @@ export function formatHistory(
     ['last failure', lastFailure && describeRun(lastFailure, zone)],
     ...detailFields(job),
     ...more,
-    [
-      'failed runs',
-      hasNoMessage(job) && runs.some(lacksMessage) && !why?.includes(NO_MESSAGES) ? NO_MESSAGES : undefined,
-    ],
+    ['failed runs', hasNoMessage(job) && runs.some(lacksMessage) && !why?.includes(noMessage) ? noMessage : undefined],
   ])
   const row = (run: JobRun) => [
     formatSlot(job, run),

@@ -8,7 +8,7 @@ import type { UncheckedJob } from '../../jobs/survey.js'
 import { assess, GROUPS, isRunning, isUnresolved, type Job, reasonsOf, undoneOf, withoutPause } from '../health.js'
 import { type Content, html, link } from '../html.js'
 import type { JobListing } from '../snapshots.js'
-import { outcomeStrip } from './charts.js'
+import { outcomeStrip, recentOf } from './charts.js'
 import { lostRecordsNotice, storeEventNotice } from './data-loss.js'
 import type { View, ViewContext } from './layout.js'
 import {
@@ -67,7 +67,7 @@ function row(job: Job, { wall, now }: ViewContext): Content[] {
       note(countWaiting(job) > 0 && `${plural(countWaiting(job), 'trigger')} waiting`),
       note(job.replicas?.state === 'unknown' && 'replicas unknown'),
     ],
-    outcomeStrip(job.recent ?? job.runs, zone),
+    outcomeStrip(recentOf(job), zone),
     run && [
       relativeTime(run.startedAt, now, zone),
       note([formatRunDuration(run, wall), run.label && ` on ${run.label}`]),

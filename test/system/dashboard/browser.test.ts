@@ -48,7 +48,14 @@ async function confirm(page, button: string) {
   await settled(page)
 }
 
-const assertFits = async (page) => assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360)
+/** The page fits a phone, and its buttons are high enough for a finger. */
+async function assertFits(page) {
+  const layout = await page.evaluate(() => {
+    const buttons = [...document.querySelectorAll('button, .button')].filter((each) => each.checkVisibility())
+    return [document.documentElement.scrollWidth, ...new Set(buttons.map((each) => each.offsetHeight))]
+  })
+  assert.deepEqual(layout, [360, 44])
+}
 
 const MOUNTS = {
   async 'Express, behind body parsers and a proxy that changes the path and host'(t) {
@@ -362,7 +369,7 @@ test('a "Run now" that was stopped is neither offered again nor called a planned
   await confirm(page, 'Run now')
   await shows(page, /invoices\s+Running/)
   await confirm(page, 'Stop run')
-  assert.doesNotMatch(await shows(page, /invoices\s+Failed.*stopped by ada/s), /Rerun|planned-at|planned time/)
+  assert.doesNotMatch(await shows(page, /invoices\s+Stopped.*stopped by ada/s), /Rerun|planned-at|planned time/)
   await photograph(page, 'stopped')
   assert.doesNotMatch((await runIn('mistake', 'history', 'invoices')).stdout, /holdfast trigger/)
   isMistake = false
