@@ -270,6 +270,14 @@ async function takeTurns(stores: number, latencyMs: number) {
   return { grants: sent.release, attempts: sent.acquire / sent.release, polls: sent.read / sent.release, longestMs }
 }
 
+test('three stores keep a key busy, and ten poll little more often than every 20 ms', async () => {
+  const [few, many] = [await takeTurns(3, 1), await takeTurns(10, 1)]
+  const figures = JSON.stringify({ few, many })
+  // Without a gap between the turns, there would be 727 grants. Polls every 20 ms give about 430.
+  assert.ok(few.grants > 540 && few.attempts + few.polls < 5.5, figures)
+  assert.ok(many.attempts + many.polls < 12.5, figures)
+})
+
 for (const latencyMs of [4, 60])
   test(`at ${latencyMs} ms, 30 stores take turns without trying a key that is reserved for another`, async () => {
     const [few, many] = [await takeTurns(3, latencyMs), await takeTurns(30, latencyMs)]
