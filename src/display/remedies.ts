@@ -2,7 +2,7 @@ import { hasFailed as isFailure } from '../jobs/archive/status.js'
 import type { JobStatus } from '../jobs/history/status.js'
 import { currentOrLastRun } from './job-fields.js'
 import { isAbandoned, isScheduled } from './job-reasons.js'
-import { isUndone, lastEnded, mayOfferRerun, timeToRerun, undoneTimes } from './undone.js'
+import { isUndone, lastEnded, mayOfferRerun, timeToRerun, undoneTimes, unfinishedRunNow } from './undone.js'
 import { isoTime } from './wall-time.js'
 
 /** Builds a command line for the job. */
@@ -16,15 +16,20 @@ export function remedies(job: JobStatus, suggest: Suggest, wall: number): Remedy
   const resume: Remedy[] = pause ? [['to resume', suggest('resume')]] : []
   if (currentOrLastRun(job)?.outcome === 'running') return job.stop ? resume : [['to stop', suggest('stop')], ...resume]
   const first = Number(timeToRerun(job))
+  const rerun = (time: Date): Remedy => ['to rerun', suggest('trigger', '--planned-at', isoTime(+time))]
   const reruns = (mayOfferRerun(job) ? undoneTimes(job) : [])
     .sort((a, b) => Number(+b.slot === first) - Number(+a.slot === first))
-    .map(({ slot }): Remedy => ['to rerun', suggest('trigger', '--planned-at', isoTime(+slot))])
+    .map(({ slot }) => rerun(slot))
   const hasFailed = problem === 'failed' || problem === 'overdue' || (pause && isScheduled(job) && lastHasFailed(job))
   // A run by hand counts only if it has a slot.
   if (hasFailed && !isScheduled(job))
     reruns.push(['to rerun', suggest('run', '--slot', `rerun-${isoTime(wall)}`, '-c', 'COMMAND')])
   else if (hasFailed && !job.runs.some(isUndone) && !job.triggers) reruns.push(['to rerun', suggest('trigger')])
-  else if (hasFailed && reruns.length === 0 && hasFailedTrigger(job)) reruns.push(['to trigger', suggest('trigger')])
+  else if (hasFailed && reruns.length === 0 && hasFailedTrigger(job)) {
+    // Under a new time, `guard.once()` would repeat the steps that have committed.
+    const time = unfinishedRunNow(job)
+    reruns.push(time ? rerun(time) : ['to trigger', suggest('trigger')])
+  }
   if (pause || !hasFailed) return [...reruns, ...resume]
   const retire: Remedy = ['if retired', suggest('history', '--clear')]
   if (isAbandoned(job, wall))
@@ -32,7 +37,7 @@ export function remedies(job: JobStatus, suggest: Suggest, wall: number): Remedy
   return [...reruns, retire]
 }
 
-/** A "Run now" has no planned time to rerun, but the operator may want another, unless it was stopped. */
+/** A "Run now" is no planned time, but the operator may want to repeat it, unless it was stopped. */
 function hasFailedTrigger(job: JobStatus): boolean {
   const last = lastEnded(job)
   return !!last?.trigger && isUndone(last) && last.stoppedBy === undefined && !job.triggers && !job.retry

@@ -76,6 +76,13 @@ export const mayOfferRerun = ({ triggers = [] }: JobStatus): boolean => !trigger
 
 export const lastEnded = ({ runs }: JobStatus): JobRun | undefined => runs.find(({ outcome }) => outcome !== 'running')
 
+/** Returns the time of the last run, if that was a "Run now" which has started, and may have done part of its work. */
+export function unfinishedRunNow(job: JobStatus): Date | undefined {
+  const last = lastEnded(job)
+  if (!last?.trigger || !isUndone(last) || last.outcome === 'missed') return undefined
+  return isPlanned(job, +last.slot) || rerunObstacle(job, +last.slot) ? undefined : last.slot
+}
+
 /** Returns the job's problem or, if a pause has silenced it, the one that its last run would cause. */
 export function unresolvedProblem(job: JobStatus): JobStatus['problem'] {
   if (!job.pause) return job.problem

@@ -316,7 +316,9 @@ test('a "Run now" that fails, expires or is stopped is no planned time, but a st
   await stop(FIRST - 3 * DAY + MINUTE)
   it.work = () => assert.fail()
   await it.trigger()
-  assert.deepEqual([await advice(), describeUndone(await it.job())], [['trigger', 'history --clear'], undefined])
+  // The same time keeps the markers of the steps that have committed.
+  const rerun = `trigger --planned-at ${(await it.job()).runs[0].slot.toISOString()}`
+  assert.deepEqual([await advice(), describeUndone(await it.job())], [[rerun, 'history --clear'], undefined])
   it.kill()
   await it.trigger()
   await it.miss(1)
