@@ -28,7 +28,8 @@ export interface Loss extends Seen {
 function findLostPart(before: Mark, now: Mark): LostPart | undefined {
   if (now.readAt >= before.keptUntil || now.cleared > before.cleared) return undefined
   const { pause } = before
-  const hasNewerPause = !!pause && !!now.pause && now.pause.from > pause.from
+  // The newer pause has the earlier time if its host's clock is behind.
+  const hasNewerPause = pause && (now.earlierPauses.includes(pause.id) || Number(now.pause?.from) > pause.from)
   if (pause && !hasNewerPause) {
     const isDue = before.isPaused && now.readAt < (pause.until ?? Number.POSITIVE_INFINITY)
     if (isDue && now.pause?.id !== pause.id) return 'pause'

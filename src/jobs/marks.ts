@@ -14,6 +14,8 @@ export interface Mark {
   readonly lastRun: number
   /** The newest pause, which may have ended. */
   readonly pause: StoredPause | undefined
+  /** The IDs of the few before it. */
+  readonly earlierPauses: readonly string[]
   readonly isPaused: boolean
   /** After this time, the records may have expired, or have been cleared without a trace. */
   readonly keptUntil: number
@@ -23,7 +25,7 @@ export function markOf(record: HistoryRecord, slots: SlotRecord, control: Contro
   const { isEmpty, cleared, floor, runs } = record
   // A miss, or a start that is only inferred, can be withdrawn.
   const started = runs.filter(({ attempt, startedAt }) => attempt > 0 && startedAt !== undefined)
-  const [pause] = control.pauses
+  const [pause, ...earlier] = control.pauses
   const expiresAt = Math.max(record.changedAt, pause?.from ?? 0) + record.retainMs - MAX_SKEW_MS
   return {
     readAt,
@@ -32,6 +34,7 @@ export function markOf(record: HistoryRecord, slots: SlotRecord, control: Contro
     floor,
     lastRun: Math.max(0, ...started.map(({ order, revised = order }) => revised)),
     pause,
+    earlierPauses: earlier.map(({ id }) => id),
     isPaused: !!activePause(control, readAt),
     keptUntil: Math.min(expiresAt, readAt + (slots.historyMs || DEFAULT_RETAIN_MS)),
   }

@@ -38,7 +38,7 @@ function setUp(t, options = {}) {
     state.store = store
     return leases
   }
-  return { state, app: open(state.store), shows, replace }
+  return { state, app: open(state.store), open, shows, replace }
 }
 
 async function register(leases, key: string, work = () => {}) {
@@ -155,6 +155,18 @@ describe('the verdict', { concurrency: true }, () => {
     await replace()
     assert.doesNotMatch(await shows(/^(?!.*All 1 )/), ANY_NOTICE)
   })
+
+  for (const isResumeSeen of [false, true])
+    test(`a new pause from a slower clock is no loss, after a ${isResumeSeen ? 'resume' : 'pause'}`, async (t) => {
+      const { app, open, shows, state } = setUp(t)
+      await succeed(app, 'report')
+      await open(state.store, { environment: shiftedEnvironment({ ms: 60_000 }) }).pauseJob('report', { by: 'ada' })
+      await shows(/Paused by ada/)
+      await app.resumeJob('report')
+      if (isResumeSeen) await shows(/Paused 0/)
+      await app.pauseJob('report', { by: 'bob' })
+      assert.doesNotMatch(await shows(/Paused by bob/), ANY_NOTICE)
+    })
 
   test("a store's start is mentioned for a day, and a promotion first withholds the all-clear", async (t) => {
     const { app, shows, state } = setUp(t)
