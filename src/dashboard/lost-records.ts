@@ -74,8 +74,11 @@ export class LostRecords {
   }
 
   async #check(key: string, job: JobStatus | undefined): Promise<void> {
+    const seen = this.#seen.get(key)
     try {
-      this.#update(key, await this.#readMark(key), job)
+      const mark = await this.#readMark(key)
+      // A read that has ended meanwhile may be newer than this one.
+      if (this.#seen.get(key) === seen) this.#update(key, mark, job)
     } catch (error) {
       // The job's own row reports these.
       if (!['ERR_LEASE_BAD_RECORD', 'ERR_LEASE_UNSUPPORTED'].includes((error as LeaseError).code)) throw error

@@ -1,7 +1,9 @@
 /** When the list may say "No problems". */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { LostRecords } from '../../../src/dashboard/lost-records.js'
 import { createLeases } from '../../../src/index.js'
+import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { PLANNED, RARELY } from '../../support/dashboard/incidents.js'
@@ -167,6 +169,21 @@ describe('the verdict', { concurrency: true }, () => {
       await app.pauseJob('report', { by: 'bob' })
       assert.doesNotMatch(await shows(/Paused by bob/), ANY_NOTICE)
     })
+
+  test('a slow read that another has overtaken is no loss', async (t) => {
+    const { app } = setUp(t)
+    const api = app[OPERATOR_API]
+    await succeed(app, 'backup')
+    const [job, earlier] = [await app.history('backup'), await api.mark('backup')]
+    const reply = Promise.withResolvers()
+    const records = new LostRecords(() => reply.promise)
+    await records.compare(await api.survey('', 10, 10))
+    const slow = records.of(job)
+    await succeed(app, 'backup', 'second')
+    await records.compare(await api.survey('', 10, 10))
+    reply.resolve(earlier)
+    assert.equal(await slow, undefined)
+  })
 
   test("a store's start is mentioned for a day, and a promotion first withholds the all-clear", async (t) => {
     const { app, shows, state } = setUp(t)
