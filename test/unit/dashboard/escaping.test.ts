@@ -31,6 +31,7 @@ const fresh = (value) => ({ last: { value: { problems: [], lostKeys: [], ...valu
 function jobsWith(input: Input) {
   const run = { slot: day(9), attempt: 1, startedAt: day(9), endedAt: day(10), label: input('host') }
   const failed = { ...run, outcome: 'failed', error: input('error') }
+  const stopped = { ...failed, stoppedBy: input('last stopper') }
   const replica = { label: input('replica'), version: input('version'), state: 'alive', lastContactAt: day(10) }
   const base = { key: input('key'), state: 'failed', schedule: { cron: '0 0 * * *', timeZone: 'UTC' }, runs: [] }
   return [
@@ -61,6 +62,8 @@ function jobsWith(input: Input) {
       otherSchedule: { cron: input('other cron'), timeZone: input('other zone') },
       lastSuccessAt: day(9),
     },
+    { state: 'ok', runs: [{ ...run, outcome: 'succeeded', stopAskedBy: input('ignored asker') }] },
+    { problem: 'failed', runs: [stopped], lastFailure: stopped },
     { problem: 'unreadable', schedule: undefined, error: input('damage') },
     { isMissing: true, schedule: undefined },
     { isMissing: true, loss: { part: 'pause', mark: { readAt: NOW, pause: { by: input('lost pauser') } } } },
@@ -83,7 +86,7 @@ function visitsWith(input: Input) {
     [200, { q: input('filter') }, listing],
     [200, { q: key, page: 2 }, fresh({ items: [], unchecked: Array(51).fill({ key }) })],
     ...jobs.map((job) => [job.isMissing ? 404 : 200, { job: key, confirm: key }, fresh({ job, holding })]),
-    ...['pause', 'rerun'].map((name) => [200, { ...confirm, confirm: name }, fresh({ job: jobs[4] })]),
+    ...['pause', 'rerun'].map((name) => [200, { ...confirm, confirm: name }, fresh({ job: jobs[6] })]),
     [200, { view: 'leases', q: key }, fresh({ items: [holding, permit] })],
     [200, { lease: key }, fresh({ items: [holding] })],
     [503, { lease: key }, { ...fresh({ items: [] }), doubt: { error: input('outage') } }],
