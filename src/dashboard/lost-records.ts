@@ -25,8 +25,8 @@ export interface Loss extends Seen {
 }
 
 /** Returns what the store had at `before` and lacks `now`. A later run, pause or clearing replaces what was lost. */
-function findLostPart(before: Mark, now: Mark): LostPart | undefined {
-  if (now.readAt >= before.keptUntil || now.cleared > before.cleared) return undefined
+function findLostPart(before: Mark, now: Mark, noticedAt = now.readAt): LostPart | undefined {
+  if (noticedAt >= before.keptUntil || now.cleared > before.cleared) return undefined
   const { pause } = before
   // The newer pause has the earlier time if its host's clock is behind.
   const hasNewerPause = pause && (now.earlierPauses.includes(pause.id) || Number(now.pause?.from) > pause.from)
@@ -57,7 +57,7 @@ export class LostRecords {
       const [seen, loss, mark] = [this.#seen.get(key), this.#losses.get(key), marks.get(key)]
       if (mark && (!seen || loss || !findLostPart(seen.mark, mark))) this.#update(key, mark, jobs.get(key))
       else if (jobs.has(key)) doubtful.push(key)
-      else if (readAt >= Math.min(seen?.mark.keptUntil ?? 0, (loss?.noticedAt ?? readAt) + NOTICE_MS)) this.#forget(key)
+      else if (readAt >= (loss ? loss.noticedAt + NOTICE_MS : (seen?.mark.keptUntil ?? 0))) this.#forget(key)
       // A job that is still gone, or a key that still looks healthy, is not worth further reads.
       else if (skipped.has(key) ? loss || seen?.isNotable : !loss) doubtful.push(key)
     }
@@ -93,8 +93,8 @@ export class LostRecords {
 
   #update(key: string, mark: Mark, job: JobStatus | undefined): void {
     const seen = this.#seen.get(key)
-    const part = seen && findLostPart(seen.mark, mark)
     const noticedAt = this.#losses.get(key)?.noticedAt ?? mark.readAt
+    const part = seen && findLostPart(seen.mark, mark, noticedAt)
     if (part && mark.readAt < noticedAt + NOTICE_MS) {
       this.#losses.set(key, { ...seen, part, noticedAt })
       return

@@ -4,6 +4,9 @@ import { type HistoryRecord, MAX_SKEW_MS } from './history/record.js'
 import type { Jobs } from './jobs.js'
 import { DEFAULT_RETAIN_MS, type SlotRecord } from './slot-record.js'
 
+/** Longer than the time between two reads of an open page or a scraper. */
+const BRIEF_RETAIN_MS = 300_000
+
 /** How far a job's records had advanced when they were read. No operation takes them back. */
 export interface Mark {
   readonly readAt: number
@@ -27,6 +30,8 @@ export function markOf(record: HistoryRecord, slots: SlotRecord, control: Contro
   const started = runs.filter(({ attempt, startedAt }) => attempt > 0 && startedAt !== undefined)
   const [pause, ...earlier] = control.pauses
   const expiresAt = Math.max(record.changedAt, pause?.from ?? 0) + record.retainMs - MAX_SKEW_MS
+  // The next run of `once()` sets the retention again. Without the slots, which a pause can outlast, it is unknown.
+  const nextRetainMs = slots.historyMs || (record.schedules.length > 0 ? DEFAULT_RETAIN_MS : BRIEF_RETAIN_MS)
   return {
     readAt,
     isEmpty,
@@ -36,7 +41,7 @@ export function markOf(record: HistoryRecord, slots: SlotRecord, control: Contro
     pause,
     earlierPauses: earlier.map(({ id }) => id),
     isPaused: !!activePause(control, readAt),
-    keptUntil: Math.min(expiresAt, readAt + (slots.historyMs || DEFAULT_RETAIN_MS)),
+    keptUntil: Math.min(expiresAt, readAt + nextRetainMs),
   }
 }
 

@@ -5,7 +5,8 @@ import { LostRecords } from '../../../src/dashboard/lost-records.js'
 import { createLeases } from '../../../src/index.js'
 import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
-import { memoryStore } from '../../../src/stores/memory.js'
+import { memoryServer, memoryStore } from '../../../src/stores/memory.js'
+import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { PLANNED, RARELY } from '../../support/dashboard/incidents.js'
 import { shiftedEnvironment } from '../../support/dashboard/shifted.js'
 import {
@@ -41,6 +42,31 @@ function setUp(t, options = {}) {
     return leases
   }
   return { state, app: open(state.store), open, shows, replace }
+}
+
+/** Compares reads in virtual time, in which the store's records expire. */
+function virtual(t) {
+  const env = virtualEnvironment('verdict')
+  const open = () => {
+    const leases = createLeases(memoryServer({ environment: env }).connect(), { environment: env })
+    t.after(() => env.runUntil(leases.close()))
+    return leases
+  }
+  const leases = open()
+  let api = leases[OPERATOR_API]
+  const run = (work) => env.runUntil(work)
+  const records = new LostRecords((key) => api.mark(key))
+  const findLosses = async () => [...(await run(records.compare(await run(api.survey('', 10, 10))))).keys()]
+  const pauseLong = async () => {
+    await run(succeed(leases, 'import', 'first', { retainMs: HOUR_MS }))
+    await run(leases.pauseJob('import'))
+    await env.advance(3 * HOUR_MS)
+    assert.deepEqual(await findLosses(), [])
+  }
+  const loseData = () => {
+    api = open()[OPERATOR_API]
+  }
+  return { env, leases, run, findLosses, pauseLong, loseData }
 }
 
 async function register(leases, key: string, work = () => {}) {
@@ -183,6 +209,28 @@ describe('the verdict', { concurrency: true }, () => {
     await records.compare(await api.survey('', 10, 10))
     reply.resolve(earlier)
     assert.equal(await slow, undefined)
+  })
+
+  test('a job that was resumed, ran and expired between two reads is no loss', async (t) => {
+    const { run, leases, env, pauseLong, findLosses } = virtual(t)
+    await pauseLong()
+    await run(leases.resumeJob('import'))
+    await run(succeed(leases, 'import', 'second', { retainMs: HOUR_MS }))
+    await env.advance(3 * HOUR_MS)
+    assert.equal(await run(leases.history('import')), null)
+    assert.deepEqual(await findLosses(), [])
+  })
+
+  test('the loss of a pause that has outlasted the slots is reported for a day', async (t) => {
+    const { env, pauseLong, findLosses, loseData } = virtual(t)
+    await pauseLong()
+    loseData()
+    for (const hours of [0, 23]) {
+      await env.advance(hours * HOUR_MS)
+      assert.deepEqual(await findLosses(), ['import'])
+    }
+    await env.advance(HOUR_MS)
+    assert.deepEqual(await findLosses(), [])
   })
 
   test("a store's start is mentioned for a day, and a promotion first withholds the all-clear", async (t) => {
