@@ -25,10 +25,11 @@ export interface Loss extends Seen {
 }
 
 /** Returns what the store had at `before` and lacks `now`. A later run, pause or clearing replaces what was lost. */
-function findLostPart(before: Mark, now: Mark): LostPart | undefined {
-  if (now.readAt >= before.keptUntil || now.cleared > before.cleared) return undefined
+function findLostPart(before: Mark, now: Mark, noticedAt = now.readAt): LostPart | undefined {
+  if (noticedAt >= before.keptUntil || now.cleared > before.cleared) return undefined
   const { pause } = before
-  const hasNewerPause = !!pause && !!now.pause && now.pause.from > pause.from
+  // The newer pause has the earlier time if its host's clock is behind.
+  const hasNewerPause = pause && (now.earlierPauses.includes(pause.id) || Number(now.pause?.from) > pause.from)
   if (pause && !hasNewerPause) {
     const isDue = before.isPaused && now.readAt < (pause.until ?? Number.POSITIVE_INFINITY)
     if (isDue && now.pause?.id !== pause.id) return 'pause'
@@ -56,7 +57,7 @@ export class LostRecords {
       const [seen, loss, mark] = [this.#seen.get(key), this.#losses.get(key), marks.get(key)]
       if (mark && (!seen || loss || !findLostPart(seen.mark, mark))) this.#update(key, mark, jobs.get(key))
       else if (jobs.has(key)) doubtful.push(key)
-      else if (readAt >= Math.min(seen?.mark.keptUntil ?? 0, (loss?.noticedAt ?? readAt) + NOTICE_MS)) this.#forget(key)
+      else if (readAt >= (loss ? loss.noticedAt + NOTICE_MS : (seen?.mark.keptUntil ?? 0))) this.#forget(key)
       // A job that is still gone, or a key that still looks healthy, is not worth further reads.
       else if (skipped.has(key) ? loss || seen?.isNotable : !loss) doubtful.push(key)
     }
@@ -73,8 +74,11 @@ export class LostRecords {
   }
 
   async #check(key: string, job: JobStatus | undefined): Promise<void> {
+    const seen = this.#seen.get(key)
     try {
-      this.#update(key, await this.#readMark(key), job)
+      const mark = await this.#readMark(key)
+      // A read that has ended meanwhile may be newer than this one.
+      if (this.#seen.get(key) === seen) this.#update(key, mark, job)
     } catch (error) {
       // The job's own row reports these.
       if (!['ERR_LEASE_BAD_RECORD', 'ERR_LEASE_UNSUPPORTED'].includes((error as LeaseError).code)) throw error
@@ -89,8 +93,8 @@ export class LostRecords {
 
   #update(key: string, mark: Mark, job: JobStatus | undefined): void {
     const seen = this.#seen.get(key)
-    const part = seen && findLostPart(seen.mark, mark)
     const noticedAt = this.#losses.get(key)?.noticedAt ?? mark.readAt
+    const part = seen && findLostPart(seen.mark, mark, noticedAt)
     if (part && mark.readAt < noticedAt + NOTICE_MS) {
       this.#losses.set(key, { ...seen, part, noticedAt })
       return
