@@ -4,14 +4,13 @@
  */
 import { spawn } from 'node:child_process'
 import { closeSync, fstatSync } from 'node:fs'
-import { Socket } from 'node:net'
 import type { Readable } from 'node:stream'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
 import { within } from '../../util/within.js'
 import { flushWhileRead, relay, say } from '../output/output.js'
 import { attempt, openFilesLimit, withoutInherited } from '../process/descriptors.js'
-import { hasMadePipes, openPipe, PIPES_PER_SHELL, type Pipe, preparePipes, SUPPORTS_PIPES } from '../process/pipes.js'
+import { hasMadePipes, openPipe, type Pipe, readPipe, SUPPORTS_PIPES } from '../process/pipes.js'
 import { withoutSecrets } from '../process/secrets.js'
 import { SHELL } from '../process/shell.js'
 import { LinePrefixer } from './line-prefixer.js'
@@ -118,7 +117,7 @@ export class OutputCapture {
     if (targets.length === 0 || !hasMadePipes()) return undefined
     const capture = new OutputCapture(key)
     capture.#keepsTail = false
-    const needed = 2 * (openPipes + targets.length) + PIPES_PER_SHELL
+    const needed = 2 * (openPipes + targets.length)
     try {
       if (needed > DESCRIPTOR_SHARE * (attempt(openFilesLimit) ?? 0)) throw new Error('raise the limit on open files')
       await capture.#openPipes(targets)
@@ -146,9 +145,9 @@ export class OutputCapture {
       for (const { reader, writer } of pipes.values()) for (const fd of [reader, writer]) closeSync(fd)
       throw error
     }
-    for (const [target, { reader }] of pipes)
+    for (const [target, pipe] of pipes)
       this.read(
-        new Socket({ fd: reader, writable: false }).on('close', () => openPipes--),
+        readPipe(pipe).on('close', () => openPipes--),
         target,
       )
     this.stdio = [pipes.get(isJoined ? 2 : 1)?.writer ?? 'inherit', pipes.get(2)?.writer ?? 'inherit']
@@ -194,8 +193,7 @@ export class OutputCapture {
    * keeps a pipe open can go on writing after holdfast has exited.
    */
   async finish(handsOver = true): Promise<Buffer> {
-    const writers = [...new Set(this.stdio)].filter((fd) => typeof fd === 'number')
-    for (const fd of writers) closeSync(fd)
+    for (const fd of new Set(this.stdio)) if (typeof fd === 'number') closeSync(fd)
     this.#maxBacklog = BACKLOG_BYTES.ended
     for (const stream of this.#streams.keys()) stream.resume()
     const closings = [...this.#streams].map(([stream, reading]) => {
@@ -206,7 +204,6 @@ export class OutputCapture {
     for (const { flush } of this.#streams.values()) flush()
     this.#isFinished = true
     this.#countLeft(this.#backlog)
-    if (writers.length > 0) void preparePipes()
     // The cut may have divided a character of UTF-8, which a strict reader would refuse.
     const isWhole = (byte: number, index: number) => (byte & 0xc0) !== 0x80 || index === 3
     return this.#tail.length < TAIL_BYTES ? this.#tail : this.#tail.subarray(this.#tail.findIndex(isWhole))

@@ -2,11 +2,12 @@
  * Makes real pipes for commands. Those of Node.js are sockets, on which `> /dev/stderr` fails on Linux.
  *
  * A shell starts a pipeline, and this process opens its pipes through `/proc`, which needs no writable directory.
- * Starting a shell takes several milliseconds, so it makes pipes for several runs. Each pipe is used only once.
+ * That takes several milliseconds and a process for each pipe, so a pipe is used again once it has no writer left.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, constants, fchmodSync, fstatSync, openSync } from 'node:fs'
+import { Socket } from 'node:net'
 import type { Readable } from 'node:stream'
 import { ENGINE } from '../../runtime/engine.js'
 import { systemEnvironment } from '../../runtime/environment.js'
@@ -16,15 +17,17 @@ import { SHELL } from './shell.js'
 
 /** Other runtimes do not read from a socket that was created from a descriptor. */
 export const SUPPORTS_PIPES = ENGINE === 'node' && process.platform === 'linux'
-export const PIPES_PER_SHELL = 16
+const PIPES_PER_RUN = 2
+/** The most pipes that one shell makes, and that are kept unused. */
+const MAX_PIPES = 16
 const TIMEOUT_MS = 10_000
 /**
- * Each stage prints its directory in `/proc`, and keeps its pipe as descriptor 5 until the shell's input ends. A line
- * is printed even if `/proc` is missing.
+ * Each stage that is appended prints its directory in `/proc`, and keeps its pipe as descriptor 5 until the shell's
+ * input ends. A line is printed even if `/proc` is missing.
  */
 const SCRIPT = `trap '' HUP INT QUIT TERM; exec 3>&1 4<&0
 hold() { exec 5<&0 <&4 >&3; cd -P /proc/self; pwd; read -r line; }
-:${' | hold'.repeat(PIPES_PER_SHELL)}`
+:`
 
 export interface Pipe {
   readonly reader: number
@@ -34,6 +37,7 @@ export interface Pipe {
 /** The reading ends of unused pipes. */
 const spare: number[] = []
 let making: Promise<void> | undefined
+let waiting = 0
 let hasSucceeded = false
 
 /** Whether pipes can be made on this host, as far as {@link preparePipes} has found. */
@@ -41,7 +45,10 @@ export const hasMadePipes = (): boolean => hasSucceeded
 
 /** The caller must close both ends. Rejects if no pipe can be made. */
 export async function openPipe(): Promise<Pipe> {
-  while (spare.length === 0) await makePipes()
+  while (spare.length === 0) {
+    waiting++
+    await makePipes().finally(() => waiting--)
+  }
   const reader = spare.pop() as number
   try {
     // A command that changes its user must still be able to open /dev/stdout. The pipe has no path outside `/proc`.
@@ -53,25 +60,31 @@ export async function openPipe(): Promise<Pipe> {
   }
 }
 
-/** Makes pipes ahead of the next run. */
+/** Returns a stream that reads from the pipe, and closes its reading end afterwards. */
+export const readPipe = ({ reader }: Pipe): Socket =>
+  new Socket({ fd: reader, writable: false }).on('end', () => {
+    if (spare.length < MAX_PIPES) attempt(() => spare.push(openReader(`/proc/self/fd/${reader}`)))
+  })
+
+/** Makes pipes ahead of the first run. */
 export async function preparePipes(): Promise<void> {
-  if (SUPPORTS_PIPES && spare.length < 2) await makePipes().catch(() => {})
+  if (SUPPORTS_PIPES) await makePipes().catch(() => {})
 }
 
 function makePipes(): Promise<void> {
-  making ??= runShell().finally(() => {
+  making ??= runShell(Math.min(Math.max(waiting, PIPES_PER_RUN), MAX_PIPES)).finally(() => {
     making = undefined
   })
   return making
 }
 
-async function runShell(): Promise<void> {
+async function runShell(count: number): Promise<void> {
   const stdio = withoutInherited(['pipe', 'pipe', 'ignore'] as const)
-  const shell = spawn(SHELL, ['-c', SCRIPT], { stdio, cwd: '/', detached: true, env: {} })
+  const shell = spawn(SHELL, ['-c', SCRIPT + ' | hold'.repeat(count)], { stdio, cwd: '/', detached: true, env: {} })
   try {
     await once(shell, 'spawn')
-    const directories = await within(systemEnvironment().clock, TIMEOUT_MS, readLines(shell.stdout as Readable))
-    if (directories?.length !== PIPES_PER_SHELL) throw new Error(`${SHELL} could not start a pipeline`)
+    const directories = await within(systemEnvironment().clock, TIMEOUT_MS, readLines(shell.stdout as Readable, count))
+    if (directories?.length !== count) throw new Error(`${SHELL} could not start a pipeline`)
     for (const directory of directories) spare.push(openReader(`${directory}/fd/5`))
     hasSucceeded = true
   } finally {
@@ -80,11 +93,11 @@ async function runShell(): Promise<void> {
   }
 }
 
-async function readLines(stream: Readable): Promise<string[]> {
+async function readLines(stream: Readable, count: number): Promise<string[]> {
   let text = ''
   for await (const chunk of stream) {
     text += chunk
-    if (text.split('\n').length > PIPES_PER_SHELL) break
+    if (text.split('\n').length > count) break
   }
   return text.split('\n').slice(0, -1)
 }

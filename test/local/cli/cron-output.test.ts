@@ -140,7 +140,7 @@ describe('the output of cron', { concurrency: 4 }, () => {
     await stop(replica)
   })
 
-  isolatedLinuxTest('runs leave no descriptors open, and a low limit on them fails no run', async (cli) => {
+  isolatedLinuxTest('runs leave few descriptors open, and a low limit on them fails no run', async (cli) => {
     const jobs = Object.fromEntries(
       Array.from({ length: 40 }, (_, n) => [`k${n}`, 'readlink /dev/fd/1 /dev/fd/2; flock -s gate true']),
     )
@@ -154,7 +154,34 @@ describe('the output of cron', { concurrency: 4 }, () => {
     await eventually('all runs have succeeded', () => replica.stderr().match(/succeeded/g)?.length === 40)
     assert.equal(replica.stderr().match(/raise the limit on open files/g)?.length, 1)
     const used = replica.stdout().match(/^pipe:.*/gm)
-    await eventually('the pipes are closed', () => !used.some((pipe) => linksOf(replica.pid).includes(pipe)))
+    const kept = () =>
+      linksOf(replica.pid)
+        .match(/^pipe:.*/gm)
+        .filter((pipe) => used.includes(pipe))
+    assert.ok(used.length > 16)
+    await eventually('only the spare pipes are open', () => kept().length <= 16)
+    await stop(replica)
+  })
+
+  isolatedLinuxTest('later runs use the pipes of the first, and so need no further processes', async (cli) => {
+    const replica = cli.start(['cron', ...EVERY_SECOND, 'readlink /dev/fd/1 /dev/fd/2'])
+    await replica.waitForOutput(/^(?:pipe:.*\n){6}/)
+    assert.equal(new Set((await stop(replica)).stdout.match(/^pipe:.*/gm)).size, 2)
+  })
+
+  isolatedLinuxTest('a pipe that a process keeps open is not given to another run', async (cli) => {
+    const script = `readlink /dev/fd/1; timeout 60 sh -c 'until [ -e go ]; do sleep 0.1; done' &`
+    const replica = cli.start(['cron', '--leftovers=leave', '--on-failure=:', ...EVERY_SECOND, script])
+    const [pipes] = await replica.waitForOutput(/^(?:pipe:.*\n){3}/)
+    touch(cli, 'go')
+    await stop(replica)
+    assert.equal(new Set(pipes.match(/^pipe:.*/gm)).size, 3)
+  })
+
+  isolatedLinuxTest('a job runs with few descriptors to spare', async (cli) => {
+    const replica = startIn(cli, 'ulimit -n 48; exec "$@"', [...EVERY_SECOND, 'echo a >/dev/stdout'])
+    await replica.waitForOutput(/(?:(?:succeeded|failed|cannot|could not)[\s\S]*){2}/)
+    assert.doesNotMatch(replica.stderr(), /failed|cannot|could not/)
     await stop(replica)
   })
 })
