@@ -3,8 +3,9 @@
  * non-blocking, which would make writes fail in the child command that shares them. Writes are asynchronous, so that a
  * stalled reader (`2>&1 | less`) cannot make holdfast miss a lease deadline.
  */
-import { constants, fstatSync, openSync, readFileSync, write } from 'node:fs'
+import { constants, fstatSync, openSync, readFileSync, write, writeSync } from 'node:fs'
 import { Writable } from 'node:stream'
+import { ENGINE } from '../../runtime/engine.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { escapeJson } from '../../util/controls.js'
 import { CliError, EXIT } from '../exit.js'
@@ -142,11 +143,28 @@ async function writeAll(fd: number, bytes: Buffer): Promise<NodeJS.ErrnoExceptio
   return null
 }
 
-const writeOnce = (fd: number, bytes: Buffer): Promise<number | NodeJS.ErrnoException> =>
-  new Promise((resolve) => write(nonBlockingDescriptor(fd), bytes, (error, written) => resolve(error ?? written)))
+/** The start of `bytes` that a pipe keeps together, so that another writer's output cannot land inside a line. */
+function wholeLines(bytes: Buffer): Buffer {
+  const end = bytes.lastIndexOf('\n', PIPE_BUF - 1) + 1 || bytes.indexOf('\n') + 1
+  return end > 0 ? bytes.subarray(0, end) : bytes
+}
+
+async function writeOnce(fd: number, bytes: Buffer): Promise<number | NodeJS.ErrnoException> {
+  const own = nonBlockingDescriptor(fd)
+  const isDivided = bytes.length > PIPE_BUF && pipes.has(fd)
+  const piece = isDivided ? wholeLines(bytes) : bytes
+  try {
+    // A turn of the event loop for each piece would be slow.
+    if (isDivided && own !== fd && ENGINE === 'node') return writeSync(own, piece)
+  } catch {
+    // The write below reports the error, unless the reader has made room by then.
+  }
+  return new Promise((resolve) => write(own, piece, (error, written) => resolve(error ?? written)))
+}
 
 const O_ACCMODE = 3
 const descriptors = new Map<number, number>()
+const pipes = new Set<number>()
 
 /**
  * Reopens a pipe or terminal as a private non-blocking descriptor, because a thread blocked in a write prevents Node.js
@@ -160,6 +178,7 @@ function nonBlockingDescriptor(fd: number): number {
     const { O_WRONLY, O_NONBLOCK, O_NOCTTY } = constants
     // For `bigint`, see `findFiles()` in descriptors.ts.
     const stats = fstatSync(fd, { bigint: true })
+    if (stats.isFIFO()) pipes.add(fd)
     // Reopening must not make a read-only descriptor writable.
     const flags = /^flags:\s*(\d+)/m.exec(readFileSync(`/proc/self/fdinfo/${fd}`, 'latin1'))?.[1]
     const isWritable = (Number.parseInt(flags ?? '0', 8) & O_ACCMODE) !== constants.O_RDONLY

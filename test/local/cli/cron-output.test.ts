@@ -89,6 +89,17 @@ describe('the output of cron', { concurrency: 4 }, () => {
     assert.ok(read(cli, 'out') === bytes.toString('latin1'))
   })
 
+  isolatedLinuxTest('the lines of a job stay whole in a full pipe that another program writes to', async (cli) => {
+    const lines = (word) => `for i in $(seq 20000); do echo ${word.repeat(50)}; done`
+    await crontabDueNow(cli, { job: `touch started; ${lines('a')}` })
+    const other = `while [ ! -e started ] && [ -e "$HOME" ]; do sleep 0.01; done; ${lines('b')}`
+    const slowReader = '>(exec dd bs=64 of=out status=none)'
+    const replica = startIn(cli, `exec > ${slowReader}; (${other}) & exec "$@"`, ['--file=tab'])
+    await eventually('all lines have arrived', () => read(cli, 'out').length === 2 * 20_000 * 51)
+    await stop(replica)
+    assert.deepEqual(new Set(read(cli, 'out').split('\n')), new Set(['a'.repeat(50), 'b'.repeat(50), '']))
+  })
+
   isolatedLinuxTest('behind a stalled reader, jobs that write wait, and nothing is lost', async (cli) => {
     const noisy = Array.from(
       { length: 12 },
