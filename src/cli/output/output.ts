@@ -9,6 +9,7 @@ import { ENGINE } from '../../runtime/engine.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { escapeJson } from '../../util/controls.js'
 import { CliError, EXIT } from '../exit.js'
+import { SHELL } from '../process/shell.js'
 import { printable } from './printable.js'
 
 export { printable }
@@ -109,11 +110,12 @@ export async function printError(text: string): Promise<void> {
   await writeAll(2, Buffer.from(text))
 }
 
-/** Waits until all queued messages are written, for at most `withinMs`. */
-export async function flushMessages(withinMs: number): Promise<void> {
+/** Waits until all queued messages are written, for at most `withinMs`. Returns whether they were. */
+export async function flushMessages(withinMs: number): Promise<boolean> {
   const done = new AbortController()
   void Promise.all([queue, stdoutQueue]).then(() => done.abort())
   await sleep(systemEnvironment().clock, withinMs, { signal: done.signal, keepAlive: true })
+  return done.signal.aborted
 }
 
 let writtenBytes = 0
@@ -159,7 +161,28 @@ async function writeOnce(fd: number, bytes: Buffer): Promise<number | NodeJS.Err
   } catch {
     // The write below reports the error, unless the reader has made room by then.
   }
-  return new Promise((resolve) => write(own, piece, (error, written) => resolve(error ?? written)))
+  const { promise, resolve } = Promise.withResolvers<number | NodeJS.ErrnoException>()
+  write(own, piece, (error, written) => resolve(error ?? written))
+  if (own !== fd) return promise
+  blockingWrites++
+  return promise.finally(() => blockingWrites--)
+}
+
+let blockingWrites = 0
+
+/**
+ * Call this before exiting if {@link flushMessages} has timed out. Node.js would wait for a thread that is blocked in a
+ * write, as to a socket that nothing reads. Replacing the process ends that thread.
+ */
+export function abandonWrites(): void {
+  if (blockingWrites === 0 || process.platform === 'win32') return
+  process.once('exit', (code) => {
+    try {
+      process.execve?.(SHELL, [SHELL, '-c', `exit ${code}`], {})
+    } catch {
+      // Without a shell, the exit waits for the reader.
+    }
+  })
 }
 
 const O_ACCMODE = 3

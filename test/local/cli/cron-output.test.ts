@@ -5,6 +5,7 @@ import { randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
 import { CODE_CACHE, eventually, isolatedLinuxTest, isolatedTest, MAIN } from '../../support/cli/fixture.js'
 import { crontabDueNow } from '../../support/cli/jobs.js'
 
@@ -25,6 +26,17 @@ const LATE_READER = '>(while [ ! -e go ] && [ -e "$HOME" ]; do sleep 0.1; done; 
 const sequence = (count: number) => Array.from({ length: count }, (_, index) => `${index + 1}\n`).join('')
 
 describe('the output of cron', { concurrency: 4 }, () => {
+  isolatedLinuxTest('a socket that nothing reads does not prevent the exit', async (cli) => {
+    await crontabDueNow(cli, { job: 'echo up >&2; exec yes' })
+    const replica = cli.start(['cron', '--file=tab'])
+    replica.process.stdout.pause()
+    await replica.waitForOutput(/^up$/m)
+    await delay(2_000)
+    replica.process.kill('SIGTERM')
+    assert.equal(await replica.exited, 0)
+    await replica.waitForOutput(/failed with exit code 143[\s\S]*bytes unwritten/)
+  })
+
   isolatedLinuxTest('a job and a hook that open /dev/stdout keep a log, and the order in it', async (cli) => {
     await crontabDueNow(cli, { job: REOPEN })
     writeFileSync(join(cli.directory, 'log'), 'earlier\n')
