@@ -167,7 +167,8 @@ export class OutputCapture {
       void relay(fd, chunk).then((error) => {
         // A failure of stderr cannot be reported.
         if (error && fd === 1)
-          sayOnce(`${error.code}`, `could not write to stdout (${error.code}); the output of commands is being lost`)
+          sayOnce('lost', `could not write to stdout (${error.code}); the output of commands is being lost`)
+        else if (fd === 1) said.delete('lost')
         count(-chunk.length)
         if (backlog <= this.#maxBacklog) stream.resume()
       })

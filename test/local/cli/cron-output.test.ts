@@ -89,6 +89,14 @@ describe('the output of cron', { concurrency: 4 }, () => {
     await stop(replica)
   })
 
+  isolatedLinuxTest('output that is lost again after the log was emptied is reported again', async (cli) => {
+    const replica = startIn(cli, 'ulimit -f 8192; exec "$@" >>log', [...EVERY_SECOND, 'head -c 9000000 /dev/zero'])
+    await replica.waitForOutput(/being lost/)
+    touch(cli, 'log')
+    await replica.waitForOutput(/being lost[\s\S]*being lost/)
+    await stop(replica)
+  })
+
   isolatedLinuxTest('binary output that is in flight at the exit reaches a late reader unchanged', async (cli) => {
     const bytes = Buffer.concat([randomBytes(150_000), Buffer.from([0xc3])])
     writeFileSync(join(cli.directory, 'data'), bytes)
