@@ -5,6 +5,7 @@ import { randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
 import { CODE_CACHE, eventually, isolatedLinuxTest, isolatedTest, MAIN } from '../../support/cli/fixture.js'
 import { crontabDueNow } from '../../support/cli/jobs.js'
 
@@ -25,6 +26,17 @@ const LATE_READER = '>(while [ ! -e go ] && [ -e "$HOME" ]; do sleep 0.1; done; 
 const sequence = (count: number) => Array.from({ length: count }, (_, index) => `${index + 1}\n`).join('')
 
 describe('the output of cron', { concurrency: 4 }, () => {
+  isolatedLinuxTest('a socket that nothing reads does not prevent the exit', async (cli) => {
+    await crontabDueNow(cli, { job: 'echo up >&2; exec yes' })
+    const replica = cli.start(['cron', '--file=tab'])
+    replica.process.stdout.pause()
+    await replica.waitForOutput(/^up$/m)
+    await delay(2_000)
+    replica.process.kill('SIGTERM')
+    assert.equal(await replica.exited, 0)
+    await replica.waitForOutput(/failed with exit code 143[\s\S]*bytes unwritten/)
+  })
+
   isolatedLinuxTest('a job and a hook that open /dev/stdout keep a log, and the order in it', async (cli) => {
     await crontabDueNow(cli, { job: REOPEN })
     writeFileSync(join(cli.directory, 'log'), 'earlier\n')
@@ -77,6 +89,14 @@ describe('the output of cron', { concurrency: 4 }, () => {
     await stop(replica)
   })
 
+  isolatedLinuxTest('output that is lost again after the log was emptied is reported again', async (cli) => {
+    const replica = startIn(cli, 'ulimit -f 8192; exec "$@" >>log', [...EVERY_SECOND, 'head -c 9000000 /dev/zero'])
+    await replica.waitForOutput(/being lost/)
+    touch(cli, 'log')
+    await replica.waitForOutput(/being lost[\s\S]*being lost/)
+    await stop(replica)
+  })
+
   isolatedLinuxTest('binary output that is in flight at the exit reaches a late reader unchanged', async (cli) => {
     const bytes = Buffer.concat([randomBytes(150_000), Buffer.from([0xc3])])
     writeFileSync(join(cli.directory, 'data'), bytes)
@@ -87,6 +107,17 @@ describe('the output of cron', { concurrency: 4 }, () => {
     setTimeout(touch, 3_000, cli, 'go')
     assert.equal((await replica.ended).code, 0)
     assert.ok(read(cli, 'out') === bytes.toString('latin1'))
+  })
+
+  isolatedLinuxTest('the lines of a job stay whole in a full pipe that another program writes to', async (cli) => {
+    const lines = (word) => `for i in $(seq 20000); do echo ${word.repeat(50)}; done`
+    await crontabDueNow(cli, { job: `touch started; ${lines('a')}` })
+    const other = `while [ ! -e started ] && [ -e "$HOME" ]; do sleep 0.01; done; ${lines('b')}`
+    const slowReader = '>(exec dd bs=64 of=out status=none)'
+    const replica = startIn(cli, `exec > ${slowReader}; (${other}) & exec "$@"`, ['--file=tab'])
+    await eventually('all lines have arrived', () => read(cli, 'out').length === 2 * 20_000 * 51)
+    await stop(replica)
+    assert.deepEqual(new Set(read(cli, 'out').split('\n')), new Set(['a'.repeat(50), 'b'.repeat(50), '']))
   })
 
   isolatedLinuxTest('behind a stalled reader, jobs that write wait, and nothing is lost', async (cli) => {
@@ -140,7 +171,7 @@ describe('the output of cron', { concurrency: 4 }, () => {
     await stop(replica)
   })
 
-  isolatedLinuxTest('runs leave no descriptors open, and a low limit on them fails no run', async (cli) => {
+  isolatedLinuxTest('runs leave few descriptors open, and a low limit on them fails no run', async (cli) => {
     const jobs = Object.fromEntries(
       Array.from({ length: 40 }, (_, n) => [`k${n}`, 'readlink /dev/fd/1 /dev/fd/2; flock -s gate true']),
     )
@@ -154,7 +185,34 @@ describe('the output of cron', { concurrency: 4 }, () => {
     await eventually('all runs have succeeded', () => replica.stderr().match(/succeeded/g)?.length === 40)
     assert.equal(replica.stderr().match(/raise the limit on open files/g)?.length, 1)
     const used = replica.stdout().match(/^pipe:.*/gm)
-    await eventually('the pipes are closed', () => !used.some((pipe) => linksOf(replica.pid).includes(pipe)))
+    const kept = () =>
+      linksOf(replica.pid)
+        .match(/^pipe:.*/gm)
+        .filter((pipe) => used.includes(pipe))
+    assert.ok(used.length > 16)
+    await eventually('only the spare pipes are open', () => kept().length <= 16)
+    await stop(replica)
+  })
+
+  isolatedLinuxTest('later runs use the pipes of the first, and so need no further processes', async (cli) => {
+    const replica = cli.start(['cron', ...EVERY_SECOND, 'readlink /dev/fd/1 /dev/fd/2'])
+    await replica.waitForOutput(/^(?:pipe:.*\n){6}/)
+    assert.equal(new Set((await stop(replica)).stdout.match(/^pipe:.*/gm)).size, 2)
+  })
+
+  isolatedLinuxTest('a pipe that a process keeps open is not given to another run', async (cli) => {
+    const script = `readlink /dev/fd/1; timeout 60 sh -c 'until [ -e go ]; do sleep 0.1; done' &`
+    const replica = cli.start(['cron', '--leftovers=leave', '--on-failure=:', ...EVERY_SECOND, script])
+    const [pipes] = await replica.waitForOutput(/^(?:pipe:.*\n){3}/)
+    touch(cli, 'go')
+    await stop(replica)
+    assert.equal(new Set(pipes.match(/^pipe:.*/gm)).size, 3)
+  })
+
+  isolatedLinuxTest('a job runs with few descriptors to spare', async (cli) => {
+    const replica = startIn(cli, 'ulimit -n 48; exec "$@"', [...EVERY_SECOND, 'echo a >/dev/stdout'])
+    await replica.waitForOutput(/(?:(?:succeeded|failed|cannot|could not)[\s\S]*){2}/)
+    assert.doesNotMatch(replica.stderr(), /failed|cannot|could not/)
     await stop(replica)
   })
 })
