@@ -161,8 +161,10 @@ async function writeOnce(fd: number, bytes: Buffer): Promise<number | NodeJS.Err
   } catch {
     // The write below reports the error, unless the reader has made room by then.
   }
-  const { promise, resolve } = Promise.withResolvers<number | NodeJS.ErrnoException>()
-  write(own, piece, (error, written) => resolve(error ?? written))
+  // This also prints the refusal of an old Node.js, which lacks Promise.withResolvers().
+  const promise = new Promise<number | NodeJS.ErrnoException>((resolve) =>
+    write(own, piece, (error, written) => resolve(error ?? written)),
+  )
   if (own !== fd) return promise
   blockingWrites++
   return promise.finally(() => blockingWrites--)
