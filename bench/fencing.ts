@@ -2,7 +2,6 @@ import { createLeases } from '../src/index.js'
 import { memoryStore } from '../src/stores/memory.js'
 import { EMPTY, KINDS, migrate, openResource } from '../test/support/fencing/fenced-resources.js'
 import { FencingFixture } from '../test/support/fencing/paused-holders.js'
-import { guardTimes } from './support/guard-costs.js'
 import { MARKERS_HEAD, measureMarkers } from './support/markers.js'
 import { medianOf } from './support/median.js'
 import { interval } from './support/rounds.js'
@@ -14,6 +13,8 @@ export const summary = 'guarded writes compared with plain writes, for every gua
 const IN_A_ROW = 50
 
 export async function run([rounds = '9']: readonly string[]): Promise<void> {
+  // This needs the clients that `npm run test:setup` installs, which listing the benchmarks must not.
+  const { guardTimes } = await import('./support/guard-costs.js')
   const fixture = await FencingFixture.open()
   const leases = createLeases(memoryStore(), { ttlMs: 600_000 })
   const rows: string[][] = []

@@ -10,7 +10,6 @@ import { KINDS, type Kind } from '../src/verification/torture/names.js'
 import { shutDown } from '../src/verification/torture/servers/process.js'
 import { WorkerProcess } from '../src/verification/torture/worker-process.js'
 import type { Report, Timings } from './jobs/round-trips.js'
-import { guardRoundTrips } from './support/guard-costs.js'
 import { storeName } from './support/store-names.js'
 import { table } from './support/table.js'
 
@@ -33,11 +32,14 @@ const COLUMNS: Record<keyof Timings, string> = {
 export async function run(args: readonly string[]): Promise<void> {
   const isOnlyGuards = args.join() === 'guards'
   // This comes first, because no server can start once the stores' have been shut down.
-  const guards = isOnlyGuards || args.length === 0 ? await guardRoundTrips() : undefined
+  const guards = isOnlyGuards || args.length === 0 ? await measureGuards() : undefined
   if (!isOnlyGuards) await measureStores(args)
   if (!guards) return
   console.log(`\nRound trips of the SQL guards, counted by a relay. Each transaction has one statement.\n\n${guards}`)
 }
+
+/** Imports late, because listing the benchmarks must not need the clients that `npm run test:setup` installs. */
+const measureGuards = async (): Promise<string> => (await import('./support/guard-costs.js')).guardRoundTrips()
 
 async function measureStores(args: readonly string[]): Promise<void> {
   const unknown = args.find((name) => !NETWORK_KINDS.includes(name as Kind))
