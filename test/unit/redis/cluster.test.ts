@@ -19,7 +19,8 @@ function setUp() {
   })
   const topology = { clock: env.clock, masters: async () => nodes, describeForeignSeeds: async () => [] }
   const call = { signal: new AbortController().signal, asMember: true }
-  const probe = () => env.runUntil(probeCluster(topology, { refresh: async () => {}, findings: [] }, call))
+  const mismatch = { refresh: async () => {}, findings: [] }
+  const probe = () => env.runUntil(probeCluster(topology, mismatch, call, async () => undefined))
   return { env, replyMs, probe }
 }
 
