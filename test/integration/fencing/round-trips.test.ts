@@ -106,14 +106,9 @@ describe('advance() without a transaction', () => {
   for (const name of clientsOf('postgres'))
     test(`${name}: a connection that closes is an unknown outcome, and a refusal is not`, async (t) => {
       const key = `closing ${name}`
-      let isSent = false
-      const proxy = await relay(
-        postgres.server.port,
-        (chunk, socket) => (isSent ? socket.end() : socket.write(chunk)),
-        (chunk, upstream) => {
-          isSent = chunk.includes('987654321')
-          upstream.write(chunk)
-        },
+      // The reply to the check contains the token.
+      const proxy = await relay(postgres.server.port, (chunk, socket) =>
+        chunk.includes('987654321') ? socket.end() : socket.write(chunk),
       )
       const url = postgres.url.replace(`:${postgres.server.port}`, `:${proxy.port}`)
       const { guard } = await open(t, name, url)
@@ -121,6 +116,7 @@ describe('advance() without a transaction', () => {
       await guard.advance({ key, fence: 1n })
       await assert.rejects(guard.advance({ key, scope: '\0', fence: 2n }), (error) => error.effect === undefined)
       await assert.rejects(guard.advance({ key, fence: 987_654_321n }), { effect: 'unknown' })
+      assert.deepEqual(await tokenOf(key), ['987654321'])
     })
 
   for (const name of ['the driver', 'Kysely'])
