@@ -48,7 +48,7 @@ export function enclose(
   pool: object,
   { schema, table }: FenceTableName,
   claims: readonly Claim[],
-): <T>(view: object, work: (origin: () => Origin) => T) => T {
+): <T>(view: object, work: (origin: () => Origin) => Promise<T>) => Promise<T> {
   const idOf = ({ presented }: Claim) => JSON.stringify([schema, table, presented.resource])
   const outer = enclosingWrites.getStore() ?? []
   const nested = claims.find((claim) => outer.some((each) => each.pool === pool && each.resourceIds.has(idOf(claim))))
@@ -59,7 +59,11 @@ export function enclose(
     )
   return (view, work) => {
     const enclosing = { pool, resourceIds: new Set(claims.map(idOf)), view }
-    return enclosingWrites.run([...outer, enclosing], work, originFor(enclosing))
+    const working = enclosingWrites.run([...outer, enclosing], work, originFor(enclosing))
+    // A timer keeps the callback's context, but a callback that has ended cannot wait for that timer's write.
+    const onEnd = () => enclosing.resourceIds.clear()
+    working.then(onEnd, onEnd)
+    return working
   }
 }
 

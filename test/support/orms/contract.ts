@@ -275,6 +275,22 @@ function defineTests({ dialect, url, sql, isSerializable }: Database, name: stri
     )
   })
 
+  test('accepts a write that an earlier callback has set off, whether that has committed or failed', async () => {
+    const { guard, lease, add, balance } = await setUp()
+    for (const end of [() => {}, () => Promise.reject(new Error('failed'))]) {
+      const ended = Promise.withResolvers<void>()
+      let later: Promise<unknown> | undefined
+      const work = () => {
+        later = ended.promise.then(() => guard.write(lease, add))
+        return end()
+      }
+      await guard.write(lease, work).catch((error) => assert.equal(error.message, 'failed'))
+      ended.resolve()
+      await later
+    }
+    assert.equal(await balance(), 2)
+  })
+
   test('commits nothing if the lease is lost in the callback, and still commits during close()', async (t) => {
     const { guard, key, add, balance } = await setUp()
     const { leases, other, lose, runUntil, close } = testLeases()
