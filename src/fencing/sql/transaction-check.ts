@@ -30,9 +30,10 @@ async function hasCommitted(dialect: SqlDialect, run: Run, { raised, stored }: F
     const status = ([raised].flat()[0] as { serverStatus?: unknown } | null | undefined)?.serverStatus
     return typeof status === 'number' && (status & SERVER_STATUS_IN_TRANS) === 0
   }
-  // Prisma 8 returns only the columns that the caller has declared, which are `scope` and `fence`.
+  // Prisma 8 returns only the columns that the caller has declared, and fails if one of them is missing.
+  const columns = sql`began AS scope, began AS fence, began AS resource`
   const ask = async () => {
-    const statement = sql`SELECT began AS scope, began AS fence FROM (SELECT ${TRANSACTION_START}) AS t`
+    const statement = sql`SELECT ${columns} FROM (SELECT ${TRANSACTION_START}) AS t`
     return extractRows(await run(toStatement(dialect, statement)))[0]?.scope
   }
   return (extractRows(raised)[0]?.began ?? (await ask())) !== (await ask())

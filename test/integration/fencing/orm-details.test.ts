@@ -4,6 +4,8 @@ import { createRequire } from 'node:module'
 import { describe, type TestContext, test } from 'node:test'
 import pg from 'pg'
 import * as fencing from '../../../src/fencing/index.js'
+import { createLeases } from '../../../src/index.js'
+import { memoryStore } from '../../../src/stores/memory.js'
 import { watchWarnings } from '../../support/fencing/warnings.js'
 import { mysqlWithAccounts, postgresWithAccounts } from '../../support/orms/databases.js'
 import { CLIENTS, clientsOf, openMikroOrm } from '../../support/orms/guarded.js'
@@ -164,20 +166,35 @@ test("Prisma 8: the ORM's calls are guarded, and a plan that was not executed is
 test('Prisma 8: checkFence() refuses the root client, although only declared columns arrive', async (t) => {
   const { client, guard, lease } = await setUp(t, 'Prisma 8')
   await guard.advance(lease)
-  const columns = { scope: 'pg/text@1', fence: 'pg/text@1' }
-  const check = (on) =>
-    checkFence(lease, {
-      dialect: 'postgres',
-      run: ({ strings, params }) =>
-        on.query(
-          on.raw
-            .sql(strings, ...params)
-            .returnsRow(columns)
-            .build(),
-        ),
-    })
-  await client.root.transaction(check)
-  await assert.rejects(check(client.root), /checkFence ran outside a transaction/)
+  const leases = createLeases(memoryStore())
+  t.after(() => leases.close())
+  async function expectChecked(holder, names: string[]) {
+    const columns = Object.fromEntries(names.map((name) => [name, 'pg/text@1']))
+    const check = (on) =>
+      checkFence(holder, {
+        dialect: 'postgres',
+        run: ({ strings, params }) =>
+          on.query(
+            on.raw
+              .sql(strings, ...params)
+              .returnsRow(columns)
+              .build(),
+          ),
+      })
+    await client.root.transaction(check)
+    await assert.rejects(check(client.root), /checkFence ran outside a transaction/)
+  }
+  await expectChecked(lease, ['scope', 'fence'])
+  await leases.runAll(['from', 'to'], (group) => expectChecked(group, ['scope', 'fence', 'resource']))
+})
+
+test("Sequelize: the instance's defaults for queries do not break the guard's statements", async (t) => {
+  for (const database of [postgres, mariadb]) {
+    const { client, guard, lease, add, balance } = await setUp(t, 'Sequelize', database)
+    client.root.options.query = { raw: true, nest: true }
+    assert.equal((await guard.once(lease, run, add)).ran, true)
+    assert.equal(await balance(), 1)
+  }
 })
 
 test('Sequelize: an error of afterCommit() is reported, and the work is not repeated', async (t) => {

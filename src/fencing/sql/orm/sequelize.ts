@@ -48,7 +48,8 @@ export function sequelizeTransactions<Transaction, Options>(
         return work(transaction)
       }),
     // If Sequelize repeated a commit that the server has refused, the empty transaction would commit.
-    query: (transaction, sql) => sequelize.query(sql, { transaction, retry: { max: 1 } }),
+    // The instance's defaults can make every statement a SELECT, which fails on MySQL if it returns no rows.
+    query: (transaction, sql) => sequelize.query(sql, { transaction, type: 'RAW', retry: { max: 1 } }),
     queryAlone: (sql) => sequelize.query(sql, { transaction: null, useMaster: true }),
   })
 }
