@@ -127,7 +127,7 @@ describe('the output of cron', { concurrency: 4 }, () => {
     )
     writeFileSync(join(cli.directory, 'tab'), `${noisy.join('')}# name: quiet\n* * * * * * echo >>quiet\n`)
     const replica = startIn(cli, `exec "$@" > ${LATE_READER}`, ['--file=tab', '--drain=1m'])
-    await replica.waitForOutput(/cannot start yet \(nothing has read the output of its earlier runs\)/)
+    await replica.waitForOutput(/cannot start yet \(nothing has read the output of its earlier runs; check /)
     const quietRuns = read(cli, 'quiet').length
     await eventually('the quiet job goes on', () => read(cli, 'quiet').length >= quietRuns + 3)
     const runs = read(cli, 'runs').length
