@@ -18,12 +18,13 @@ test('holdfast installs beside old peers, and names the version when one is used
     import { memoryStore } from 'holdfast/memory'
     import { prometheus } from 'holdfast/metrics'
     import { openTelemetry } from 'holdfast/opentelemetry'
-    import { redisStore } from 'holdfast/redis'
+    import { redisSentinel, redisStore } from 'holdfast/redis'
     import Redis from 'ioredis'
     import redis from 'redis'
     const leases = createLeases(memoryStore(), { onWarning: ({ code }) => console.log(code) })
     for (const use of [
       () => redisStore(redis.createClient()),
+      () => redisSentinel(redis.createClient, { name: 'main', sentinelRootNodes: [{ host: '127.0.0.1', port: 1 }] }),
       () => redisStore(new Redis({ lazyConnect: true })),
       () => openTelemetry(leases),
       () => prometheus(leases),
@@ -38,7 +39,8 @@ test('holdfast installs beside old peers, and names the version when one is used
   await npm(['install', '--ignore-scripts', ...old, tarball], cwd)
   const lines = (await run(process.execPath, ['main.mjs'], cwd)).stdout.trimEnd().split('\n')
   const expected = [
-    /node-redis 4 and older/,
+    /^redisStore: .* node-redis 4; run "npm install redis@latest"$/,
+    /^redisSentinel: .* node-redis 4; run "npm install redis@latest"$/,
     /ioredis 4 or older/,
     /api 1\.3 or later/,
     /prom-client 13 or later/,

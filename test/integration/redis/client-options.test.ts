@@ -39,7 +39,7 @@ function wrongClients(): [description: string, client: unknown, expected: RegExp
       const client = new Redis({ sentinels: [unusedAddress], name: 'm', role: 'slave', lazyConnect: true })
       return [`${module} for replicas`, client, /a client for replicas \(role: 'slave'\)/]
     }),
-    ['redis 4, by its shape', redis4, /node-redis 4 and older/],
+    ['redis 4, by its shape', redis4, /node-redis 4; run "npm install redis@latest"$/],
     ['a cluster of redis 4, by its shape', { duplicate() {}, slots: [] }, cluster],
     ...['redis-5', 'redis'].map((module): [string, unknown, RegExp] => {
       const made = require(module).createSentinel({ name: 'm', sentinelRootNodes: [unusedAddress] })

@@ -11,7 +11,7 @@ import { sentinelClient } from '../sentinel/connection.js'
 import { ioredisSentinel, SentinelDescription } from '../sentinel/drivers.js'
 import type { RedisClient } from './driver.js'
 import { ioredis, isIoredis } from './ioredis.js'
-import { isNodeRedis, nodeRedis } from './node-redis.js'
+import { isNodeRedis, isOutdated, nodeRedis, OUTDATED } from './node-redis.js'
 
 const unsupported = (description: string): TypeError =>
   new TypeError(
@@ -51,7 +51,10 @@ export function detectClient(client: unknown, { database, warnings }: Settings):
       ? sentinelClient(ioredisSentinel(members, database), warnings)
       : ioredis(members, database)
   }
-  if (isNodeRedis(members)) return nodeRedis(members, database)
+  if (isNodeRedis(members)) {
+    if (isOutdated(members)) throw unsupported(`a client from ${OUTDATED}`)
+    return nodeRedis(members, database)
+  }
   throw unsupported(
     `an unrecognized object. ${ADVISE_URL}. Mocks and node-redis 4 and older are not supported; ` +
       "in tests, use testLeases() from 'holdfast/testing'",
