@@ -18,11 +18,11 @@ const MAX_TRACKED_RUN_IDS = 16
 export interface GracePeriod {
   /** The end of the restart grace period on the local monotonic clock. */
   readonly readyAt: number
-  /** Explains the wait, without the advice. */
-  readonly why: string
+  /** Explains the wait as of `now` on the same clock, without the advice. */
+  readonly why: (now: number) => string
 }
 
-export const NO_GRACE_PERIOD: GracePeriod = { readyAt: Number.NEGATIVE_INFINITY, why: '' }
+export const NO_GRACE_PERIOD: GracePeriod = { readyAt: Number.NEGATIVE_INFINITY, why: () => '' }
 
 export const gracePeriodMs = ({ maxTtlMs }: Settings): number => maxTtlMs + UPTIME_RESOLUTION_MS
 
@@ -57,12 +57,13 @@ export function computeGracePeriod(
 ): GracePeriod {
   const { ageMs, clockProblem } = estimateAge(reading, first)
   const readyAt = Math.min(first.receivedAt, reading.receivedAt - ageMs) + gracePeriodMs(settings)
-  const why = explain(
-    clockProblem === null
-      ? `the server started ${Math.round(ageMs / 1000)} s ago (${risk})`
-      : `the server's uptime is unreliable (${clockProblem})`,
-    clockProblem === null ? '' : '. Each new process may wait again until you synchronize both clocks with NTP',
-  )
+  const why = (now: number): string =>
+    explain(
+      clockProblem === null
+        ? `the server started ${Math.round((ageMs + now - reading.receivedAt) / 1000)} s ago (${risk})`
+        : `the server's uptime is unreliable (${clockProblem})`,
+      clockProblem === null ? '' : '. Each new process may wait again until you synchronize both clocks with NTP',
+    )
   return { readyAt, why }
 }
 

@@ -315,7 +315,8 @@ function collectFindings(
     )
   if (settings.trustRestart)
     add('warning', `${optionName('trustRestart')} is set: a key can have two holders after a restart that loses data`)
-  else if (readyAt > clock.now()) findings.push(graceFinding(location, readyAt - clock.now(), withGraceAdvice(why)))
+  else if (readyAt > clock.now())
+    findings.push(graceFinding(location, readyAt - clock.now(), withGraceAdvice(why(clock.now()))))
   for (const { level, message } of evictionFindings(info, settings)) add(level, message)
   if (Math.abs(clockSkewMs) > MAX_CLOCK_SKEW_MS)
     add(

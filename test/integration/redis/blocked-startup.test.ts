@@ -80,6 +80,21 @@ test("a step of the server's clock is still noticed after a block", async (t) =>
   await assert.rejects(leases.acquire('k', { waitMs: 0 }), { code: 'ERR_LEASE_NOT_READY', message: /clock jumped/ })
 })
 
+test('a refusal in the grace period gives the present age of the server, not that of the inspection', async (t) => {
+  const { server, leases, skip, inspect } = await setUp(t)
+  await server.kill()
+  await server.start({ empty: true })
+  await inspect()
+  const reportedAge = async () => {
+    const { why } = await leases.acquire('k', { waitMs: 0 }).catch((error) => error)
+    return Number(/started (\d+) s ago/.exec(why)?.[1])
+  }
+  const before = await reportedAge()
+  skip(20_000)
+  const after = await reportedAge()
+  assert.ok(after >= before + 20, `${before} s, then ${after} s`)
+})
+
 test('a block after a prompt inspection is not mistaken for a step back of the clock', async (t) => {
   const { skip, inspect } = await setUp(t)
   await inspect()
