@@ -122,7 +122,8 @@ describe('advance() without a transaction', () => {
   for (const name of ['the driver', 'Kysely'])
     test(`${name}: a timeout in the client is an unknown outcome`, async (t) => {
       const key = `waiting ${name}`
-      const { guard } = await open(t, name, `${postgres.url}?query_timeout=200`)
+      // The timeout also applies to the guard's first statements, which must succeed on a busy machine.
+      const { guard } = await open(t, name, `${postgres.url}?query_timeout=1500`)
       const other = await open(t, 'the driver')
       await other.guard.write({ key, fence: 1n }, () =>
         assert.rejects(guard.advance({ key, fence: 2n }), { effect: 'unknown', message: /timeout/ }),
