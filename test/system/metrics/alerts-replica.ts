@@ -18,7 +18,8 @@ const hang = () => new Promise(() => {})
 schedule(leases, 'flaky', options, (_lease, { attempt }) => (attempt === 1 ? assert.fail() : sleep(3_000)))
 schedule(leases, 'interrupted', options, (_lease, { attempt }) => (attempt === 1 ? hang() : sleep(3_000)))
 schedule(leases, 'broken', options, () => assert.fail())
-schedule(leases, 'crashed', options, hang)
+// The shutdown uses up no retry, so the first attempt fails to make the one that crashes the last.
+schedule(leases, 'crashed', options, (_lease, { attempt }) => (attempt === 1 ? assert.fail() : hang()))
 
 const server = createServer(async (_request, response) =>
   response.setHeader('content-type', registry.contentType).end(await registry.metrics()),

@@ -55,15 +55,16 @@ test('a successful retry fires no alert, and a final failure fires through a dep
 
   const endFirst = await startReplica('first')
   await untilRuns('flaky', 'succeeded,failed')
+  await untilRuns('crashed', 'running,failed')
   await untilFiring('broken')
   await endFirst('SIGTERM')
 
   const endSecond = await startReplica('second')
   await untilRuns('interrupted', 'succeeded,lost')
-  await untilRuns('crashed', 'running,lost')
+  await untilRuns('crashed', 'running,lost,failed')
   assert.deepEqual(await query('count_over_time(ALERTS{key="crashed"}[1h])'), [])
   await endSecond('SIGKILL')
-  await untilRuns('crashed', 'unknown,lost')
+  await untilRuns('crashed', 'unknown,lost,failed')
 
   await startReplica('third')
   await untilFiring('crashed')
