@@ -12,6 +12,8 @@ import { until } from '../../support/waiting/until.js'
 const fixture = await postgresFixture()
 const { server } = fixture
 const TIMEOUT_MS = 20_000
+/** The interval of `afterHooks()`. */
+const POLL_MS = 5
 const kindOf = (text: string) =>
   text === 'SELECT 1'
     ? 'ping'
@@ -31,6 +33,8 @@ function manualLimits(isPaused: () => boolean) {
   const limits = new Set<{ at: number; fire(): void }>()
   let now = 0
   const timer = (ms, fire, options) => {
+    // `pg` reports an error before the server is ready again. The store then polls until it can return the connection.
+    if (ms === POLL_MS && options?.afterIo) return system.clock.timer(ms, fire, options)
     if (!options?.afterIo) {
       const tick = () => {
         if (isPaused()) real = system.clock.timer(10, tick, options)
