@@ -96,10 +96,11 @@ describe('across a promotion', { concurrency: true }, () => {
       const doctor = [previous.cli, 'doctor', '--store', url('new_old')]
       await promisify(execFile)(process.execPath, doctor)
 
+      const from = performance.now()
       await promote()
       for (const [site, holder, first, waitMs] of SITES) {
         const [before, after] = [await open(previous, site), await open(current, site)]
-        await assertDefaultWait(first === current ? after : before, waitMs)
+        await assertDefaultWait(first === current ? after : before, waitMs, from)
         await assertWaits(before)
         if (holder === current) assert.ok((await assertWaits(after, claimFor(10_000))) > 11_000)
       }

@@ -32,9 +32,11 @@ export async function assertWaits(store: Store, claim: Claim = claimOf(), atMost
   return outcome.retryAfterMs
 }
 
-/** Asserts the length of the wait of a caller with the default TTL. This must be the first call after the promotion. */
-export async function assertDefaultWait(store: Store, waitMs: number): Promise<void> {
-  const from = performance.now()
+/**
+ * Asserts the length of the wait of a caller with the default TTL. This must be the first call after the promotion.
+ * PostgreSQL can count the wait from the promotion itself, so there `from` must be a time just before it.
+ */
+export async function assertDefaultWait(store: Store, waitMs: number, from = performance.now()): Promise<void> {
   const leftMs = await assertWaits(store, claimFor(10_000), waitMs)
   assert.ok(leftMs + performance.now() - from > waitMs - 2_000, `only ${leftMs} ms are left`)
 }
@@ -132,11 +134,12 @@ const USES: Record<string, [waitMs: number, use: (store: Store) => Promise<unkno
 /** `open` returns a store on tables of that name. */
 async function assertRecordedWaits(t: TestContext, open: (name: string) => Promise<Store>, promote: () => unknown) {
   for (const [name, [, use]] of Object.entries(USES)) await use(await open(name))
+  const from = performance.now()
   await promote()
   for (const [name, [waitMs]] of Object.entries(USES))
     await t.test(name, async () => {
       const store = await open(name)
-      await assertDefaultWait(store, waitMs)
+      await assertDefaultWait(store, waitMs, from)
       // A request that is refused says nothing about the lost leases.
       await assertWaits(store)
       const outcome = await store.acquire(claimFor(10_000), call)
