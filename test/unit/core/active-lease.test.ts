@@ -338,6 +338,48 @@ describe('a loss', () => {
   })
 })
 
+describe('a lease that close() has ended', () => {
+  const stateOf = ({ isClosing, isFinishing }) => ({ isClosing, isFinishing })
+  const NEITHER = { isClosing: false, isFinishing: false }
+
+  test('it is closing until its deadline, or until its release begins', () => {
+    const { lease, clock } = hold()
+    lease.end('closed')
+    clock.block(977)
+    assert.deepEqual(stateOf(lease), { isClosing: true, isFinishing: true })
+    clock.block(1)
+    assert.deepEqual(stateOf(lease), NEITHER)
+
+    const { lease: released } = hold()
+    released.end('closed')
+    void released.release()
+    assert.deepEqual(stateOf(released), NEITHER)
+  })
+
+  test('it is not finishing if its work will be retried', () => {
+    const { lease } = hold()
+    lease.isRetried = true
+    lease.end('closed')
+    assert.deepEqual(stateOf(lease), { isClosing: true, isFinishing: false })
+  })
+
+  test('a lease that is held, or that was lost in another way, is not closing', () => {
+    const { lease } = hold()
+    assert.deepEqual(stateOf(lease), NEITHER)
+    lease.end('revoked')
+    assert.deepEqual(stateOf(lease), NEITHER)
+  })
+
+  test('close() can enter the async context of the call that acquired it', () => {
+    const storage = new AsyncLocalStorage()
+    const { lease } = storage.run('job', hold)
+    assert.equal(
+      lease.context.runInAsyncScope(() => storage.getStore()),
+      'job',
+    )
+  })
+})
+
 describe('a release', () => {
   test('I4: the owner token is retired before its release is sent, and is never renewed again', async () => {
     const seen = []

@@ -560,6 +560,15 @@ describe('stopping', () => {
     assert.equal(renewals[1].options.aborted, true)
   })
 
+  test('a loss that another connection has learned of ends the lease once, unless it has stopped', async () => {
+    const { renewer, renewals, events, add, advanceTo } = start()
+    const stopped = add()
+    stopped.renewer.stop()
+    for (const each of [renewer, renewer, stopped.renewer]) each.lose('revoked')
+    await advanceTo(2000)
+    assert.deepEqual([events, stopped.events, renewals], [['revoked at 0'], [], []])
+  })
+
   test('I12: dispose() also cancels the renewal in flight', async () => {
     const { renewer, renewals, events, advanceTo } = start()
     await advanceTo(300)

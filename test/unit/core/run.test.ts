@@ -45,6 +45,21 @@ describe('work that succeeds', () => {
     assert.deepEqual(lease.steps, ['work', 'release'])
   })
 
+  test('promises in its result are awaited through the gate, which learns the leases that they hold up', async () => {
+    const awaited = []
+    const gate = { calls: 0, awaitRest: (leases, _since, rest) => awaited.push(leases) && rest }
+    await runWithLease(gate, leaseThat(), () => ['finished'])
+    assert.deepEqual(awaited, [])
+
+    const parts = [leaseThat(), leaseThat()]
+    const [single, composite] = [leaseThat(), leaseThat({ parts })]
+    for (const lease of [single, composite]) {
+      await runWithLease(gate, lease, () => [nextTurn().then(() => lease.steps.push('rest'))])
+      assert.deepEqual(lease.steps, ['rest', 'release'])
+    }
+    assert.deepEqual(awaited, [[single], parts])
+  })
+
   test('an unconfirmed release does not undo the success', async () => {
     assert.equal(await runWithLease(new CallGate(), leaseThat({ release: 'unknown' }), () => 'result'), 'result')
   })
