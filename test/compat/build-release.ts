@@ -13,8 +13,8 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
 import { fileURLToPath } from 'node:url'
-import Database from 'better-sqlite3'
 
 export const ROOT = realpathSync(fileURLToPath(new URL('../../..', import.meta.url)))
 const MODULES = realpathSync(join(ROOT, 'node_modules'))
@@ -26,7 +26,7 @@ export function buildRelease(commit: string): string {
   if (existsSync(directory)) return directory
   mkdirSync(CACHE, { recursive: true })
   // The kernel releases this lock if the process dies.
-  const lock = new Database(`${directory}.lock`, { timeout: 600_000 })
+  const lock = new DatabaseSync(`${directory}.lock`, { timeout: 600_000 })
   // A release's bundler would take its own files for a dependency if they were inside `node_modules`.
   const source = mkdtempSync(join(tmpdir(), 'holdfast-release-'))
   try {

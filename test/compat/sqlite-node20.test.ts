@@ -47,7 +47,6 @@ const plain = (value: unknown) =>
 
 for (const end of ['closed', 'killed'])
   isolatedTest(`the leases, fences, slots and histories of a writer that was ${end} open whole`, async (cli) => {
-    // The copy cannot find this repository's better-sqlite3, which the release would prefer.
     writeFiles(cli.directory, { 'writer.cjs': WRITER })
     cpSync(join(release.root, 'dist/bundle/cjs'), join(cli.directory, 'lib'), { recursive: true })
     mkdirSync(join(cli.directory, 'node_modules/@photostructure'), { recursive: true })

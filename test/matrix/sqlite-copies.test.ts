@@ -17,7 +17,7 @@ const DRIVERS = {
 
 /** Gives the addon of better-sqlite3 a name that says nothing about SQLite, as a bundler does. */
 function copyAddon(cli: CliFixture): void {
-  const addon = createRequire(import.meta.resolve('better-sqlite3'))('./binding.js').getPrebuildPath()
+  const addon = createRequire(consumerTool('better-sqlite3/lib/index.js'))('./binding.js').getPrebuildPath()
   copyFileSync(addon, join(cli.directory, 'a1b2.node'))
 }
 const WITH_COPIED_ADDON = `function (path) {
@@ -38,7 +38,7 @@ const PRELUDE = `
   const { connect } = await import('${new URL('../../bundle/lib/connect.js', import.meta.url)}')
   const { createLeases } = await import('${new URL('../../bundle/lib/index.js', import.meta.url)}')
   const { sqliteStore } = await import('${new URL('../../bundle/lib/sqlite.js', import.meta.url)}')
-  const require = createRequire('${import.meta.url}')
+  const require = createRequire('${consumerTool('better-sqlite3')}')
   const open = (path = 'app.db', mode = 'WAL') => {
     const database = new Database(path)
     database.exec('PRAGMA journal_mode = ' + mode)

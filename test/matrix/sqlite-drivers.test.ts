@@ -1,6 +1,7 @@
 /** The store and the guard on a database that the application passes, for each driver but `node:sqlite`. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { spawnSync } from 'node:child_process'
+import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -11,13 +12,14 @@ import { keepingNul } from '../../src/stores/sqlite/nul-text.js'
 import { sqliteStore } from '../../src/stores/sqlite.js'
 import { conformance } from '../../src/verification/conformance/index.js'
 import { consumerTool } from '../support/host/packaging.js'
+import { Database } from '../support/sqlite/better-sqlite3.js'
 import { leaseIn } from '../support/sqlite/raw.js'
 
 const require = createRequire(import.meta.url)
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-drivers-'))
 
 const databases = {
-  'better-sqlite3': new (require('better-sqlite3'))(join(directory, 'better.db')).defaultSafeIntegers(),
+  'better-sqlite3': new Database(join(directory, 'better.db')).defaultSafeIntegers(),
   '@photostructure/sqlite': new (require(consumerTool('@photostructure/sqlite')).DatabaseSync)(join(directory, 'p.db')),
 }
 after(() => {
@@ -46,3 +48,18 @@ for (const [name, database] of Object.entries(databases)) {
     wait: sleep,
   })
 }
+
+test('a process without node:sqlite is told so by the first call, and can pass a database instead', () => {
+  const cwd = mkdtempSync(join(directory, 'without-'))
+  const source = `
+    import Database from '${consumerTool('better-sqlite3/lib/index.js')}'
+    import { sqliteStore } from '${new URL('../../src/stores/sqlite.js', import.meta.url)}'
+    for (const store of [sqliteStore({ path: 'leases.db' }), sqliteStore(new Database('app.db'))]) {
+      const call = store.inspect({ namespace: 'n', name: 'k' }, { signal: new AbortController().signal })
+      console.log(await call.catch(({ code, effect, message }) => [code, effect, message].join(' ')))
+    }`
+  const args = ['--no-experimental-sqlite', '--input-type=module', '-e', source]
+  const { stdout, stderr } = spawnSync(process.execPath, args, { cwd, encoding: 'utf8' })
+  assert.match(stdout, /^ERR_LEASE_UNSUPPORTED none .*needs node:sqlite.*--no-experimental-sqlite.*\nnull\n$/, stderr)
+  assert.deepEqual(readdirSync(cwd), ['app.db'])
+})

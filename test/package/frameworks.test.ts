@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 import knex from 'knex'
+import BetterSqliteClient from 'knex/lib/dialects/better-sqlite3/index.js'
 import { connect } from '../../src/connect/index.js'
 import { createLeases, type Lease } from '../../src/index.js'
 import { runCoordinator } from '../../src/integrations/node-cron/index.js'
@@ -18,6 +19,7 @@ import { testLeases } from '../../src/verification/testing/index.js'
 import { cliFixture, eventually } from '../support/cli/fixture.js'
 import { consumerTool, linkPackage, ROOT, run, writeFiles } from '../support/host/packaging.js'
 import { establishedRedis } from '../support/servers/redis.js'
+import { Database } from '../support/sqlite/better-sqlite3.js'
 import { until } from '../support/waiting/until.js'
 
 const cli = cliFixture()
@@ -295,8 +297,14 @@ test('Knex: replicas that start together apply each migration once', async (t) =
     `exports.up = (db) => db.schema.createTable('${table}', (table) => table.increments()); exports.down = () => {}`
   const directory = writeFiles(join(app, 'migrations'), { '1.cjs': migration('a'), '2.cjs': migration('b') })
   const connection = { filename: join(app, 'app.db') }
+  // Knex would look for its driver beside itself.
+  class Client extends BetterSqliteClient {
+    _driver() {
+      return Database
+    }
+  }
   const applied = (await replicas()).map((leases) => {
-    const db = knex({ client: 'better-sqlite3', connection, useNullAsDefault: true, migrations: { directory } })
+    const db = knex({ client: Client, connection, useNullAsDefault: true, migrations: { directory } })
     t.after(() => Promise.all([db.destroy(), leases.close()]))
     return migrate(leases, db)
   })

@@ -9,7 +9,7 @@ import { toolchainBin } from '../support/host/toolchains.js'
 import { establishedRedis, type RedisServer } from '../support/servers/redis.js'
 
 const NODES = ['current', 'node26'] as const
-const DEFAULT_INSTALLS = ['tarball-local-node26', 'tarball-global-current', 'git-global-current']
+const DEFAULT_INSTALLS = ['tarball-local-node26', 'tarball-global-current', 'git-local-node26', 'git-global-current']
 
 const cli = cliFixture()
 const sources = { tarball: '', git: '' }

@@ -154,7 +154,6 @@ before(() => {
   for (const name of [
     '@types/node',
     'undici-types',
-    'better-sqlite3',
     'prom-client',
     'ioredis',
     'redis',
@@ -171,7 +170,7 @@ before(() => {
   ]) {
     symlinkSync(join(root, 'node_modules', name), join(directory, 'node_modules', name))
   }
-  for (const name of ['@nestjs', 'redlock', 'redis-semaphore', 'postgres', 'rxjs']) {
+  for (const name of ['@nestjs', 'better-sqlite3', 'redlock', 'redis-semaphore', 'postgres', 'rxjs']) {
     symlinkSync(join(root, 'tools/consumers/node_modules', name), join(directory, 'node_modules', name))
   }
 })

@@ -1,9 +1,9 @@
 /** On each database: takeovers during the guards' statements, and the triggers that `fenceMigration` installs. */
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
-import Database from 'better-sqlite3'
 import { fenceMigration, isStaleFence } from '../../../src/fencing/index.js'
 import { type DatabaseServer, mysqlDatabase, postgresDatabase } from '../../support/fencing/databases.js'
+import { Database } from '../../support/sqlite/better-sqlite3.js'
 import { mysqlTriggers } from './mysql-triggers.js'
 import { sqlTakeovers } from './sql-takeovers.js'
 

@@ -4,7 +4,6 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import Database from 'better-sqlite3'
 import { parseStoreUrl } from '../../../src/connect/store-url.js'
 import { threadStore } from '../../../src/connect/thread/connect.js'
 import { sqliteGuard } from '../../../src/fencing/index.js'
@@ -18,6 +17,7 @@ import {
   redisQuorum,
   volatileServers,
 } from '../../support/redis/quorum.js'
+import { Database } from '../../support/sqlite/better-sqlite3.js'
 import { until } from '../../support/waiting/until.js'
 
 const LONG_TIMEOUT = { memberTimeoutMs: 1_500 }

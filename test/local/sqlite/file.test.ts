@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict'
-import { spawnSync } from 'node:child_process'
 import {
   chmodSync,
   copyFileSync,
@@ -303,22 +302,6 @@ test('invalid options are rejected immediately', () => {
   ]
   for (const [options, message] of wrong)
     assert.throws(() => sqliteStore(options as never), { name: 'TypeError', message })
-})
-
-test('a process without node:sqlite is told so by the first call, and can pass a database instead', async () => {
-  await withSandbox(async (directory) => {
-    const source = `
-      import Database from '${import.meta.resolve('better-sqlite3')}'
-      import { sqliteStore } from '${new URL('../../../src/stores/sqlite.js', import.meta.url)}'
-      for (const store of [sqliteStore({ path: 'leases.db' }), sqliteStore(new Database('app.db'))]) {
-        const call = store.inspect({ namespace: 'n', name: 'k' }, { signal: new AbortController().signal })
-        console.log(await call.catch(({ code, effect, message }) => [code, effect, message].join(' ')))
-      }`
-    const args = ['--no-experimental-sqlite', '--input-type=module', '-e', source]
-    const { stdout, stderr } = spawnSync(process.execPath, args, { cwd: directory, encoding: 'utf8' })
-    assert.match(stdout, /^ERR_LEASE_UNSUPPORTED none .*needs node:sqlite.*--no-experimental-sqlite.*\nnull\n$/, stderr)
-    assert.deepEqual(readdirSync(directory), ['app.db'])
-  })
 })
 
 for (const option of ['returnArrays', 'readBigInts'])
