@@ -149,6 +149,9 @@ console.log(
   `\n${results.length} ${results.length === 1 ? 'file' : 'files'} in ${Math.round(performance.now() / 1000)} s`,
 )
 console.log(`${passed} passed, ${failures.length} failed, ${skipped} skipped`)
+// Even the repeated errors may be too long for the end of a log.
+for (const failure of results.length > 1 ? failures : [])
+  console.log(toSourceLines(failure.split('\n', 2).join('\n  ')))
 
 if (values.name !== undefined && passed + failures.length + skipped === 0)
   usageError(`No test has "${values.name}" in its name. --verbose lists the tests of a file.`)
