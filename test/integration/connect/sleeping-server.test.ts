@@ -96,7 +96,7 @@ const CALLERS = {
     await runsOnce('pool', createLeases(postgresTableStore(pool), OPTIONS)).finally(() => pool.end())
   },
   async 'run -n'(url) {
-    const args = ['run', '-n', '--ttl', '20s', '--store', `${url}&connect_timeout=60`, 'cli', '--', 'echo', 'ran']
+    const args = ['run', '-n', '--ttl', '30s', '--store', `${url}&connect_timeout=60`, 'cli', '--', 'echo', 'ran']
     const { code, stdout, stderr } = await cli.run(args)
     assert.deepEqual([code, stdout], [0, 'ran\n'], stderr)
   },

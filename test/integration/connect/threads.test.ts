@@ -87,7 +87,8 @@ async function tapped(t: TestContext) {
   return tap
 }
 
-describe('the threads', { concurrency: true }, () => {
+// Each test starts a process with several threads, so all of them at once would starve the other files.
+describe('the threads', { concurrency: 3 }, () => {
   test('control: the relay sees a password that is sent without TLS', async (t) => {
     const tap = await tapped(t)
     await outputOf(`await take(await open('${tap.url}'))`)
