@@ -67,6 +67,11 @@ function holdfast(server: Scheduler['server'], query: string): Scheduler {
   }
 }
 
+/** BullMQ refuses to replace a schedule whose job has just become due. An earlier replica has stored the same one. */
+function ignoreCollision(error: Error): void {
+  if (!error.message.includes('job ID already exists')) throw error
+}
+
 const bullmq: Scheduler = {
   name: `BullMQ ${versionOf('bullmq')}`,
   server: 'Redis',
@@ -76,7 +81,8 @@ const bullmq: Scheduler = {
     const { Redis } = load<typeof import('ioredis')>('ioredis')
     const connection = new Redis(url, { maxRetriesPerRequest: null })
     const queue = new Queue(QUEUE, { connection })
-    await Promise.all(keys.map((key) => queue.upsertJobScheduler(key, { pattern: cron }, { name: key })))
+    const upsert = (key: string) => queue.upsertJobScheduler(key, { pattern: cron }, { name: key })
+    await Promise.all(keys.map((key) => upsert(key).catch(ignoreCollision)))
     new Worker(QUEUE, async ({ name }) => ran(name), { connection, concurrency: 32 })
   },
 }
