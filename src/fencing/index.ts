@@ -18,7 +18,7 @@ export {
   redisGuard,
 } from './redis.js'
 export { type CheckFenceOptions, checkFence } from './sql/check-fence.js'
-export type { SqlGuard, SqlGuardOptions } from './sql/guard.js'
+export type { JoinedGuard, SqlGuard, SqlGuardOptions } from './sql/guard.js'
 export type { Migration } from './sql/migration/common.js'
 export { fenceMigration, type MigrationOptions } from './sql/migration/migration.js'
 export { type MysqlConnection, type MysqlGuardOptions, type MysqlPool, mysqlGuard } from './sql/mysql.js'

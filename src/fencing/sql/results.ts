@@ -17,6 +17,8 @@ function withLowerCaseNames(row: Record<string, unknown>): Record<string, unknow
 /** Tells whether a result has a row with this column. Unlike {@link extractRows}, it accepts any result. */
 export const hasColumn = (result: unknown, name: string): boolean => findRows(result)?.[0]?.[name] !== undefined
 
+export const hasRows = (result: unknown): boolean => findRows(result)?.[0] !== undefined
+
 function rowsOf(result: unknown): readonly Record<string, unknown>[] {
   const rows = findRows(result)
   if (rows) return rows

@@ -71,6 +71,9 @@ export function toStatement(dialect: SqlDialect, { strings, params }: Fragment):
   return { sql, params: [...params], strings: Object.defineProperty([...strings], 'raw', { value: strings }) }
 }
 
+/** Returns a statement that has no parameters. */
+export const plainStatement = (source: string): Statement => toStatement('postgres', text(source))
+
 export function checkDialect(value: unknown): asserts value is SqlDialect {
   if (!DIALECTS.includes(value as SqlDialect))
     throw new TypeError(

@@ -1,4 +1,4 @@
-/** The guard commits by turning autocommit on. These tests show what that leaves behind, with either default. */
+/** What the guard leaves behind in a MySQL session, with either default for autocommit. */
 import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'
 import { describe, test } from 'node:test'
@@ -108,7 +108,7 @@ export function mysqlSessionTests({ url, sql, title }: Database): void {
         await assert.rejects(refused, (error) => /read-only/.test(inspect(error)))
         await root.query('SET GLOBAL read_only = 0')
         assert.deepEqual(await sql(`SELECT fence FROM holdfast_fences WHERE resource = '${name}'`), [])
-        const state = "CONCAT(@holdfast_autocommit, ' ', @holdfast_orm_wait)"
+        const state = "CONCAT(@@autocommit + 0, ' ', @holdfast_orm_wait)"
         await guard.write({ key: name, fence: 1n }, (tx) =>
           client.raw(tx, `INSERT INTO holdfast_fences VALUES ('before ${name}', ${state}, 1)`),
         )

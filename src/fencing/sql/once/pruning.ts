@@ -13,8 +13,6 @@ const RETAIN_MS = 90 * DAY_MS
 const BATCH_SIZE = 500
 const ISO_LENGTH = 24
 
-/** The owner and day of each lease's last pruning, so that a run's other steps do not search again. */
-const prunedBy = new WeakMap<object, string>()
 /** The tables that have had a warning. */
 const reported = new Set<string>()
 
@@ -26,15 +24,20 @@ export class Pruning {
   #isLeft: boolean
   #firstDeleted: string | undefined
 
-  constructor(table: FenceTable, marker: Marker) {
-    const { holder, prefix, floor, time = 0, row } = marker
-    this.#table = table
+  constructor(marker: Marker) {
+    const { run, time = 0, now } = marker
+    this.#table = marker.table
     this.#marker = marker
-    this.#cutoff = Math.min(time, Number(row.fence)) - RETAIN_MS
-    const turn = `${prefix}${Math.floor(this.#cutoff / DAY_MS)}`
+    this.#cutoff = Math.min(time, now) - RETAIN_MS
+    const day = Math.floor(this.#cutoff / DAY_MS)
     // The extra day makes this true about once a day for each key.
-    this.#isLeft = floor !== undefined && Math.abs(floor) < this.#cutoff - DAY_MS && prunedBy.get(holder) !== turn
-    if (this.#isLeft) prunedBy.set(holder, turn)
+    this.#isLeft = Math.abs(run?.floor ?? Infinity) < this.#cutoff - DAY_MS && run?.prunedOn !== day
+    if (run && this.#isLeft) run.prunedOn = day
+  }
+
+  /** Leaves the remaining batches to the lease's next call. */
+  postpone(): void {
+    if (this.#isLeft && this.#marker.run) this.#marker.run.prunedOn = undefined
   }
 
   /** Whether to run another batch. */
@@ -60,7 +63,7 @@ export class Pruning {
       sql`WHERE resource > ${string(`${start}0`)} AND resource < ${string(end)}`,
       // A collation can put the rows of a similar key into the range.
       sql`AND SUBSTR(resource, 1, LENGTH(${string(start)})) = ${string(start)}`,
-      sql`AND fence < ${sqlInteger(dialect, Number(this.#marker.row.fence) - RETAIN_MS)}`,
+      sql`AND ABS(fence) < ${sqlInteger(dialect, this.#marker.now - RETAIN_MS)}`,
       text(`ORDER BY resource LIMIT ${BATCH_SIZE}`),
     ]
     const names = extractRows(yield toStatement(dialect, list(clauses, ' ')))

@@ -5,10 +5,10 @@ import type { ErrorKind } from '../transaction.js'
 
 // These are SQLSTATEs, and the numbers of MySQL's errors, because Prisma reports only those.
 const MISSING_TABLE = /^(?:42P01|42S02|1146)$/
-/** A serialization failure, a deadlock, and the three duplicate errors that concurrent CREATE TABLE can cause. */
-const CONFLICT = /^(?:40001|40P01|1213|42P07|42710|23505)$/
-/** A deferred constraint or trigger, or a conflict. Any other failure can follow a successful commit. */
-const REFUSED_COMMIT = /^(?:23...|P0...|40001|40P01|1213)$/
+/** A serialization failure (1020 on MariaDB), a deadlock, and the duplicate errors of concurrent CREATE TABLE. */
+const CONFLICT = /^(?:40001|1020|ER_CHECKREAD|40P01|1213|42P07|42710|23505)$/
+/** A deferred constraint or trigger, a joined call's cursor, or a conflict. Other failures can follow a commit. */
+const REFUSED_COMMIT = /^(?:23...|P0...|22P02|40001|40P01|1213)$/
 
 /** The depth is limited in case of a cycle. */
 export function hasState(error: unknown, pattern: RegExp, depth = 6): boolean {

@@ -24,7 +24,7 @@ export function postgresJsTransactions<Transaction extends { unsafe(sql: string)
     client: sql,
     database: 'postgres.js',
     open: (work) => sql.begin(mode, work),
-    query: (tx, statement) => tx.unsafe(statement),
-    queryAlone: (statement) => (sql as Any).unsafe(statement),
+    query: (tx, statement) => tx.unsafe(statement.sql),
+    queryAlone: (statement) => (sql as Any).unsafe(statement.sql),
   })
 }

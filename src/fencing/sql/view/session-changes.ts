@@ -8,7 +8,7 @@
 
 interface Rules {
   /** Matches a lasting effect anywhere in a statement. */
-  readonly effect: RegExp
+  readonly effect?: RegExp
   /** Matches one comment that the server ignores. Sticky. */
   readonly comment: RegExp
   /** Matches the start of a statement that has no other lasting effect. Sticky. */
@@ -71,10 +71,19 @@ function hasHarmlessStarts({ comment, harmlessStart }: Rules, sql: string, mayHa
 }
 
 const mayChange = (rules: Rules, sql: unknown, mayHaveSeveral: boolean): boolean =>
-  typeof sql !== 'string' || !hasHarmlessStarts(rules, sql, mayHaveSeveral) || rules.effect.test(sql)
+  typeof sql !== 'string' || !hasHarmlessStarts(rules, sql, mayHaveSeveral) || rules.effect?.test(sql) === true
 
 /** `mayHaveSeveral` tells whether the connection accepts several statements in one text. */
 export const mayChangeMysqlSession = (sql: unknown, mayHaveSeveral: boolean): boolean =>
   mayChange(MYSQL, sql, mayHaveSeveral)
 
 export const mayChangePostgresSession = (sql: unknown): boolean => mayChange(POSTGRES, sql, true)
+
+/** Inside a transaction, PostgreSQL does not let a procedure or a `DO` block end it. */
+const TRANSACTION_CONTROL: Rules = {
+  comment: POSTGRES.comment,
+  harmlessStart: /(?!(?:COMMIT|END|PREPARE|ABORT|ROLLBACK|SAVEPOINT)\b|\/\*)/iy,
+}
+
+/** Whether the SQL may end a PostgreSQL transaction, or set a savepoint in it. */
+export const mayControlTransaction = (sql: unknown): boolean => mayChange(TRANSACTION_CONTROL, sql, true)

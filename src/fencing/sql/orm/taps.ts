@@ -1,0 +1,85 @@
+/**
+ * Watches the statements of a PostgreSQL connection during the callback of `once()`. The cursor that forbids a commit
+ * costs a round trip through an ORM, so a tap declares it only before a statement that could need it. A savepoint
+ * counts too, because a rollback to it would close a cursor that was declared later. A needless match refuses nothing.
+ */
+import { forbidCommit, OWN_CURSOR } from '../early-commit.js'
+import { mayControlTransaction } from '../view/session-changes.js'
+import type { Any } from './clients.js'
+
+export interface Tap {
+  /** Whether the transaction is known to be the same, to have had no failure, and to have no cursor of the guard's. */
+  isIntact(): boolean
+  remove(): void
+}
+
+const DECLARE = forbidCommit(OWN_CURSOR)
+
+/** Replaces a method until the result is called. The connection outlives the transaction, so it must be restored. */
+function replace(target: Any, name: string, replacement: (send: Any, args: Any[]) => unknown): () => void {
+  const own = Reflect.getOwnPropertyDescriptor(target, name)
+  const send = target[name].bind(target)
+  let isRemoved = false
+  const method = (...args: Any[]) => (isRemoved ? send(...args) : replacement(send, args))
+  target[name] = method
+  return () => {
+    isRemoved = true
+    if (target[name] === method)
+      void (own ? Reflect.defineProperty(target, name, own) : Reflect.deleteProperty(target, name))
+  }
+}
+
+/** Taps a client of `pg`, which also shows the statements of a helper that has taken the client from its ORM. */
+export function tapPg(client: Any): Tap | undefined {
+  if (typeof client?.query !== 'function') return undefined
+  let hasDeclared = false
+  const remove = replace(client, 'query', (send, args) => {
+    const [query] = args
+    if (mayControlTransaction(typeof query === 'string' ? query : (query?.text ?? query?.cursor?.text))) {
+      hasDeclared = true
+      // After a ROLLBACK, the connection may soon have another user.
+      remove()
+      // The driver keeps the order. If this fails, so does the transaction.
+      send(DECLARE, () => {})
+    }
+    return send(...args)
+  })
+  // In a pipeline, the status may not yet include the last statement.
+  const isSettled = () => client.readyForQuery && client._queryable && !client.pipeline
+  return { remove, isIntact: () => !hasDeclared && isSettled() === true && client.getTransactionStatus?.() === 'T' }
+}
+
+/** Taps the connection of a Kysely transaction. Kysely sends its own COMMIT there too. */
+export async function tapKysely(transaction: Any): Promise<Tap> {
+  const connection = await transaction.getExecutor().provideConnection(async (each: unknown) => each)
+  let isDoubtful = false
+  let running = 0
+  const stopQueries = replace(connection, 'executeQuery', async (send, args) => {
+    const [query] = args
+    running++
+    try {
+      if (mayControlTransaction(query.sql)) {
+        isDoubtful = true
+        stopQueries()
+        await send({ ...query, sql: DECLARE, parameters: [] }).catch(() => {})
+      }
+      return await send(...args)
+    } catch (error) {
+      isDoubtful = true
+      throw error
+    } finally {
+      running--
+    }
+  })
+  const stopStreams = replace(connection, 'streamQuery', (send, args) => {
+    isDoubtful = true
+    return send(...args)
+  })
+  return {
+    isIntact: () => !isDoubtful && running === 0,
+    remove() {
+      stopQueries()
+      stopStreams()
+    },
+  }
+}
