@@ -10,7 +10,7 @@ import type { InvoiceRequest } from '../support/children/orm-requests.js'
 import { cliFixture, MAIN } from '../support/cli/fixture.js'
 import { consumerTool, installTools, writeFiles } from '../support/host/packaging.js'
 import { ORMS } from '../support/orms/clients.js'
-import { checkedWrite, guardedWrite, IDLE_TIMEOUT } from '../support/orms/manual.js'
+import { checkedWrite, guardedWrite, IDLE_TIMEOUT, joinedWrite } from '../support/orms/manual.js'
 import { prismaProject } from '../support/orms/prisma-migrate.js'
 import { JsonChild } from '../support/processes/json-child.js'
 import { edited, example, section } from '../support/repository/manual.js'
@@ -215,7 +215,7 @@ for (const name of Object.keys(ORMS))
   for (const dialect of dialectsOf(name))
     describe(`${name} on ${dialect}, through its own API`, () => {
       const [orm] = name.split(' ')
-      const [code, checked] = [guardedWrite(name, dialect), checkedWrite(name, dialect)]
+      const [code, joined, checked] = [guardedWrite, joinedWrite, checkedWrite].map((write) => write(name, dialect))
 
       async function openShop(t: TestContext, statements?: string[]) {
         const { url, sql } = await createDatabase(dialect, statements)
@@ -249,6 +249,10 @@ for (const name of Object.keys(ORMS))
           assert.equal(await outcomeOf(start({ action: 'add', fence: String(fence + 1), code: once })), 'ok')
         }
         assert.equal(await total(), 2)
+      })
+
+      test('with join(), ten concurrent increments give ten, after a read before the lock', async (t) => {
+        assert.equal(await addTenTimes(t, { readsFirst: true, code: joined }), 10)
       })
 
       if (orm === 'MikroORM') {
@@ -291,6 +295,13 @@ for (const name of Object.keys(ORMS))
         test(`a guard's paused holder with a ${pause} pool neither blocks nor overwrites its successor`, async (t) => {
           const impatient = edited(code, /(?<=Guard\(.*)\)$/m, ', { idleMs: 2_000 })')
           assert.deepEqual(await overtake(t, { pause, code: impatient }, true), ['failed', 100])
+        })
+
+        test(`after join(), a paused holder with a ${pause} pool does not overwrite its successor`, async (t) => {
+          const impatient = edited(joined, /(?<=Guard\(.*)\)$/m, ', { idleMs: 2_000 })')
+          const hasTimeout = dialect === 'postgres'
+          const outcome = await overtake(t, { pause, code: impatient }, hasTimeout)
+          assert.deepEqual(outcome, hasTimeout ? ['failed', 100] : ['ok', 101])
         })
 
         test(`after checkFence(), a paused holder with a ${pause} pool does not overwrite its successor`, async (t) => {

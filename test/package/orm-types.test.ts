@@ -1,4 +1,4 @@
-/** A guard's callback has the type of the ORM's own transaction, in a consumer's strict project. */
+/** A guard's callback and `join()` have the type of the ORM's own transaction, in a consumer's strict project. */
 import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
@@ -9,7 +9,7 @@ import { slowTest } from '../support/host/sample.js'
 const PACKAGES = {
   '.': ['@types/node', '@types/pg', 'pg', 'mysql2', 'kysely', 'knex'],
   'tools/consumers': ['drizzle-orm', 'postgres', '@prisma/client'],
-  'tools/orms': ['typeorm', 'sequelize', '@mikro-orm/postgresql', '@prisma/orm-postgres'],
+  'tools/orms': ['typeorm', 'sequelize', '@mikro-orm/postgresql', '@prisma/orm-postgres', '@sequelize', '@nestjs-cls'],
 }
 
 const PRELUDE = `
@@ -34,6 +34,11 @@ const PROGRAMS = {
     // @ts-expect-error A skipped call has no value.
     result.value
     if (result.ran) result.value satisfies number
+    const joined = await guard.join(await new pg.Pool().connect()).once(lease, run, (client) => client.query(''))
+    if (joined.ran) joined.value satisfies pg.QueryResult
+    mysqlGuard(createPool('')).join(await createPool('').getConnection())
+    // @ts-expect-error A pool is no transaction.
+    guard.join(new pg.Pool())
     // @ts-expect-error A Date is no id.
     await guard.once(lease, new Date(), () => {})`,
   kysely: `
@@ -44,9 +49,13 @@ const PROGRAMS = {
     gets<Transaction<Tables>>()(postgresGuard(fencing.kyselyTransactions(db, pool)), true)
     const strict = fencing.kyselyTransactions(db, pool, { isolationLevel: 'serializable' })
     gets<Transaction<Tables>>()(mysqlGuard(strict), true)
+    await db.transaction().execute((trx) => mysqlGuard(strict).join(trx).write(lease, () => {}))
+    mysqlGuard(strict).join(await db.startTransaction().execute())
     // @ts-expect-error
     fencing.kyselyTransactions(db, pool, { isolationLevel: 'strict' })`,
   drizzle: `
+    import type { TransactionHost } from '@nestjs-cls/transactional'
+    import type { TransactionalAdapterDrizzleOrm } from '@nestjs-cls/transactional-adapter-drizzle-orm'
     import { drizzle as onMysql } from 'drizzle-orm/mysql2'
     import { drizzle as onPg } from 'drizzle-orm/node-postgres'
     import { integer, pgTable } from 'drizzle-orm/pg-core'
@@ -60,6 +69,13 @@ const PROGRAMS = {
     gets<Tx<typeof c>>()(mysqlGuard(fencing.drizzleTransactions(c)), true)
     const rows = await guard.write(lease, (tx) => tx.query.accounts.findMany())
     rows satisfies { id: number }[]
+    await a.transaction((tx) => guard.join(tx).write(lease, (same) => same.query.accounts.findMany()))
+    await b.transaction(async (tx) => postgresGuard(fencing.drizzleTransactions(b)).join(tx))
+    await c.transaction(async (tx) => mysqlGuard(fencing.drizzleTransactions(c)).join(tx))
+    declare const txHost: TransactionHost<TransactionalAdapterDrizzleOrm<typeof a>>
+    guard.join(txHost.tx)
+    // @ts-expect-error It belongs to another database.
+    guard.join(c)
     // @ts-expect-error
     fencing.drizzleTransactions(a, { isolationLevel: 'strict' })`,
   knex: `
@@ -67,8 +83,11 @@ const PROGRAMS = {
     const guard = postgresGuard(fencing.knexTransactions(knex({}), { isolationLevel: 'serializable' }))
     gets<Knex.Transaction>()(guard, true)
     const count = await guard.write(lease, (trx) => trx('accounts').update({ id: 1 }))
-    count satisfies number`,
+    count satisfies number
+    await knex({}).transaction((trx) => guard.join(trx).write(lease, () => {}))`,
   prisma7: `
+    import type { TransactionHost } from '@nestjs-cls/transactional'
+    import type { TransactionalAdapterPrisma } from '@nestjs-cls/transactional-adapter-prisma'
     import { type Prisma, PrismaClient } from './generated/client.js'
     declare const prisma: PrismaClient
     const guard = postgresGuard(fencing.prismaTransactions(prisma, { timeout: 60_000 }))
@@ -78,6 +97,11 @@ const PROGRAMS = {
     const extended = prisma.$extends({ client: { $hello: () => 5 } })
     const five = await mysqlGuard(fencing.prismaTransactions(extended)).write(lease, (tx) => tx.$hello())
     five satisfies number
+    await prisma.$transaction((tx) => guard.join(tx).write(lease, () => {}))
+    const extendedGuard = postgresGuard(fencing.prismaTransactions(extended))
+    await extended.$transaction((tx) => extendedGuard.join(tx).write(lease, (same) => same.$hello()))
+    declare const txHost: TransactionHost<TransactionalAdapterPrisma<typeof extended>>
+    extendedGuard.join(txHost.tx)
     // @ts-expect-error
     fencing.prismaTransactions(prisma, { timeout: 'long' })`,
   prisma8: `
@@ -89,25 +113,46 @@ const PROGRAMS = {
     }))
     const db = postgres({ contract, url: '' })
     const guard = postgresGuard(fencing.prismaTransactions(db, { timeout: 60_000 }))
-    gets<Parameters<Parameters<typeof db.transaction>[0]>[0]>()(guard, true)`,
+    gets<Parameters<Parameters<typeof db.transaction>[0]>[0]>()(guard, true)
+    await db.transaction((tx) => guard.join(tx).write(lease, () => {}))`,
   typeorm: `
+    import type { TransactionHost } from '@nestjs-cls/transactional'
+    import type { TransactionalAdapterTypeOrm } from '@nestjs-cls/transactional-adapter-typeorm'
     import type { DataSource, EntityManager } from 'typeorm'
     declare const source: DataSource
     gets<EntityManager>()(postgresGuard(fencing.typeormTransactions(source, { isolationLevel: 'SERIALIZABLE' })), true)
+    const guard = postgresGuard(fencing.typeormTransactions(source))
+    await source.transaction((manager) => guard.join(manager).write(lease, () => {}))
+    declare const txHost: TransactionHost<TransactionalAdapterTypeOrm>
+    guard.join(txHost.tx)
+    guard.join(source.manager)
     // @ts-expect-error
     fencing.typeormTransactions(source, { isolationLevel: 'strict' })`,
   sequelize: `
     import { type Sequelize, Transaction } from 'sequelize'
     declare const sequelize: Sequelize
     const isolationLevel = Transaction.ISOLATION_LEVELS.SERIALIZABLE
-    gets<Transaction>()(mysqlGuard(fencing.sequelizeTransactions(sequelize, { isolationLevel })), true)`,
+    gets<Transaction>()(mysqlGuard(fencing.sequelizeTransactions(sequelize, { isolationLevel })), true)
+    await sequelize.transaction(async (tx) => mysqlGuard(fencing.sequelizeTransactions(sequelize)).join(tx))`,
+  sequelize7: `
+    import { IsolationLevel, type Sequelize, type Transaction } from '@sequelize/core'
+    declare const sequelize: Sequelize
+    const guard = postgresGuard(fencing.sequelizeTransactions(sequelize, { isolationLevel: IsolationLevel.SERIALIZABLE }))
+    gets<Transaction>()(guard, true)
+    await sequelize.transaction((tx) => guard.join(tx).write(lease, () => {}))
+    guard.join(sequelize.getCurrentClsTransaction()!)`,
   mikro: `
-    import { MikroORM } from '@mikro-orm/postgresql'
+    import { type EntityManager, MikroORM } from '@mikro-orm/postgresql'
     const orm = await MikroORM.init({ entities: [] })
-    gets<typeof orm.em>()(postgresGuard(fencing.mikroOrmTransactions(orm, { isolationLevel: 'serializable' })), true)`,
+    gets<typeof orm.em>()(postgresGuard(fencing.mikroOrmTransactions(orm, { isolationLevel: 'serializable' })), true)
+    const guard = postgresGuard(fencing.mikroOrmTransactions(orm))
+    await orm.em.transactional((em) => guard.join(em).write(lease, () => {}))
+    declare const injected: EntityManager
+    guard.join(injected)`,
   'postgres-js': `
     import postgres from 'postgres'
-    gets<postgres.TransactionSql>()(postgresGuard(fencing.postgresJsTransactions(postgres())), true)`,
+    gets<postgres.TransactionSql>()(postgresGuard(fencing.postgresJsTransactions(postgres())), true)
+    await postgres().begin((tx) => postgresGuard(fencing.postgresJsTransactions(postgres())).join(tx).write(lease, () => {}))`,
 }
 
 const SCHEMA = `generator client {

@@ -77,7 +77,7 @@ test('a one-off migration runs once, however many replicas and deploys run it', 
 
 describe('a holder that is stopped after checkFence()', () => {
   const program = new URL('../../support/children/pauses-after-check.js', import.meta.url)
-  const onPage = example('guides/fencing', 'Your own transactions', 'ts')
+  const onPage = example('reference/fencing', '`checkFence()`', 'ts')
   const code = `const pool = new pg.Pool({ connectionString: '${server.url()}' }).on('error', () => {})
     ${CLIENT_LISTENER}
     async function bill(lease) {

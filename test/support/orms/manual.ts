@@ -1,4 +1,4 @@
-/** Puts together the manual's two ways to fence a write, for a client that `ORMS` names. */
+/** Puts together the manual's ways to fence a write, for a client that `ORMS` names. */
 import assert from 'node:assert/strict'
 import { edited, example, exampleFile, section } from '../repository/manual.js'
 
@@ -28,12 +28,37 @@ const TRANSACTIONS = {
   'postgres.js': 'sql.begin',
 }
 
-/** The fencing guide's call of `checkFence()`, with the reference's `run`, in the client's own transaction. */
+/** The fencing guide's call of `join()`, in the client's own transaction. */
+export function joinedWrite(name: string, dialect: string): string {
+  const [guard] = guardedWrite(name, dialect).match(/^const guard = .*/m)
+  const code = example('guides/fencing', 'Your own transactions', 'ts')
+  return `${guard}\n${edited(code, /db\.transaction/, TRANSACTIONS[name])}`
+}
+
+/** The bodies of `run` that the manual of 0.11.0 gives. Programs that follow it must keep working. */
+const RUN = {
+  Prisma: 'tx.$queryRawUnsafe(sql, ...params)',
+  'Prisma 8': "tx.query(tx.raw.sql(strings, ...params).returnsRow({ scope: 'pg/text@1', fence: 'pg/text@1' }).build())",
+  Drizzle: 'tx.execute(drizzleSql(strings, ...params))',
+  'Drizzle with postgres.js': 'tx.execute(drizzleSql(strings, ...params))',
+  MikroORM: "tx.execute(strings.join('?'), params)",
+  TypeORM: 'tx.query(sql, params)',
+  Sequelize: "sequelize.query(strings.join('?'), { replacements: params, transaction: tx })",
+  Kysely: 'tx.executeQuery(CompiledQuery.raw(sql, params))',
+  Knex: "tx.raw(strings.join('?'), params)",
+  'postgres.js': 'tx.unsafe(sql, params)',
+}
+
+/** The reference's call of `checkFence()`, with the client's `run`, in the client's own transaction. */
 export function checkedWrite(name: string, dialect: string): string {
-  const run = `run: ({ sql, strings, params }) => ${codeFor(name, section('reference/fencing', '`checkFence()`'))},`
-  const check = edited(example('guides/fencing', 'Your own transactions', 'ts'), /run: .*/, run)
+  const run = `run: ({ sql, strings, params }) => ${RUN[name]},`
+  const check = edited(example('reference/fencing', '`checkFence()`', 'ts'), /run: .*/, run)
   return `await ${TRANSACTIONS[name]}(async (tx) => {\n${edited(check, /'postgres'/, `'${dialect}'`)}\n})`
 }
+
+/** The expression that the guide to ORMs passes to `join()` under this library. */
+export const joinArgument = (library: string): string =>
+  codeFor(library, section('guides/orms', 'Transactional methods'))
 
 const CHECK_FENCE = exampleFile('src/fencing/sql/check-fence.ts')
 /** The statement and the listener that the comment of `checkFence()` prescribes. */

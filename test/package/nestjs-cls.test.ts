@@ -1,0 +1,133 @@
+/** The transactional method of the guide to ORMs, in a NestJS application that `tsc` builds against the tarball. */
+import assert from 'node:assert/strict'
+import { symlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { cliFixture } from '../support/cli/fixture.js'
+import { unpack } from '../support/frameworks/project.js'
+import { consumerTool, installTools, linkPackage, pack, ROOT, run, writeFiles } from '../support/host/packaging.js'
+import { example, exampleFile } from '../support/repository/manual.js'
+import { postgresServer } from '../support/servers/postgres.js'
+
+const SCHEMA = `generator client {
+  provider = "prisma-client"
+  output = "generated"
+}
+datasource db {
+  provider = "postgresql"
+}
+model Credit {
+  serial Int @id @default(autoincrement())
+  event String
+}
+`
+
+const MAIN = `
+  import { Injectable, Module } from '@nestjs/common'
+  import { NestFactory } from '@nestjs/core'
+  import { ClsPluginTransactional, InjectTransaction, type Transaction, Transactional, TransactionHost }
+    from '@nestjs-cls/transactional'
+  import { TransactionalAdapterPrisma } from '@nestjs-cls/transactional-adapter-prisma'
+  import { PrismaPg } from '@prisma/adapter-pg'
+  import type { Lease } from 'holdfast'
+  import { postgresGuard, prismaTransactions, type SqlGuard } from 'holdfast/fencing'
+  import { connect } from 'holdfast/connect'
+  import { ClsModule } from 'nestjs-cls'
+  import { type Prisma, PrismaClient } from './generated/client.js'
+
+  type Adapter = TransactionalAdapterPrisma<PrismaService>
+
+  @Injectable()
+  class PrismaService extends PrismaClient {
+    constructor() {
+      const transactionOptions = { maxWait: 60_000, timeout: 60_000 }
+      super({ adapter: new PrismaPg({ connectionString: process.env.DATABASE_URL }), transactionOptions })
+    }
+  }
+
+  @Module({ providers: [PrismaService], exports: [PrismaService] })
+  class PrismaModule {}
+
+  @Injectable()
+  class Credits {
+    constructor(private readonly txHost: TransactionHost<Adapter>) {}
+
+    @Transactional()
+    async add(event: string) {
+      await this.txHost.tx.credit.create({ data: { event } })
+    }
+  }
+
+  @Injectable()
+  class Billing {
+    private readonly guard: SqlGuard<Prisma.TransactionClient>
+
+    constructor(
+      prisma: PrismaService,
+      private readonly txHost: TransactionHost<Adapter>,
+      @InjectTransaction() private readonly tx: Transaction<Adapter>,
+      private readonly credits: Credits,
+    ) {
+      this.guard = postgresGuard(prismaTransactions(prisma), { idleMs: 60_000 })
+    }
+
+    ${example('guides/orms', 'Transactional methods', 'ts')}
+
+    @Transactional()
+    async creditAndFail(lease: Lease, id: string) {
+      await this.credit(lease, id)
+      throw new Error('a later step has failed')
+    }
+
+    @Transactional()
+    creditThroughProxy(lease: Lease, event: string) {
+      return this.guard.join(this.tx).once(lease, event, async (tx) => void (await tx.credit.create({ data: { event } })))
+    }
+  }
+
+  const adapter = new TransactionalAdapterPrisma<PrismaService>({ prismaInjectionToken: PrismaService })
+  const plugin = new ClsPluginTransactional({ imports: [PrismaModule], adapter, enableTransactionProxy: true })
+
+  @Module({ imports: [PrismaModule, ClsModule.forRoot({ global: true, plugins: [plugin] })], providers: [Billing, Credits] })
+  class App {}
+
+  const app = await NestFactory.createApplicationContext(App, { logger: ['error'] })
+  const billing = app.get(Billing)
+  const leases = await connect('sqlite:locks.db')
+  await leases.run('billing', { ttlMs: 60_000 }, async (lease) => {
+    await billing.creditAndFail(lease, 'a').catch((error) => console.log(error.message))
+    for (const id of ['a', 'a']) console.log((await billing.credit(lease, id)).ran)
+    for (const id of ['a', 'b']) console.log((await billing.creditThroughProxy(lease, id)).ran)
+  })
+  await leases.close()
+  await app.get(PrismaService).$disconnect()
+  await app.close()
+`
+
+const cli = cliFixture()
+
+test("txHost.tx needs no cast, and a method's retry commits its work once", async (t) => {
+  const [{ tarball }, orms, postgres] = await Promise.all([pack(cli.directory), installTools('orms'), postgresServer()])
+  t.after(() => postgres.end())
+  const cwd = writeFiles(join(cli.directory, 'application'), {
+    'package.json': '{ "type": "module" }',
+    'tsconfig.json': exampleFile('examples/frameworks/tsconfig.json'),
+    'schema.prisma': SCHEMA,
+    'main.ts': MAIN,
+  })
+  await unpack(tarball, cwd)
+  linkPackage(cwd, '@types/node')
+  symlinkSync(consumerTool('@prisma'), join(cwd, 'node_modules/@prisma'))
+  for (const name of ['@nestjs', '@nestjs-cls', 'nestjs-cls'])
+    symlinkSync(join(orms, name), join(cwd, 'node_modules', name))
+  // The command does not use the schema engine, but would download it.
+  const env = { CHECKPOINT_DISABLE: '1', PRISMA_SCHEMA_ENGINE_BINARY: process.execPath, HOME: cwd }
+  await run(process.execPath, [join(orms, 'prisma-7/build/index.js'), 'generate'], cwd, env)
+  await run(process.execPath, [join(ROOT, 'node_modules/typescript/bin/tsc'), '--emitDecoratorMetadata'], cwd)
+
+  await postgres.sql('CREATE TABLE "Credit" (serial SERIAL PRIMARY KEY, event TEXT NOT NULL)')
+  const { stdout, stderr } = await run(process.execPath, ['main.js'], cwd, { DATABASE_URL: postgres.url() })
+  assert.deepEqual(stdout.trim().split('\n'), ['a later step has failed', 'true', 'false', 'false', 'true'])
+  assert.doesNotMatch(stderr, /HOLDFAST_/)
+  assert.deepEqual(await postgres.sql('SELECT event FROM "Credit" ORDER BY serial'), ['a', 'b'])
+})
