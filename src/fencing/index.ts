@@ -18,6 +18,14 @@ export {
   redisGuard,
 } from './redis.js'
 export { type CheckFenceOptions, checkFence } from './sql/check-fence.js'
+export {
+  type BatchId,
+  type CommitStep,
+  type EachOptions,
+  type EachResult,
+  type FailedStep,
+  FailedStepsError,
+} from './sql/each/types.js'
 export type { JoinedGuard, SqlGuard, SqlGuardOptions } from './sql/guard.js'
 export type { Migration } from './sql/migration/common.js'
 export { fenceMigration, type MigrationOptions } from './sql/migration/migration.js'

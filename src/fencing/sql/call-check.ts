@@ -1,23 +1,22 @@
 /** The statements with which a guard's call begins, on a pool, in an ORM and in a joined transaction. */
-import type { StoredFence } from '../fenced.js'
 import { raiseFences } from './check-fence.js'
+import { shareTokens } from './each/shared-check.js'
 import type { FenceTable } from './fence-table.js'
 import { certifyTokens, hasSeveralWriters, locateTable } from './mysql-servers.js'
 import { finishMarker } from './once/unfinished.js'
-import type { Run, Statement } from './statement.js'
-import type { Call } from './transaction.js'
+import type { Run } from './statement.js'
+import type { Call, Checked } from './transaction.js'
 
-export interface Checked {
-  /** What the table holds for each of the call's markers. */
-  readonly stored: readonly StoredFence[]
-  /** On MySQL, the statement that finishes the call's marker. */
-  readonly finish?: Statement | undefined
+/** Checks the tokens, presents the markers, and runs the call's query. `hasWork` is false for `advance()`. */
+export async function checkCall(table: FenceTable, run: Run, call: Call, hasWork: boolean): Promise<Checked> {
+  const checked = await (call.isShared ? shareTokens(table, run, call) : lockTokens(table, run, call, hasWork))
+  return call.read ? { ...checked, result: await run(call.read) } : checked
 }
 
-/** Checks the tokens and presents the markers. `hasWork` is false for `advance()`. */
-export async function checkCall(table: FenceTable, run: Run, call: Call, hasWork: boolean): Promise<Checked> {
+async function lockTokens(table: FenceTable, run: Run, call: Call, hasWork: boolean): Promise<Checked> {
   const { dialect, tableName } = table
   const { claims, markers = [] } = call
+  if (claims.length + markers.length === 0) return { stored: [] }
   const results = await raiseFences(dialect, run, tableName, claims, markers)
   if (dialect !== 'mysql') return { stored: results.markers }
   const located = await locateTable(table, run, results.stored)

@@ -56,8 +56,10 @@ export function sql(texts: TemplateStringsArray, ...values: unknown[]): Fragment
 
 export const text = (source: string): Fragment => new Fragment([source], [])
 
-export const list = (parts: readonly Fragment[], separator: string): Fragment =>
-  parts.reduce((all, part) => sql`${all}${text(separator)}${part}`)
+export function list(parts: readonly Fragment[], separator: string): Fragment {
+  const texts = ['', ...Array<string>(parts.length - 1).fill(separator), '']
+  return sql(texts as unknown as TemplateStringsArray, ...parts)
+}
 
 /** Quotes and escapes an identifier. */
 export function quoteName(dialect: SqlDialect, name: string): string {

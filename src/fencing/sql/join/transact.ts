@@ -8,7 +8,8 @@ import { systemEnvironment } from '../../../runtime/environment.js'
 import { within } from '../../../util/within.js'
 import { assertNotLost } from '../../ended.js'
 import { checkOnce } from '../api-roles.js'
-import { type Checked, checkCall } from '../call-check.js'
+import { checkCall } from '../call-check.js'
+import { isNotShared } from '../each/shared-check.js'
 import { forbidCommit } from '../early-commit.js'
 import { creationError } from '../errors.js'
 import { type FenceTable, qualifiedName } from '../fence-table.js'
@@ -18,12 +19,15 @@ import { explainMysqlSavepoint, isSavepointGone, postgresSession, type Query, re
 import { hasRows } from '../results.js'
 import { finishResult } from '../returned.js'
 import { type Statement, sql, toStatement } from '../statement.js'
-import { type Call, enclose, type Transact, watchOf } from '../transaction.js'
+import { type Call, type Checked, enclose, isInSharedStep, type Transact, watchOf } from '../transaction.js'
+import { noteJoin } from './open.js'
 import { inTurn } from './turns.js'
 
 /** The application's transaction. */
 export interface Joined<Client> {
   readonly transaction: Client
+  /** The lease or the group of the call. */
+  readonly holder: object
   readonly query: Query
   /** Returns the same object for all calls in one transaction, if `transaction` can stand for several. */
   identity?(): object | undefined
@@ -51,7 +55,8 @@ export function joinTransact<Client>(joined: Joined<Client>, table: FenceTable, 
   const { dialect, tableName, pool } = table
   const isMysql = dialect === 'mysql'
   // MySQL has no timeout for one transaction, and a session's would outlast it.
-  const send = isMysql ? query : postgresSession(query, idleMs).run
+  const session = isMysql ? undefined : postgresSession(query, idleMs)
+  const send = session?.run ?? query
   const watch = watchOf(table, classifyError)
   const run = (statement: Statement) => watch.observe(`${dialect}Guard`, statement.sql, send(statement))
 
@@ -79,8 +84,10 @@ export function joinTransact<Client>(joined: Joined<Client>, table: FenceTable, 
       await checkOnce(send, pool, tableName)
     }
     try {
-      return await checkCall(table, run, call, true)
+      // Steps that each went on from their shared lock to the exclusive one would deadlock.
+      return await checkCall(table, run, { ...call, isShared: isInSharedStep(table, call.claims) }, true)
     } catch (error) {
+      if (isNotShared(error)) return checkCall(table, run, call, true)
       if (classifyError(error) !== 'missing-table') throw error
       existing.delete(watch)
       if (!isMysql) throw error
@@ -97,7 +104,8 @@ export function joinTransact<Client>(joined: Joined<Client>, table: FenceTable, 
     await begin(name)
     try {
       const { stored, finish } = await check(call)
-      const inside = enclose(table, call.claims, true)
+      noteJoin(joined.holder, table, call.claims, session?.id)
+      const inside = enclose(table, call.claims, { isJoined: true })
       const value = await inside(joined, () => finishResult(work(transaction, { stored, run, protect })))
       await joined.flush?.()
       for (const { lease } of call.claims) assertNotLost(lease)

@@ -13,6 +13,8 @@ export interface RunState {
   hasCommittedWhole?: boolean
   /** The steps whose result `once()` has given since its last failure. Null after a warning. */
   steps: Set<string> | null
+  /** The steps that calls of `each()` have seen. */
+  readonly batchSteps: Set<string>
 }
 
 const latest = new WeakMap<object, WeakMap<object, Map<string, { run: string; state: RunState }>>>()
@@ -24,7 +26,7 @@ export function stateOf(holder: object, table: FenceTable, prefix: string, run: 
   const owner = `${qualifiedName(table.dialect, table.tableName)} ${prefix}`
   const known = byOwner.get(owner)
   if (known?.run === run) return known.state
-  const state = { steps: new Set<string>(), prunedOn: known?.state.prunedOn }
+  const state = { steps: new Set<string>(), batchSteps: new Set<string>(), prunedOn: known?.state.prunedOn }
   byOwner.set(owner, { run, state })
   return state
 }

@@ -1,3 +1,4 @@
+import { sizeOfPool } from '../transaction.js'
 import { type Any, type Callback, expectPostgresJs4, expectRoot } from './clients.js'
 import { transactionsOf } from './transact.js'
 import type { Transactions } from './transactions.js'
@@ -23,6 +24,7 @@ export function postgresJsTransactions<Transaction extends { unsafe(sql: string)
   return transactionsOf<Transaction>({
     client: sql,
     database: 'postgres.js',
+    poolSize: () => sizeOfPool(sql),
     open: (work) => sql.begin(mode, work),
     query: (tx, statement) => tx.unsafe(statement.sql),
     queryAlone: (statement) => (sql as Any).unsafe(statement.sql),

@@ -1,0 +1,43 @@
+/** Runs the function of `each()` for one item, which is done only if its `commit()` has succeeded. */
+import type { GuardOnceResult } from '../once/marker.js'
+
+export type Commit<Write> = (write?: Write) => Promise<GuardOnceResult<unknown>>
+
+/** Rejects unless `work` has resolved and the item has committed. It waits for a commit that `work` has not awaited. */
+export async function runItem<Write>(work: (commit: Commit<Write>) => unknown, commit: Commit<Write>): Promise<void> {
+  let latest: Promise<unknown> | undefined
+  let mayCommit = true
+  let hasEnded = false
+  let failure: { readonly error: unknown } | undefined
+  const commitOnce: Commit<Write> = (write) => {
+    if (hasEnded) return Promise.reject(new TypeError('each: commit() was called after its function had returned'))
+    if (!mayCommit) {
+      failure ??= { error: new TypeError('each: an item has one transaction, so call commit() only once') }
+      const refusal = Promise.reject(failure.error)
+      // The item's failure reports it.
+      refusal.catch(() => {})
+      return refusal
+    }
+    mayCommit = false
+    const result = commit(write)
+    result.catch(() => {
+      mayCommit = true
+    })
+    latest = result
+    return result
+  }
+  try {
+    await work(commitOnce)
+  } catch (error) {
+    failure = { error }
+  }
+  hasEnded = true
+  await latest?.catch((error: unknown) => {
+    failure ??= { error }
+  })
+  if (failure) throw failure.error
+  if (!latest)
+    throw new TypeError(
+      'each: the function did not call commit(). If an item has nothing to write, call commit() alone',
+    )
+}

@@ -1,0 +1,94 @@
+/** The public types of `guard.each()`. */
+import { errorMessage } from '../../../util/error-message.js'
+import { quoteInput } from '../../../util/redact.js'
+import type { GuardOnceResult } from '../once/marker.js'
+
+/**
+ * Identifies the work of `each()`: a job's `run`, `{ plannedAt }`, or a name for work that has no planned time. An item
+ * has the marker that `once()` uses for `{ plannedAt, step }`, or for the name `NAME:STEP`.
+ */
+export type BatchId = string | { readonly plannedAt: Date }
+
+/** The options of a guard's `each()`. */
+export interface EachOptions<Item> {
+  /**
+   * Returns the item's step, usually its ID. It must be the same in each attempt, and unique in the run, also across
+   * several calls. An item that repeats one of the run's first 100,000 steps fails, and a later repeat is skipped.
+   */
+  readonly step: (item: Item) => string | number | bigint
+  /** How many items may be in progress. Default: 1. At most 1,000. */
+  readonly concurrency?: number | undefined
+}
+
+/**
+ * Commits an item of `each()` together with its marker, like `once()`. Without `write`, it commits only the marker.
+ * You may call it again if it has failed.
+ */
+export type CommitStep<Client> = <T = undefined>(
+  write?: (client: Client) => PromiseLike<T> | T,
+) => Promise<GuardOnceResult<T>>
+
+/** The result of a guard's `each()`. */
+export interface EachResult {
+  /** How many items the function has been called for. All of them have committed. */
+  readonly done: number
+  /** How many items had committed before. */
+  readonly skipped: number
+}
+
+/** An item of `each()` that has failed. */
+export interface FailedStep {
+  /** Undefined if the option `step` has thrown, or has returned something that is not a step. */
+  readonly step: string | number | bigint | undefined
+  /** What the function or its `commit()` has thrown. */
+  readonly error: unknown
+}
+
+/** So many failures are kept, and so many in a row end the call. */
+export const MAX_FAILURES = 1_000
+const MAX_NAMED = 5
+
+/**
+ * `ERR_STEPS_FAILED`: some items of `each()` have failed. Another attempt does only those that have not committed.
+ * @example
+ * ```ts
+ * import { FailedStepsError } from 'holdfast/fencing'
+ *
+ * declare function billAll(): Promise<void>
+ * await billAll().catch((error) => {
+ *   if (error instanceof FailedStepsError) console.error(error.steps)
+ *   throw error
+ * })
+ * ```
+ */
+export class FailedStepsError extends AggregateError {
+  /** Use this to recognise the error of another copy of holdfast. */
+  readonly code = 'ERR_STEPS_FAILED'
+  /** The first 1,000 failures. */
+  readonly steps: readonly FailedStep[]
+  /** How many items have committed in this call. */
+  readonly done: number
+  /** How many items had committed before. */
+  readonly skipped: number
+  /** How many items have failed. */
+  readonly failed: number
+  /** Whether items were left untried, because 1,000 in a row had failed. */
+  readonly gaveUp: boolean
+
+  constructor(steps: readonly FailedStep[], counts: EachResult & { readonly failed: number }, gaveUp: boolean) {
+    const { done, skipped, failed } = counts
+    const names = steps.slice(0, MAX_NAMED).map(({ step }) => (step === undefined ? '?' : quoteInput(String(step))))
+    super(
+      steps.map(({ error }) => error),
+      `${failed} of ${done + skipped + failed} steps failed: ${names.join(', ')}${failed > MAX_NAMED ? ', ...' : ''}. ` +
+        (gaveUp ? `No more were tried after ${MAX_FAILURES} failures in a row. ` : '') +
+        `The first error: ${errorMessage(steps[0]?.error)}`,
+    )
+    this.name = 'FailedStepsError'
+    this.steps = steps
+    this.done = done
+    this.skipped = skipped
+    this.failed = failed
+    this.gaveUp = gaveUp
+  }
+}
