@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import { Redis } from 'ioredis'
+import { Redis as Valkey } from 'iovalkey'
 import { createClient } from 'redis'
 import { type RedisGuardClient, redisGuard } from '../../../src/fencing/index.js'
 import { FenceScopeError, StaleFenceError } from '../../../src/index.js'
@@ -20,6 +21,10 @@ describe('redisGuard', () => {
   const clients: Record<string, () => Promise<{ client: RedisGuardClient; end(): unknown }>> = {
     async ioredis() {
       const client = new Redis(server.url())
+      return { client, end: () => client.disconnect() }
+    },
+    async iovalkey() {
+      const client = new Valkey(server.url())
       return { client, end: () => client.disconnect() }
     },
     async 'node-redis'() {
@@ -52,10 +57,10 @@ describe('redisGuard', () => {
         lease(5n),
         ['SET', 'report', 'a b'],
         ['GET', 'nothing'],
-        ['INCRBY', 'n', 7n],
+        ['INCRBY', `n ${name}`, 7n],
         ['GET', 'report'],
       )
-      assert.deepEqual(replies.slice(1), [null, name === 'ioredis' ? 7 : 14, 'a b'])
+      assert.deepEqual(replies.slice(1), [null, 7, 'a b'])
       await assert.rejects(guard.write(lease(4n), ['SET', 'report', 'late']), (error) => {
         assert.ok(error instanceof StaleFenceError)
         assert.deepEqual([error.resource, error.presented, error.current], [name, 4n, 5n])
@@ -67,6 +72,37 @@ describe('redisGuard', () => {
       await end()
     })
   }
+
+  test('a client whose eval() takes other parameters is refused, and writes nothing', async (t) => {
+    const client = new Redis(server.url())
+    t.after(() => client.disconnect())
+    const others = {
+      positional: (...args) => client.call('EVAL', ...args),
+      arrays: (script, keys, args) => client.eval(script, keys.length, ...keys, ...args),
+      'other names': (script, { KEYS = [], ARGV = [] }) => client.eval(script, KEYS.length, ...KEYS, ...ARGV),
+      'script only': (script) => client.call('EVAL', script),
+      callbacks: () => true,
+    }
+    const refusal = { name: 'TypeError', message: /^redisGuard: client must be.*eval\(script, { keys, arguments }\)/ }
+    for (const [name, run] of Object.entries(others)) {
+      const guard = redisGuard({ eval: run }, { resource: 'other' })
+      await assert.rejects(guard.advance(lease(1n)), refusal, name)
+      await assert.rejects(guard.write(lease(1n), ['SET', 'other', 'x']), refusal, name)
+    }
+    assert.equal(await server.send('EXISTS', 'other', 'holdfast:guard:{other}'), 0)
+  })
+
+  test('an object with the eval() of node-redis works, and keeps its own errors', async (t) => {
+    const client = new Redis(server.url())
+    t.after(() => client.disconnect())
+    const adapter = { eval: (script, { keys, arguments: args }) => client.eval(script, keys.length, ...keys, ...args) }
+    const guard = redisGuard(adapter, { resource: 'adapted' })
+    assert.deepEqual(await guard.write(lease(2n), ['SET', 'adapted', 'text']), ['OK'])
+    await assert.rejects(guard.advance(lease(1n)), StaleFenceError)
+    await assert.rejects(guard.write(lease(2n), ['INCR', 'adapted']), { name: 'ReplyError', message: /not an integer/ })
+    const outage = new TypeError('fetch failed', { cause: new Error('ECONNRESET') })
+    await assert.rejects(redisGuard({ eval: () => Promise.reject(outage) }).advance(lease(1n)), outage)
+  })
 
   test('tokens are exact up to 2^63 - 1', async () => {
     const client = new Redis(server.url())

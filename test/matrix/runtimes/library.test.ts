@@ -39,6 +39,28 @@ const CONNECT = `
   const open = (options) => connect(process.env.STORE, { namespace: process.env.NAMESPACE, ...options })`
 
 describe('library', { concurrency: 3 }, () => {
+  isolatedTest("Bun: redisGuard() works with Bun's own RedisClient", async (cli) => {
+    const source = `
+      import assert from 'node:assert/strict'
+      import { redisGuard } from 'holdfast/fencing'
+      const client = new Bun.RedisClient(process.env.STORE)
+      const guard = redisGuard(client)
+      const lease = (step, key = 'bun') => ({ key, fence: 2n ** 51n + step, scope: '' })
+      const bytes = Buffer.from([0, 255, 128])
+      await guard.advance(lease(1n))
+      const commands = [['SET', 'text', 'é'], ['GET', 'none'], ['INCRBY', 'n', 7n], ['GET', 'text'], ['SET', 'b', bytes]]
+      assert.deepEqual(await guard.write(lease(2n), ...commands), ['OK', null, 7, 'é', 'OK'])
+      assert.deepEqual(Buffer.from(await client.getBuffer('b')), bytes)
+      const stale = { name: 'StaleFenceError', current: lease(2n).fence }
+      await assert.rejects(guard.write(lease(1n), ['SET', 'text', 'late']), stale)
+      await assert.rejects(guard.write({ leases: [lease(1n, 'a'), lease(1n)] }, ['SET', 'text', 'late']), stale)
+      await assert.rejects(guard.write(lease(2n), ['INCR', 'text']), /not an integer/)
+      assert.deepEqual(await guard.write(lease(2n), ['RPUSH', 'list', ...Array(6_998).fill('')]), [6_998])
+      console.log(await client.get('text'))
+      client.close()`
+    assert.equal(await outputOf(project.program(cli, BUN, source, { env: { STORE: STORES.Redis } })), 'é\n')
+  })
+
   for (const [index, runtime] of [BUN, DENO, LIMITED_DENO].entries()) {
     const storeEnv = (url: string, test: string) => ({ env: { STORE: url, NAMESPACE: `${test}-${index}` } })
 
