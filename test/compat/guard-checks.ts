@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type * as Fencing from '../../src/fencing/index.js'
-import { current, handovers, orderName, previous, releasesSince } from './versions.js'
+import { markerChecks } from './marker-checks.js'
+import { BOTH_ORDERS, current, handovers, orderName, previous, releasesSince } from './versions.js'
 
 interface Resource {
   write(lease: Fencing.Fenced, value: string): unknown
@@ -44,7 +45,13 @@ interface Database {
   /** Runs a statement under the dialect's own guard. */
   guarded(fencing: typeof Fencing, lease: Fencing.Fenced, statement: string): unknown
   /** The same under `once()`. */
-  once(fencing: typeof Fencing, lease: Fencing.Fenced, id: Fencing.WorkId, statement: string): unknown
+  once(
+    fencing: typeof Fencing,
+    lease: Fencing.Fenced | Fencing.FencedGroup,
+    id: Fencing.WorkId,
+    statement: string,
+    options?: Fencing.GuardOptions,
+  ): Promise<Fencing.GuardOnceResult<unknown>> | Fencing.GuardOnceResult<unknown>
 }
 
 export function sqlGuardChecks(database: Database): void {
@@ -61,22 +68,30 @@ export function sqlGuardChecks(database: Database): void {
     write: (lease, value) => guarded(fencing, lease, `UPDATE ${table} SET value = '${value}'`),
   }))
 
-  test(`${previous.name} works in a table that has markers, and leaves them alone`, async () => {
-    const [now, before] = [await current.load('./fencing'), await previous.load('./fencing')]
-    const { read } = await openTable('marked')
-    const lease = (fence: bigint) => ({ key: 'marked', fence })
-    const append = (mark: string) =>
-      `UPDATE marked SET value = ${dialect === 'mysql' ? `CONCAT(value, '${mark}')` : `value || '${mark}'`}`
-    const ids = [{ plannedAt: new Date() }, 'a name']
-    await guarded(before, lease(1n), "UPDATE marked SET value = 'a'")
-    for (const id of ids) await once(now, lease(2n), id, append('b'))
-    await assert.rejects(async () => guarded(before, lease(1n), append('stale')), before.isStaleFence)
-    await guarded(before, lease(3n), append('c'))
-    await transaction((run) => before.checkFence(lease(4n), { dialect, run }))
-    await assert.rejects(async () => once(now, lease(3n), 'another name', append('stale')), now.isStaleFence)
-    for (const id of ids) await once(now, lease(5n), id, append('repeated'))
-    assert.equal(await read(), 'abbc')
-  })
+  for (const order of BOTH_ORDERS)
+    test(`${order[1].name} honours the tokens of once() in ${order[0].name}, and leaves its markers alone`, async () => {
+      const [first, second] = [await order[0].load('./fencing'), await order[1].load('./fencing')]
+      const table = `marked_${orderName(order)}`
+      const { read } = await openTable(table)
+      const lease = (fence: bigint) => ({ key: table, fence })
+      const append = (mark: string) =>
+        `UPDATE ${table} SET value = ${dialect === 'mysql' ? `CONCAT(value, '${mark}')` : `value || '${mark}'`}`
+      const ids = [{ plannedAt: new Date() }, 'a name']
+      await guarded(second, lease(1n), `UPDATE ${table} SET value = 'a'`)
+      for (const id of ids) await once(first, lease(2n), id, append('b'))
+      await assert.rejects(async () => guarded(second, lease(1n), append('stale')), second.isStaleFence)
+      for (const id of [...ids, 'another name'])
+        await assert.rejects(async () => once(second, lease(1n), id, append('stale')), second.isStaleFence)
+      await guarded(second, lease(3n), append('c'))
+      await transaction((run) => second.checkFence(lease(4n), { dialect, run }))
+      await assert.rejects(async () => once(first, lease(3n), 'another name', append('stale')), first.isStaleFence)
+      for (const id of ids) await once(first, lease(5n), id, append('repeated'))
+      // A call that skips its work still records its token.
+      await assert.rejects(async () => guarded(second, lease(4n), append('stale')), second.isStaleFence)
+      assert.equal(await read(), 'abbc')
+    })
+
+  markerChecks(database)
 
   guardChecks('checkFence', async ({ checkFence, fenceMigration }, table) => {
     await sql(...fenceMigration({ dialect }).up)

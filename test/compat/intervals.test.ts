@@ -104,7 +104,7 @@ for (const [first, second] of BOTH_ORDERS) {
   })
 }
 
-test('the previous release reads and continues the history of an expression that is too long for it', async () => {
+test('the previous release reads and continues the history of a very long expression', async () => {
   const { fleet, upgrade } = await mixedFleet(current)
   const replica = fleet.replica({ hasSteadyWall: false })
   const cron = `${'40,'.repeat(167)}40 * * * *`

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { MINUTE, SECOND } from '../support/simulation/fleet.js'
 import { mixedFleet } from './mixed-fleet.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
-import { BOTH_ORDERS, current, previous } from './versions.js'
+import { BOTH_ORDERS, current, previous, releasesSince } from './versions.js'
 
 const OPTIONS = { cron: '* * * * *', retries: 2, onError() {} }
 
@@ -34,6 +34,7 @@ test(`${previous.name} reads a job with an interval and skips as healthy, and ca
 const fail = () => Promise.reject(new RangeError('the work failed'))
 const untilStopped = ({ signal }) => once(signal, 'abort')
 const DETAILS = { details: true }
+const RELEASES = releasesSince('0.10.0')
 
 test(`${previous.name} reads and keeps the mark of a run that has failed without recordErrors`, async () => {
   const { fleet, upgrade } = await mixedFleet(current)
@@ -46,13 +47,15 @@ test(`${previous.name} reads and keeps the mark of a run that has failed without
     return recordErrors
   }
   await assert.rejects(run('new', fail))
-  assert.equal(await markReadBy(previous), undefined)
+  assert.equal(await markReadBy(previous), false)
   // The failure moves to the archive.
   for (let count = 0; count < 12; count++) await run(`${count}`, () => {})
   assert.equal(await markReadBy(current), false)
-  await upgrade(previous)
-  await assert.rejects(run('old', fail))
-  assert.equal(await markReadBy(current), undefined)
+  for (const release of RELEASES) {
+    await upgrade(release)
+    await assert.rejects(run(release.name, fail))
+    assert.equal(await markReadBy(current), release.isAtLeast('0.11.0') ? false : undefined)
+  }
 })
 
 for (const [first, second] of BOTH_ORDERS) {

@@ -119,5 +119,6 @@ sqlGuardChecks({
     )
   },
   guarded: ({ mysqlGuard }, lease, statement) => mysqlGuard(pool).write(lease, (client) => client.query(statement)),
-  once: ({ mysqlGuard }, lease, id, statement) => mysqlGuard(pool).once(lease, id, (client) => client.query(statement)),
+  once: ({ mysqlGuard }, lease, id, statement, options) =>
+    mysqlGuard(pool, options).once(lease, id, (client) => client.query(statement)),
 })

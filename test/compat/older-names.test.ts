@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createFleet, DAY, HOUR } from '../support/simulation/fleet.js'
 import { codeOf } from './mixed-fleet.js'
-import { BOTH_ORDERS, current, orderName, previous } from './versions.js'
+import { BOTH_ORDERS, current, orderName, releasesSince } from './versions.js'
 
 const nothing = () => {}
 
@@ -23,9 +23,9 @@ async function setup(versions) {
 
 for (const order of BOTH_ORDERS)
   for (const [options, turn, days] of [
-    [{}, 1, 7],
-    [{}, 100, 7],
-    [{ retry: true }, 25, 7],
+    [{}, 1, 400],
+    [{}, 100, 400],
+    [{ retry: true }, 25, 400],
     [{ history: false }, 25, 7],
     [{ retainMs: 30 * DAY }, 7, 30],
   ] as const)
@@ -40,20 +40,24 @@ for (const order of BOTH_ORDERS)
       assert.deepEqual(fleet.warnings, [])
     })
 
-test(`the last 64 names of ${previous.name} are kept for 400 days, also those that it has copied`, async () => {
-  const { fleet, hosts } = await setup([previous, current])
-  const [older, newer] = hosts
-  for (let n = 0; n < 140; n++) await (n < 70 ? older : newer).ran(n)
-  await fleet.env.advance(399 * DAY)
-  for (let n = 70 - 64; n < 140; n++) assert.equal(await newer.ran(n), false, `${n}`)
-})
+for (const release of releasesSince('0.10.0')) {
+  test(`the names of ${release.name} are kept for 400 days, also those that it has copied`, async () => {
+    const { fleet, hosts } = await setup([release, current])
+    const [older, newer] = hosts
+    for (let n = 0; n < 140; n++) await (n < 70 ? older : newer).ran(n)
+    await fleet.env.advance(399 * DAY)
+    // 0.10.0 kept all but its last 64 names for only 7 days.
+    for (let n = release.isAtLeast('0.11.0') ? 0 : 70 - 64; n < 140; n++)
+      assert.equal(await newer.ran(n), false, `${n}`)
+  })
 
-test(`a failure of ${previous.name} that the current version has cleared is done for both`, async () => {
-  const { hosts } = await setup([previous, current])
-  const [older, newer] = hosts
-  const failed = [0, 70]
-  for (let n = 0; n <= 70; n++) await older.ran(n, {}, () => assert.ok(!failed.includes(n))).catch(nothing)
-  for (const n of failed) await assert.rejects(newer.ran(n), { code: 'ERR_LEASE_SLOT_FAILED' })
-  await newer.clear()
-  for (const host of hosts) for (const n of failed) assert.equal(await host.ran(n), false)
-})
+  test(`a failure of ${release.name} that the current version has cleared is done for both`, async () => {
+    const { hosts } = await setup([release, current])
+    const [older, newer] = hosts
+    const failed = [0, 70]
+    for (let n = 0; n <= 70; n++) await older.ran(n, {}, () => assert.ok(!failed.includes(n))).catch(nothing)
+    for (const n of failed) await assert.rejects(newer.ran(n), { code: 'ERR_LEASE_SLOT_FAILED' })
+    await newer.clear()
+    for (const host of hosts) for (const n of failed) assert.equal(await host.ran(n), false)
+  })
+}

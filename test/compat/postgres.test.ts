@@ -103,6 +103,6 @@ sqlGuardChecks({
   },
   guarded: ({ postgresGuard }, lease, statement) =>
     postgresGuard(pool).write(lease, (client) => client.query(statement)),
-  once: ({ postgresGuard }, lease, id, statement) =>
-    postgresGuard(pool).once(lease, id, (client) => client.query(statement)),
+  once: ({ postgresGuard }, lease, id, statement, options) =>
+    postgresGuard(pool, options).once(lease, id, (client) => client.query(statement)),
 })

@@ -1,4 +1,4 @@
-/** During a deploy, neither version may wait less after a promotion than the previous release does alone. */
+/** Neither a deploy nor an upgrade may shorten the wait after a promotion. */
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { describe, type TestContext, test } from 'node:test'
@@ -13,7 +13,7 @@ import { mariadbServer } from '../support/servers/mariadb.js'
 import { postgresServer, promoteInPlace } from '../support/servers/postgres.js'
 import { until } from '../support/waiting/until.js'
 import { listKeys } from './pair.js'
-import { current, previous, type Version } from './versions.js'
+import { current, previous, releaseOf, releasesSince, type Version } from './versions.js'
 
 interface Deployment {
   /** Opens a store on the present primary. Each site has its own tables or prefix. */
@@ -69,40 +69,52 @@ async function mariadb(t: TestContext) {
   }
 }
 
-/** Who takes a long lease, who first meets the promotion, and how long that version then waits with the default TTL. */
-const SITES: [site: string, holder: Version, first: Version, waitMs: number][] = [
-  ['new_new', current, current, 31_000],
-  ['new_old', current, previous, 11_000],
-  ['old_new', previous, current, 11_000],
+/** Who takes a long lease, and who first meets the promotion. */
+const SITES: [site: string, holder: Version, first: Version][] = [
+  ['new_new', current, current],
+  ['new_old', current, previous],
+  ['old_new', previous, current],
 ]
+
+/** Each release, and the wait that follows its long lease. 0.11.0 was the first to store the longest wait. */
+const UPGRADES = [releaseOf('0.10.0'), ...releasesSince('0.11.0')].map(
+  (release) => [`after_${release.name}`, release, release.isAtLeast('0.11.0') ? 31_000 : 11_000] as const,
+)
 
 describe('across a promotion', { concurrency: true }, () => {
   for (const start of [redis, postgres, mariadb])
-    test(`${start.name}: both versions wait, and the previous one is not disturbed by the longest TTL`, async (t) => {
+    test(`${start.name}: both versions wait for the longest TTL that either, or a release, has stored`, async (t) => {
       const { open, url, promote } = await start(t)
       for (const [site, holder] of SITES) {
         await hold(await open(previous, site), claimFor(10_000, 'first'))
         await hold(await open(holder, site), claimFor(30_000, 'long'))
         // The first grant of a store also prunes, and closing waits for that.
-        const store = await open(previous, site)
-        const leases = (await previous.load('.')).createLeases(store, { onWarning: assert.fail })
-        await leases.run('other', () => {})
-        assert.deepEqual(
-          (await listKeys(leases)).filter((key) => key !== 'first'),
-          ['long'],
-        )
-        await leases.close().finally(() => store.close())
+        for (const version of [previous, current]) {
+          const store = await open(version, site)
+          const leases = (await version.load('.')).createLeases(store, { onWarning: assert.fail })
+          await leases.run('other', () => {})
+          assert.deepEqual(
+            (await listKeys(leases)).filter((key) => key !== 'first'),
+            ['long'],
+          )
+          await leases.close().finally(() => store.close())
+        }
+      }
+      for (const [site, release] of UPGRADES) {
+        const store = await open(release, site)
+        await hold(store, claimFor(30_000, 'long'))
+        await store.close()
       }
       const doctor = [previous.cli, 'doctor', '--store', url('new_old')]
       await promisify(execFile)(process.execPath, doctor)
 
       const from = performance.now()
       await promote()
-      for (const [site, holder, first, waitMs] of SITES) {
+      for (const [site, , waitMs] of UPGRADES) await assertDefaultWait(await open(current, site), waitMs, from)
+      for (const [site, , first] of SITES) {
         const [before, after] = [await open(previous, site), await open(current, site)]
-        await assertDefaultWait(first === current ? after : before, waitMs, from)
-        await assertWaits(before)
-        if (holder === current) assert.ok((await assertWaits(after, claimFor(10_000))) > 11_000)
+        await assertDefaultWait(first === current ? after : before, 31_000, from)
+        for (const store of [before, after]) assert.ok((await assertWaits(store, claimFor(10_000))) > 11_000)
       }
     })
 
@@ -115,6 +127,6 @@ describe('across a promotion', { concurrency: true }, () => {
     const primary = "SELECT CONCAT(fence_floor) FROM shop.holdfast_leases WHERE name = 'primary'"
     await until('the second server is recorded', async () => `${await server.sql(primary)}` === '2')
     await promote()
-    await assertDefaultWait(await open(previous, 'shop'), 11_000)
+    await assertDefaultWait(await open(previous, 'shop'), 31_000)
   })
 })

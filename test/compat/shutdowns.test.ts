@@ -1,10 +1,13 @@
-/** Shutdowns and triggers of a job that also has replicas of the previous release. */
+/** Shutdowns and triggers of a job beside the previous release, and after an upgrade. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MINUTE } from '../support/simulation/fleet.js'
 import { DUE, scriptedJob } from '../support/simulation/shutdowns.js'
 import { mixedFleet } from './mixed-fleet.js'
-import { current, previous } from './versions.js'
+import { BOTH_ORDERS, current, handovers, previous, releaseOf } from './versions.js'
+
+/** The last release that did not count shutdowns in the history. */
+const uncounted = releaseOf('0.10.0')
 
 async function setup(script: string) {
   const { fleet, upgrade } = await mixedFleet(current)
@@ -17,26 +20,22 @@ async function setup(script: string) {
     await fleet.until(fleet.now() + 4 * MINUTE)
     return replica
   }
-  return { fleet, deploy, ...job }
+  return { fleet, deploy, upgrade, ...job }
 }
 
-test(`${previous.name} reads the shutdown of a last attempt, and leaves the next one to a new replica`, async () => {
-  const { fleet, deploy, attempts } = await setup('fail close')
-  await deploy(current)
-  await deploy(previous)
-  const { leases } = await deploy(previous, { retries: 5 })
-  const again = await fleet.env.runUntil(leases.once('job', { slot: new Date(DUE), waitMs: MINUTE }, () => {}))
-  assert.deepEqual([again.ran, attempts(), await fleet.outcomes()], [false, [1, 2], ['lost', 'failed']])
-  await deploy(current)
-  await deploy(previous)
-  assert.deepEqual(
-    [attempts(), await fleet.outcomes()],
-    [
-      [1, 2, 3],
-      ['succeeded', 'lost', 'failed'],
-    ],
-  )
-})
+for (const [first, second] of handovers('0.11.0'))
+  test(`${second.name} repeats a last attempt that a shutdown of ${first.name} has ended, but not in once()`, async () => {
+    const { fleet, deploy, attempts, upgrade } = await setup('fail close')
+    await deploy(first)
+    await upgrade(second)
+    const { leases } = fleet.replica()
+    const again = await fleet.env.runUntil(leases.once('job', { slot: new Date(DUE), waitMs: MINUTE }, () => {}))
+    assert.deepEqual([again.ran, attempts(), await fleet.outcomes()], [false, [1, 2], ['lost', 'failed']])
+    await deploy(second)
+    await deploy(second, { retries: 5 })
+    assert.deepEqual(attempts(), [1, 2, 3])
+    assert.deepEqual(await fleet.outcomes(), ['succeeded', 'lost', 'failed'])
+  })
 
 test(`${previous.name} does not repeat a last attempt that has crashed, and reports it`, async () => {
   const { deploy, attempts, alerts } = await setup('fail die')
@@ -47,20 +46,27 @@ test(`${previous.name} does not repeat a last attempt that has crashed, and repo
   assert.deepEqual([attempts(), alerts], [[1, 2], ['unknown 2']])
 })
 
-test(`a shutdown of ${previous.name} costs no retry`, async () => {
-  const { deploy, attempts, alerts } = await setup('close fail')
-  await deploy(previous)
-  await deploy(current)
-  assert.deepEqual([attempts(), alerts], [[1, 2, 3], []])
-})
+for (const [first, second] of handovers('0.10.0'))
+  test(`a shutdown of ${first.name} costs no retry in ${second.name}`, async () => {
+    const { deploy, attempts, alerts } = await setup('close fail')
+    await deploy(first)
+    await deploy(second)
+    assert.deepEqual([attempts(), alerts], [[1, 2, 3], []])
+  })
 
-test(`a last attempt that ${previous.name} has run is final, because its guards accepted writes`, async () => {
-  const { deploy, attempts, alerts } = await setup('close close')
-  await deploy(current)
-  await deploy(previous)
+test(`a last attempt that ${uncounted.name} has run is final, because its guards accepted writes`, async () => {
+  const { deploy, attempts, alerts } = await setup('fail close')
+  await deploy(uncounted)
   await deploy(current)
   assert.deepEqual([attempts(), alerts], [[1, 2], ['lost 2']])
 })
+
+for (const order of BOTH_ORDERS)
+  test(`${order[1].name} adds to the shutdowns that ${order[0].name} has counted`, async () => {
+    const { deploy, attempts, alerts } = await setup('close close fail')
+    for (const version of [...order, order[0]]) await deploy(version)
+    assert.deepEqual([attempts(), alerts], [[1, 2, 3, 4], []])
+  })
 
 test(`a trigger avoids an earlier one's time after ${previous.name} has rewritten the record`, async () => {
   const { fleet, deploy } = await setup('succeed')

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createFleet, DAY, HOUR, MINUTE } from '../support/simulation/fleet.js'
 import { codeOf } from './mixed-fleet.js'
-import { current, previous, releaseOf } from './versions.js'
+import { current, previous, releaseOf, releasesSince } from './versions.js'
 
 const fail = () => Promise.reject(new RangeError())
 
@@ -78,6 +78,19 @@ test(`a failure of ${weekly.name} is remembered once the current version has see
     await assert.rejects(newer('a'), { code: 'ERR_LEASE_SLOT_FAILED' })
   }
 })
+
+for (const release of releasesSince('0.10.0'))
+  test(`the outcomes of the names of ${release.name} outlast its history`, async () => {
+    const { fleet, older, newer } = await setup(release)
+    await assert.rejects(older('failed', {}, fail), RangeError)
+    await older('done')
+    for (const ms of [MINUTE, 8 * DAY, 300 * DAY]) {
+      await fleet.env.advance(ms)
+      assert.equal((await newer('done')).reason, 'done')
+      await assert.rejects(newer('failed'), { code: 'ERR_LEASE_SLOT_FAILED' })
+    }
+    assert.deepEqual(fleet.warnings, [])
+  })
 
 test(`${previous.name} does not take a success for a death when its history has expired`, async () => {
   for (const isUpgraded of [false, true]) {

@@ -61,8 +61,8 @@ sqlGuardChecks({
     return statement.reader ? statement.all(...params) : statement.run(...params)
   },
   guarded: ({ sqliteGuard }, lease, statement) => sqliteGuard(database).write(lease, () => database.exec(statement)),
-  once: ({ sqliteGuard }, lease, id, statement) =>
-    sqliteGuard(database).once(lease, id, () => database.exec(statement)),
+  once: ({ sqliteGuard }, lease, id, statement, options) =>
+    sqliteGuard(database, options).once(lease, id, () => database.exec(statement)),
 })
 
 guardChecks('fileGuard', ({ fileGuard }, name) => ({
