@@ -69,7 +69,7 @@ export function sqlGuardChecks(database: Database): void {
   }))
 
   for (const order of BOTH_ORDERS)
-    test(`${order[1].name} honours the tokens of once() in ${order[0].name}, and leaves its markers alone`, async () => {
+    test(`${order[1].name} honours the tokens of once() in ${order[0].name}, and keeps its markers`, async () => {
       const [first, second] = [await order[0].load('./fencing'), await order[1].load('./fencing')]
       const table = `marked_${orderName(order)}`
       const { read } = await openTable(table)

@@ -24,7 +24,7 @@ async function setup(script: string) {
 }
 
 for (const [first, second] of handovers('0.11.0'))
-  test(`${second.name} repeats a last attempt that a shutdown of ${first.name} has ended, but not in once()`, async () => {
+  test(`${second.name} repeats the last attempt after a shutdown of ${first.name}, but not in once()`, async () => {
     const { fleet, deploy, attempts, upgrade } = await setup('fail close')
     await deploy(first)
     await upgrade(second)

@@ -48,7 +48,9 @@ describe('library', { concurrency: 3 }, () => {
       const lease = (step, key = 'bun') => ({ key, fence: 2n ** 51n + step, scope: '' })
       const bytes = Buffer.from([0, 255, 128])
       await guard.advance(lease(1n))
-      const commands = [['SET', 'text', 'é'], ['GET', 'none'], ['INCRBY', 'n', 7n], ['GET', 'text'], ['SET', 'b', bytes]]
+      const commands = [
+        ['SET', 'text', 'é'], ['GET', 'none'], ['INCRBY', 'n', 7n], ['GET', 'text'], ['SET', 'b', bytes],
+      ]
       assert.deepEqual(await guard.write(lease(2n), ...commands), ['OK', null, 7, 'é', 'OK'])
       assert.deepEqual(Buffer.from(await client.getBuffer('b')), bytes)
       const stale = { name: 'StaleFenceError', current: lease(2n).fence }
