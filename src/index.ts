@@ -4,6 +4,7 @@ export type { CloseOptions } from './core/drain.js'
 export type { LeaseEvent, LeaseEventType, Observe } from './core/events.js'
 export type { Lease, ReleaseResult } from './core/lease.js'
 export { type AcquireOptions, DEFAULTS, type LeasesOptions, type TryAcquireOptions } from './core/options.js'
+export type { Progress } from './core/progress.js'
 export type { Work } from './core/run.js'
 export type { TryRunResult } from './core/try-run.js'
 export {

@@ -89,6 +89,11 @@ tbody tr { border-top: 1px solid var(--line) }
 svg { display: block }
 rect { fill: var(--tone) }
 rect.good { opacity: 0.6 }
+.progress { margin-top: 4px }
+td .progress { min-width: 9em; max-width: 20em }
+.progress .track { fill: var(--line) }
+.progress .skipped { opacity: 0.45 }
+.progress line { stroke: var(--card); stroke-width: 8; stroke-dasharray: 0 6 4 0 }
 .chart { width: 100%; height: 130px; border-top: 1px dashed var(--line); border-bottom: 1px solid var(--line) }
 
 @media (max-width: 800px) {

@@ -111,9 +111,10 @@ const needsEarlierRuns = (job: JobStatus): boolean =>
 /** Reads the details of some failed jobs. Those that cannot be read, or show a later run, are left out. */
 async function readFailures(leases: Leases, all: readonly JobStatus[]): Promise<Map<JobStatus, JobStatus>> {
   const detailed = new Map<JobStatus, JobStatus>()
+  const runsOf = ({ runs }: JobStatus) => JSON.stringify(runs.map(({ progress, ...run }) => run))
   const read = async (job: JobStatus) => {
     const details = await leases.history(job.key, { details: true }).catch(() => null)
-    if (details && JSON.stringify(details.runs) === JSON.stringify(job.runs)) detailed.set(job, details)
+    if (details && runsOf(details) === runsOf(job)) detailed.set(job, details)
   }
   const failed = all.filter(({ problem, runs }) => problem && runs.some(lacksMessage))
   await Promise.all(failed.slice(0, MAX_DETAILED).map(read))

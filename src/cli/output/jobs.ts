@@ -15,6 +15,7 @@ import {
   lacksMessage,
 } from '../../display/job-reasons.js'
 import { describeLongRun } from '../../display/long-run.js'
+import { describeProgress } from '../../display/progress.js'
 import { countUndone, describeUndone } from '../../display/undone.js'
 import { fullTime, shortTime } from '../../display/wall-time.js'
 import type { JobRun, JobStatus } from '../../jobs/history/status.js'
@@ -44,6 +45,23 @@ const RUN_COLUMNS: readonly Column[] = [
 ]
 
 const TRIGGER_COLUMN: Column = { head: 'TRIGGERED BY', flexible: true }
+
+/** On a narrower terminal, the column of the progress leaves out the skipped steps. */
+const WIDE = 120
+
+/** Adds the progress of each row's run after its outcome, if any run has reported some. */
+function runTable(
+  columns: readonly Column[],
+  rows: readonly string[][],
+  runs: readonly (JobRun | undefined)[],
+  width: number | null,
+): string {
+  const cells = runs.map((run) => run?.progress && describeProgress(run.progress, (width ?? WIDE) >= WIDE))
+  if (!cells.some(Boolean)) return table(columns, rows, width)
+  const at = columns.findIndex(({ head }) => head === 'OUTCOME') + 1
+  const withCells = rows.map((row, index) => row.toSpliced(at, 0, cells[index] ?? '-'))
+  return table(columns.toSpliced(at, 0, { head: 'PROGRESS', dropOrder: 6 }), withCells, width)
+}
 
 const timeCell = (job: JobStatus, time: Date | undefined, wall: number): string =>
   time ? shortTime(+time, wall, zoneOf(job)) : '-'
@@ -87,7 +105,7 @@ export function formatJobTable(jobs: readonly JobStatus[], wall: number, width: 
   const notes = [...jobs.flatMap((job) => notesOn(job, wall)), ...replicaNotes(jobs)]
     .map((note) => `${printable(note)}\n`)
     .join('')
-  return `${table(JOB_COLUMNS, jobs.map(row), width)}${notes && `\n${notes}`}`
+  return `${runTable(JOB_COLUMNS, jobs.map(row), jobs.map(currentOrLastRun), width)}${notes && `\n${notes}`}`
 }
 
 /** These are too long for a column, which a terminal would truncate. */
@@ -111,10 +129,12 @@ export function formatHistory(
   const why = explain(job, wall)
   const noMessage = explainNoMessage(job)
   const zone = zoneOf(job)
+  const progress = currentOrLastRun(job)?.progress
   const fields = formatFields([
     ['key', key],
     ['state', formatState(job, wall)],
     ['why', why],
+    ['progress', progress && describeProgress(progress)],
     ['running', describeLongRun(job, wall)],
     ['waiting', describeWaitForPlace(job)],
     ['undone', describeUndone(job)],
@@ -141,7 +161,7 @@ export function formatHistory(
     run.trigger?.by ?? '-',
   ]
   const columns = runs.some(({ trigger }) => trigger) ? [...RUN_COLUMNS, TRIGGER_COLUMN] : RUN_COLUMNS
-  return runs.length === 0 ? fields : `${fields}\n${table(columns, runs.map(row), width)}`
+  return runs.length === 0 ? fields : `${fields}\n${runTable(columns, runs.map(row), runs, width)}`
 }
 
 /** Describes an entry in a few words, such as `failed (exit status 3) on web-1:42, 2026-03-04 02:30:00 +0100`. */

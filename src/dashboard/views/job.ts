@@ -26,6 +26,7 @@ import { storeEventNotice } from './data-loss.js'
 import type { View, ViewContext } from './layout.js'
 import { describeWaiters } from './leases.js'
 import { absoluteTime, badge, card, commands, empty, fields, note, relativeTime, sentence, table } from './parts.js'
+import { progressBar } from './progress.js'
 
 const NEXT_TIMES = 3
 const REPLICA_TONES = { alive: 'good', asleep: 'idle', silent: 'bad', stopped: 'idle' } as const
@@ -62,6 +63,7 @@ function lastFailure(job: Job, wall: number): Content {
     html`<div class="row spread"><p>${outcomeBadge(run)} on <b>${label}</b>
       <span class="muted">${describeRun(run) && `· ${describeRun(run)}`}</span></p>
       ${bothTimes(job, endedAt, wall)}</div>`,
+    progressBar(run),
     lines && html`<pre class="scroll" tabindex="0">${lines.map((line) => html`${line}\n`)}</pre>`,
     !lines && outcome === 'failed' && !run.stoppedBy && note(`No message is stored. See that host's log${advice}.`),
   ]
@@ -79,6 +81,7 @@ function runTable(job: Job, { wall, settings }: ViewContext): Content {
       html`<div class="row">${outcomeBadge(run)}
         ${!isShared && times.map(({ slot }) => rerunButton(job, slot))}</div>`,
       note(describeRun(run)),
+      run.outcome !== 'running' && progressBar(run),
       isShared && times.length > 0 && html`<ul>${times.map(withTime)}</ul>`,
     ]
   }
@@ -145,6 +148,7 @@ export function jobView(details: JobDetails, context: ViewContext): View {
     return { title: key, status: 404, content }
   }
   const { tone, word, group } = assess(job, wall)
+  const running = job.runs.find(({ outcome }) => outcome === 'running')
   const ignoredStop = job.runs[0] && describeIgnoredStop(job.runs[0])
   const messages = [
     ...reasonsOf(job, wall),
@@ -161,6 +165,7 @@ export function jobView(details: JobDetails, context: ViewContext): View {
     ${storeEventNotice(details.event)}
     <div class="columns">
       <div class="stack">
+        ${card('Current run', running && progressBar(running))}
         ${card(job.lastFailure && wasStopped(job.lastFailure) ? 'Stopped run' : 'Last failure', lastFailure(job, now))}
         ${card('Durations', durationChart(recentOf(job), wall, zoneOf(job)))}
         ${card('Runs', runTable(job, context))}

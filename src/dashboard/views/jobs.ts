@@ -26,6 +26,7 @@ import {
   sentence,
   table,
 } from './parts.js'
+import { progressBar } from './progress.js'
 
 export interface JobList extends JobListing {
   /** The unchecked jobs of this page, which were read for it. */
@@ -71,6 +72,7 @@ function row(job: Job, { wall, now }: ViewContext): Content[] {
     run && [
       relativeTime(run.startedAt, now, zone),
       note([formatRunDuration(run, wall), run.label && ` on ${run.label}`]),
+      progressBar(run, `Progress of ${job.key}`),
     ],
     [!isAbandoned(job, wall) && next, note(formatSchedule(job))],
   ]

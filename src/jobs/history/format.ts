@@ -1,5 +1,6 @@
 /** The stored form of a job's history. See `docs/internals/formats.md`. */
 
+import { isCount, type ProgressCounts } from '../../core/progress.js'
 import { LeaseError } from '../../errors.js'
 import type { Holding, RecordFilter } from '../../store.js'
 import type { StandInFilter } from '../../util/damaged-record.js'
@@ -66,6 +67,8 @@ export interface StoredRun extends Ordered {
   readonly trigger?: Pick<StoredTrigger, 'id' | 'by' | 'plannedAt'> | undefined
   /** For `running`, with retries: when the run last reported that it was alive. */
   readonly aliveAt?: number
+  /** The latest counts of `reportProgress()`. 0.11.0 keeps them, but does not show them. */
+  readonly progress?: ProgressCounts
   readonly error?: string
   /** Set if the run has failed with that option off. 0.10.0 does not write it. */
   readonly recordErrors?: false
@@ -233,6 +236,7 @@ export const isRun = objectOf(
     ...{ revised: isTime, startedAt: isTime, endedAt: isTime, aliveAt: isTime, twin: isTime },
     ...{ count: isNumber, keepMs: isNumber, retryDelayMs: isNumber, first: isTime, previous: isTime },
     shutdowns: isNumber,
+    progress: tupleOf(isCount, isCount, isCount, nullable(isCount)),
     retry: tupleOf(isNumber, nullable(isTimeOrNever)),
     trigger: objectOf({ id: isText, by: isText, plannedAt: isTime }),
   },

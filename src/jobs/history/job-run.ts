@@ -1,3 +1,4 @@
+import type { Progress } from '../../core/progress.js'
 import type { JobTrigger } from '../control/status.js'
 
 /**
@@ -26,6 +27,8 @@ export interface JobRun {
   readonly endedAt?: Date
   /** The error's name and code, or a command's exit status. Never the message. */
   readonly error?: string
+  /** The latest stored counts of `lease.reportProgress()`. After a crash, the run may have got further. */
+  readonly progress?: Progress
   /** Who ended the run with `stopJob()`. */
   readonly stoppedBy?: string
   /** With `succeeded`: who asked in vain to stop the run. Only the job's latest request is kept. */

@@ -1,0 +1,42 @@
+import * as check from '../util/validate.js'
+
+/** How far a job's run has got. Each step counts in only one of `done`, `skipped` and `failed`. */
+export interface Progress {
+  /** The steps that this run has completed. */
+  readonly done: number
+  /** The steps that needed no work, for example because an earlier attempt has completed them. Default: 0. */
+  readonly skipped?: number | undefined
+  /** The steps that have failed. They do not change the outcome of the run. Default: 0. */
+  readonly failed?: number | undefined
+  /** The number of all steps, if it is known. It can be an estimate, which the other counts may exceed. */
+  readonly total?: number | undefined
+}
+
+export type ProgressCounts = readonly [done: number, skipped: number, failed: number, total: number | null]
+
+export interface ProgressListener {
+  onProgress(counts: ProgressCounts): void
+}
+
+const FIELDS = ['done', 'skipped', 'failed', 'total']
+
+export const isCount = (value: unknown): boolean => Number.isSafeInteger(value) && (value as number) >= 0
+
+/** `check.integer()` builds its message before it checks, which is too slow for a call after every step. */
+function count(name: string, value: number): number {
+  if (!isCount(value)) check.integer(`reportProgress: ${name}`, value, [0, Number.MAX_SAFE_INTEGER])
+  return value
+}
+
+/** Checks the argument of `reportProgress()` even without a listener, so that a mistake shows under any lease. */
+export function sendProgress(progress: Progress, listener?: ProgressListener): void {
+  if (typeof progress !== 'object' || progress === null)
+    throw new TypeError(
+      `reportProgress: expected counts such as { done, total }, but got ${check.describeValue(progress)}`,
+    )
+  check.knownOptions('reportProgress', progress, FIELDS)
+  const { done, skipped = 0, failed = 0, total } = progress
+  const all = total === undefined ? null : count('total', total)
+  const counts = [count('done', done), count('skipped', skipped), count('failed', failed), all] as const
+  listener?.onProgress(counts)
+}
