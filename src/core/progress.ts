@@ -18,7 +18,7 @@ export interface ProgressListener {
   onProgress(counts: ProgressCounts): void
 }
 
-const FIELDS = ['done', 'skipped', 'failed', 'total']
+export const PROGRESS_FIELDS: readonly string[] = ['done', 'skipped', 'failed', 'total']
 
 export const isCount = (value: unknown): boolean => Number.isSafeInteger(value) && (value as number) >= 0
 
@@ -34,7 +34,7 @@ export function sendProgress(progress: Progress, listener?: ProgressListener): v
     throw new TypeError(
       `reportProgress: expected counts such as { done, total }, but got ${check.describeValue(progress)}`,
     )
-  check.knownOptions('reportProgress', progress, FIELDS)
+  check.knownOptions('reportProgress', progress, PROGRESS_FIELDS)
   const { done, skipped = 0, failed = 0, total } = progress
   const all = total === undefined ? null : count('total', total)
   const counts = [count('done', done), count('skipped', skipped), count('failed', failed), all] as const

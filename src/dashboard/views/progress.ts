@@ -21,7 +21,8 @@ export function progressBar({ progress, outcome }: JobRun, label = 'Progress'): 
   const doneAt = Math.min(percent(skipped), failedAt)
   const part = (name: string, x: number, width: number, height = 6) =>
     width > 0 &&
-    html`<rect class="${name}" x="${x.toFixed(2)}%" y="${6 - height / 2}" width="${width.toFixed(2)}%" height="${height}"/>`
+    html`<rect class="${name}" x="${x.toFixed(2)}%" y="${6 - height / 2}" width="${width.toFixed(2)}%"
+      height="${height}"/>`
   const isRunning = outcome === 'running'
   const value = total ? html`aria-valuemax="${total}" aria-valuenow="${Math.min(steps, total)}"` : undefined
   // A screen reader would call a bar without a value busy, so a run that has ended has only its text.

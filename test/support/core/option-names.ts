@@ -3,6 +3,7 @@
 import { ADOPT_OPTIONS } from '../../../src/core/adopt.js'
 import { CHECK_OPTIONS } from '../../../src/core/check/check.js'
 import { ACQUIRE_OPTIONS, LEASES_OPTIONS, TRY_OPTIONS } from '../../../src/core/options.js'
+import { PROGRESS_FIELDS } from '../../../src/core/progress.js'
 import { CLEAR_HISTORY_OPTIONS } from '../../../src/jobs/clear.js'
 import { PAUSE_OPTIONS, TRIGGER_OPTIONS } from '../../../src/jobs/control/operations.js'
 import { STOP_OPTIONS } from '../../../src/jobs/control/stop.js'
@@ -31,6 +32,7 @@ export const OPTION_NAMES = {
   /** Also `jobs`. */
   history: HISTORY_OPTIONS,
   clearHistory: CLEAR_HISTORY_OPTIONS,
+  reportProgress: PROGRESS_FIELDS,
   elect: ELECT_OPTIONS,
   leaders: LEADERS_OPTIONS,
   semaphore: SEMAPHORE_OPTIONS,

@@ -127,6 +127,10 @@ export const EXCLUDED: Record<string, string> = {
   cancelTriggers: 'It belongs to stopJob(). The simulation of job health draws it.',
   timeoutMs: 'It belongs to check(), which no seed calls.',
   futureSlots: 'It needs a clock that is minutes ahead. The tests of clearHistory() have one.',
+  done: 'It is a count of reportProgress(), and affects no lease. unit/jobs/progress checks it.',
+  skipped: 'It is a count of reportProgress(), and affects no lease. unit/jobs/progress checks it.',
+  failed: 'It is a count of reportProgress(), and affects no lease. unit/jobs/progress checks it.',
+  total: 'It is a count of reportProgress(), and affects no lease. unit/jobs/progress checks it.',
 }
 
 /** The methods of `Leases` that are not in `PATTERNS`, and what covers them. */
