@@ -73,7 +73,7 @@ test('every method is either a drawn call or named with its role', () => {
 test('OPTION_NAMES has every list with which the core validates options', () => {
   const known = read('test/support/core/option-names.ts')
   const validation =
-    /(?:knownOptions|checkCallOptions|optionsAndWork<.*>)\(\s*'(\w+)',\s+(?:(?:options|given), )?([^,)]+)/g
+    /(?:knownOptions|checkCallOptions|optionsAndWork<.*>)\(\s*'(\w+)',\s+(?:(?:options|given|progress), )?([^,)]+)/g
   const files = ['src/core/', 'src/patterns/', 'src/jobs/'].flatMap((directory) =>
     readdirSync(new URL(directory, root), { recursive: true }).map((file) => directory + file),
   )
