@@ -32,6 +32,7 @@ const MAIN = `
   import type { Lease } from 'holdfast'
   import { postgresGuard, prismaTransactions, type SqlGuard } from 'holdfast/fencing'
   import { connect } from 'holdfast/connect'
+  import { schedule, type ScheduledRun } from 'holdfast/cron'
   import { ClsModule } from 'nestjs-cls'
   import { type Prisma, PrismaClient } from './generated/client.js'
 
@@ -60,7 +61,7 @@ const MAIN = `
 
   @Injectable()
   class Billing {
-    private readonly guard: SqlGuard<Prisma.TransactionClient>
+    readonly guard: SqlGuard<Prisma.TransactionClient>
 
     constructor(
       prisma: PrismaService,
@@ -74,30 +75,41 @@ const MAIN = `
     ${example('guides/orms', 'Transactional methods', 'ts')}
 
     @Transactional()
-    async creditAndFail(lease: Lease, id: string) {
-      await this.credit(lease, id)
+    async creditAndFail(lease: Lease, run: ScheduledRun, id: string) {
+      await this.credit(lease, run, id)
       throw new Error('a later step has failed')
     }
 
     @Transactional()
-    creditThroughProxy(lease: Lease, event: string) {
-      return this.guard.join(this.tx).once(lease, event, async (tx) => void (await tx.credit.create({ data: { event } })))
+    creditThroughProxy(lease: Lease, run: ScheduledRun, event: string) {
+      return this.guard
+        .join(this.tx)
+        .once(lease, { ...run, step: event }, (tx) => tx.credit.create({ data: { event } }))
     }
   }
 
   const adapter = new TransactionalAdapterPrisma<PrismaService>({ prismaInjectionToken: PrismaService })
   const plugin = new ClsPluginTransactional({ imports: [PrismaModule], adapter, enableTransactionProxy: true })
 
-  @Module({ imports: [PrismaModule, ClsModule.forRoot({ global: true, plugins: [plugin] })], providers: [Billing, Credits] })
+  const cls = ClsModule.forRoot({ global: true, plugins: [plugin] })
+
+  @Module({ imports: [PrismaModule, cls], providers: [Billing, Credits] })
   class App {}
 
   const app = await NestFactory.createApplicationContext(App, { logger: ['error'] })
   const billing = app.get(Billing)
   const leases = await connect('sqlite:locks.db')
-  await leases.run('billing', { ttlMs: 60_000 }, async (lease) => {
-    await billing.creditAndFail(lease, 'a').catch((error) => console.log(error.message))
-    for (const id of ['a', 'a']) console.log((await billing.credit(lease, id)).ran)
-    for (const id of ['a', 'b']) console.log((await billing.creditThroughProxy(lease, id)).ran)
+  const run = await new Promise<ScheduledRun>((resolve) => {
+    schedule(leases, 'clock', { cron: '* * * * * *' }, (_lease, run) => resolve(run))
+  })
+  const attempt = <T,>(work: (lease: Lease) => Promise<T>) => leases.run('billing', { ttlMs: 60_000 }, work)
+  await attempt((lease) => billing.creditAndFail(lease, run, 'a')).catch((error) => console.log(error.message))
+  for (const id of ['a', 'a']) console.log((await attempt((lease) => billing.credit(lease, run, id))).ran)
+  for (const id of ['a', 'b']) console.log((await attempt((lease) => billing.creditThroughProxy(lease, run, id))).ran)
+  const { guard } = billing
+  const ids = ['a', 'b', 'c', 'd']
+  await attempt(async (lease) => {
+    ${example('guides/orms', 'Transactional methods', 'ts', 1)}
   })
   await leases.close()
   await app.get(PrismaService).$disconnect()
@@ -128,6 +140,6 @@ test("txHost.tx needs no cast, and a method's retry commits its work once", asyn
   await postgres.sql('CREATE TABLE "Credit" (serial SERIAL PRIMARY KEY, event TEXT NOT NULL)')
   const { stdout, stderr } = await run(process.execPath, ['main.js'], cwd, { DATABASE_URL: postgres.url() })
   assert.deepEqual(stdout.trim().split('\n'), ['a later step has failed', 'true', 'false', 'false', 'true'])
-  assert.doesNotMatch(stderr, /HOLDFAST_/)
-  assert.deepEqual(await postgres.sql('SELECT event FROM "Credit" ORDER BY serial'), ['a', 'b'])
+  assert.doesNotMatch(stderr, /HOLDFAST_(?!SCHEDULE_)/)
+  assert.deepEqual(await postgres.sql('SELECT event FROM "Credit" ORDER BY serial'), ['a', 'b', 'c', 'd'])
 })

@@ -1,11 +1,13 @@
 /** The guards under libraries that keep a transaction in the async context. */
 import assert from 'node:assert/strict'
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { after, before, describe, type TestContext, test } from 'node:test'
 import { isStaleFence, mysqlGuard, postgresGuard } from '../../../src/fencing/index.js'
 import { watchWarnings } from '../../support/fencing/warnings.js'
 import { APPLICATIONS, type Application, load, typeormTransactional } from '../../support/orms/ambient.js'
 import type { Database } from '../../support/orms/contract.js'
 import { mysqlWithAccounts, postgresWithAccounts } from '../../support/orms/databases.js'
+import { until } from '../../support/waiting/until.js'
 
 const databases = await Promise.all([postgresWithAccounts('PostgreSQL'), mysqlWithAccounts('mariadb')])
 
@@ -13,6 +15,11 @@ const deprecations: string[] = []
 process.on('warning', ({ name, message }) => name === 'DeprecationWarning' && deprecations.push(message))
 
 const OTHER_TRANSACTION = 'HOLDFAST_OTHER_TRANSACTION'
+const WAITING = {
+  postgres: 'SELECT 1 FROM pg_locks WHERE NOT granted',
+  mysql: `SELECT 1 FROM information_schema.global_status
+    WHERE variable_name = 'INNODB_ROW_LOCK_CURRENT_WAITS' AND variable_value > 0`,
+}
 const LATE = new Error('a later step has failed')
 const plannedAt = new Date()
 let accounts = 0
@@ -47,6 +54,7 @@ function useApplication<App extends Application>({ dialect, url, sql }: Database
       joined: () => guard.join(app.current()),
       /** A transactional service that knows nothing of the guard. */
       credit: (account = id) => app.method(async () => app.add(account)),
+      isAnyoneWaiting: async () => (await sql(WAITING[dialect])).length > 0,
       balance: async (account = id) => Number(await sql(`SELECT balance FROM accounts WHERE id = ${account}`)),
     }
   }
@@ -88,12 +96,18 @@ function joinTests(setup: Setup): void {
     assert.deepEqual([(await app.method(() => deliver(1))).ran, await balance()], [true, 1])
   })
 
-  test('join() refuses a former holder', async (t) => {
-    const { app, guard, lease, joined, credit, balance } = await setup(t)
-    const write = () => app.method(() => joined().write(lease(1), () => credit()))
-    await write()
-    await guard.advance(lease(2))
-    await assert.rejects(write(), isStaleFence)
+  test('join() makes the next holder wait for the method, and then refuses the former one', async (t) => {
+    const { app, guard, lease, joined, credit, balance, isAnyoneWaiting } = await setup(t)
+    const outside = AsyncLocalStorage.snapshot()
+    const write = () => joined().write(lease(1), () => credit())
+    const { advancing } = await app.method(async () => {
+      await write()
+      const advancing = outside(() => guard.advance(lease(2)))
+      await until('the next holder waits', isAnyoneWaiting)
+      return { advancing }
+    })
+    await advancing
+    await assert.rejects(app.method(write), isStaleFence)
     assert.equal(await balance(), 1)
   })
 
@@ -189,20 +203,82 @@ function plainTests(setup: Setup, name: string): void {
     })
 }
 
+function eachTests(setup: Setup, name: string): void {
+  const findsTransaction = /Sequelize|MikroORM/.test(name)
+  const WAYS = {
+    'a service that is given the transaction': ({ app }, _lease, id, commit, fail) =>
+      commit((tx) => app.addThrough(tx, id).then(fail)),
+    'a transactional method that joins, and a bare commit()': async (
+      { app, joined, credit },
+      lease,
+      id,
+      commit,
+      fail,
+    ) => {
+      await app.method(() =>
+        joined()
+          .once(lease, { plannedAt, step: id }, () => credit(id))
+          .then(fail),
+      )
+      await commit()
+    },
+    ...(findsTransaction && {
+      'a service that finds the transaction': ({ credit }, _lease, id, commit, fail) =>
+        commit(blind(() => credit(id).then(fail))),
+    }),
+  }
+  for (const [way, handle] of Object.entries(WAYS))
+    test(`each(): the retry commits only the failed step, through ${way}`, async (t) => {
+      const context = await setup(t)
+      const { guard, id, other, balance, warnings } = context
+      function attempt(fence: number) {
+        const lease = context.lease(fence)
+        return guard.each(lease, { plannedAt }, [id, other], { step: (id) => id, concurrency: 2 }, (item, commit) =>
+          handle(context, lease, item, commit, () => failIf(fence === 1 && item === other)),
+        )
+      }
+      assert.deepEqual(await attempt(1).catch(({ steps }) => steps), [{ step: other, error: LATE }])
+      assert.deepEqual([await balance(), await balance(other)], [1, 0])
+      assert.deepEqual(await attempt(2), { done: 1, skipped: 1 })
+      assert.deepEqual([await balance(), await balance(other), warnings], [1, 1, []])
+    })
+
+  if (!findsTransaction)
+    test('each(): commit() warns if its callback only calls a transactional service', async (t) => {
+      const { guard, lease, credit, warnings } = await setup(t)
+      await guard.each(lease(), { plannedAt }, [1], { step: (id) => id }, (_, commit) => commit(blind(() => credit())))
+      assert.deepEqual(warnings, [OTHER_TRANSACTION])
+    })
+
+  // This takes a second, so it runs for two applications only.
+  if (/^(?:nestjs-cls with Prisma 7|typeorm-transactional)$/.test(name))
+    test('each() fails instead of waiting for an enclosing method that has joined', async (t) => {
+      const { app, guard, lease, joined, credit, balance } = await setup(t)
+      const held = lease()
+      async function method() {
+        await joined().write(held, () => credit())
+        await guard.each(held, { plannedAt }, [1], { step: (id) => id }, (_, commit) => commit())
+      }
+      await assert.rejects(app.method(method), /each.*join/)
+      assert.equal(await balance(), 0)
+    })
+}
+
 for (const database of databases) {
   for (const [name, open] of Object.entries(APPLICATIONS)) {
     if (name === 'Sequelize 7' && database.dialect === 'mysql') continue
     describe(`${name} on ${database.title}`, () => {
       const setup = useApplication(database, open)
       joinTests(setup)
+      eachTests(setup, name)
       if (!/inject/i.test(name)) plainTests(setup, name)
     })
   }
 
-  describe(`the plain once() inside a method of typeorm-transactional, on ${database.title}`, () => {
+  describe(`the guard's own transaction inside a method of typeorm-transactional, on ${database.title}`, () => {
     const setup = useApplication(database, typeormTransactional)
 
-    test("refuses a service's write, and keeps no marker", async (t) => {
+    test("once() refuses a service's write, and keeps no marker", async (t) => {
       const { app, guard, lease, joined, credit, balance } = await setup(t)
       const refused = app.method(() => guard.once(lease(), 'event', () => credit()))
       await assert.rejects(refused, { name: 'TypeError', message: /enclosing transaction.*guard\.join.*not sent/ })
@@ -211,13 +287,23 @@ for (const database of databases) {
       assert.equal(await balance(), 1)
     })
 
+    test("commit() of each() refuses a service's write too", async (t) => {
+      const { app, guard, lease, credit, balance } = await setup(t)
+      const each = (work) => guard.each(lease(), { plannedAt }, [1], { step: (id) => id }, (_, commit) => commit(work))
+      await assert.rejects(
+        app.method(() => each(() => credit())),
+        ({ steps }) => /enclosing transaction.*not sent/.test(steps[0].error.message),
+      )
+      assert.deepEqual([await balance(), await each(undefined)], [0, { done: 1, skipped: 0 }])
+    })
+
     const REPOSITORIES = {
       'getRepository()': (tx) => tx.getRepository('Account'),
       'withRepository()': (tx, injected) => tx.withRepository(injected.extend({})),
       'extend()': (tx) => tx.getRepository('Account').extend({}),
     }
     for (const [call, repositoryOf] of Object.entries(REPOSITORIES))
-      test(`commits a write through ${call} of its argument, beside the method's own`, async (t) => {
+      test(`once() commits a write through ${call} of its argument, beside the method's own`, async (t) => {
         const { app, guard, id, other, lease, credit, balance, warnings } = await setup(t)
         const work = (tx) => repositoryOf(tx, app.accounts).increment({ id }, 'balance', 1)
         const method = () => Promise.all([guard.once(lease(), 'event', work), credit(other)]).then(() => failIf(true))
@@ -225,7 +311,7 @@ for (const database of databases) {
         assert.deepEqual([await balance(), await balance(other), warnings], [1, 0, []])
       })
 
-    test('allows a read through a service, and a write in a new transaction', async (t) => {
+    test('once() allows a read through a service, and a write in a new transaction', async (t) => {
       const { app, guard, other, lease, balance } = await setup(t)
       const propagation = load('typeorm-transactional').Propagation.REQUIRES_NEW
       const work = () => app.accounts.count().then(() => app.method(() => app.add(other), { propagation }))
@@ -233,7 +319,7 @@ for (const database of databases) {
       assert.equal(await balance(other), 1)
     })
 
-    test('allows a write to the enclosing transaction beside the work, with one warning in a process', async (t) => {
+    test('once() allows a write to the enclosing transaction beside the work, with one warning in a process', async (t) => {
       const { app, guard, id, other, lease, credit, balance, warnings } = await setup(t)
       const work = (tx) => credit(other).then(() => app.addThrough(tx, id))
       await app.method(() => guard.once(lease(), 'event', work))
