@@ -1,0 +1,242 @@
+/** The rules of the loop of `guard.each()`, on SQLite. `support/orms/each-contract.ts` has what depends on the client. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { Readable } from 'node:stream'
+import { describe, test } from 'node:test'
+import { setImmediate as turn } from 'node:timers/promises'
+import { FailedStepsError, isStaleFence, sqliteGuard } from '../../../src/fencing/index.js'
+import { testLeases } from '../../../src/verification/testing/index.js'
+import { openDatabase } from '../../support/sqlite/database.js'
+import { until } from '../../support/waiting/until.js'
+
+const run = { plannedAt: new Date(), attempt: 1 }
+const lease = (more = {}) => ({ key: 'job', fence: 1n, ...more })
+const range = (length: number) => Array.from({ length }, (_, index) => index)
+const step = (item) => item
+const never = () => assert.fail('the function was called')
+const failure = (promise) => promise.then(() => assert.fail('the call resolved'), step)
+const failedSteps = (error) => error.steps.map(({ step }) => step).sort()
+
+function setUp() {
+  const database = openDatabase()
+  database.exec('CREATE TABLE payments (id INTEGER)')
+  const guard = sqliteGuard(database)
+  const pay = (id) => () => void database.exec(`INSERT INTO payments VALUES (${id})`)
+  return {
+    database,
+    guard,
+    pay,
+    bill: (id, commit) => commit(pay(id)),
+    paid: () =>
+      database
+        .prepare('SELECT id FROM payments ORDER BY id')
+        .all()
+        .map(({ id }) => id),
+    each: (items, work, { holder = lease(), id = run, ...options } = {}) =>
+      guard.each(holder, id, items, { step, ...options }, work),
+  }
+}
+
+test('calls the function only for steps that have not committed, and keeps to its concurrency', async () => {
+  const { guard, each, pay, bill, paid } = setUp()
+  guard.once(lease(), { ...run, step: '700' }, pay(700))
+  let [running, most] = [0, 0]
+  const work = async (id, commit) => {
+    most = Math.max(most, ++running)
+    await bill(id, commit)
+    running--
+  }
+  assert.deepEqual(await each(range(1_200), work, { concurrency: 7 }), { done: 1_199, skipped: 1 })
+  assert.deepEqual(await each(new Set(range(1_200)), never), { done: 0, skipped: 1_200 })
+  assert.deepEqual([most, paid()], [7, range(1_200)])
+  assert.deepEqual(await each([], never), { done: 0, skipped: 0 })
+})
+
+test('a name shares its markers with once() of NAME:STEP', async () => {
+  const { guard, each, pay, bill, paid } = setUp()
+  guard.once(lease(), 'backfill:1', pay(1))
+  assert.deepEqual(await each([1, 2], bill, { id: 'backfill' }), { done: 1, skipped: 1 })
+  assert.deepEqual([guard.once(lease(), 'backfill:2', never), paid()], [{ ran: false }, [1, 2]])
+  const { errors } = await failure(each(['x'.repeat(300)], never, { id: 'y'.repeat(300) }))
+  assert.match(errors[0].message, /name together with its step must be at most 512 bytes/)
+})
+
+test('calls for several planned times can overlap under one lease', async () => {
+  const { each, bill, paid } = setUp()
+  const holder = lease()
+  await Promise.all(
+    [0, 1].map((day) => each([1, 2], bill, { holder, id: { plannedAt: new Date(+run.plannedAt - day) } })),
+  )
+  assert.deepEqual(paid(), [1, 1, 2, 2])
+})
+
+test('refuses bad arguments before it writes', async () => {
+  const { guard, database } = setUp()
+  for (const [args, message] of [
+    [[{ ...run, step: 1 }, [], { step }, never], /without a step/],
+    [[new Date(), [], { step }, never], /must be a job's run/],
+    [[run, Promise.resolve([]), { step }, never], /Await it first/],
+    [[run, 'abc', { step }, never], /must be an array/],
+    [[run, [], never], /options of each/],
+    [[run, [], {}, never], /step must be a function/],
+    [[run, [], { step, concurency: 2 }, never], /concurrency/],
+    [[run, [], { step, concurrency: 0 }, never], /between 1 and 1000/],
+    [[run, [], { step }], /work must be a function/],
+  ])
+    await assert.rejects(guard.each(lease(), ...args), { message })
+  assert.deepEqual(database.prepare('SELECT * FROM holdfast_fences').all(), [])
+})
+
+describe('failures', () => {
+  test('an item is done only if its one commit() has succeeded', async () => {
+    const { each, pay, paid } = setUp()
+    const broken = () => assert.fail('the write failed')
+    let late = never
+    const ways = [
+      (commit) => commit(),
+      (commit) => void commit(pay(1)),
+      (commit) => commit(broken).catch(() => commit(pay(2))),
+      (commit) => {
+        late = commit
+      },
+      (commit) => commit(broken).catch(() => {}),
+      (commit) => void commit(broken),
+      (commit) => commit(pay(6)).then(() => commit(pay(66)).catch(() => {})),
+      (commit) => commit(pay(7)).then(broken),
+      (commit) => commit(async () => pay(8)()),
+      (commit) => commit('a value'),
+    ]
+    const holder = lease()
+    const error = await failure(each(ways.keys(), (id, commit) => ways[id](commit), { holder, concurrency: 4 }))
+    await assert.rejects(late(pay(3)), /after its function had returned/)
+    assert.ok(error instanceof FailedStepsError)
+    assert.deepEqual(
+      [failedSteps(error), error.done, error.gaveUp, paid()],
+      [[3, 4, 5, 6, 7, 8, 9], 3, false, [1, 2, 6, 7]],
+    )
+    const called = []
+    await each(ways.keys(), (id, commit) => called.push(id) && commit(), { holder })
+    assert.deepEqual(called, [3, 4, 5, 8, 9])
+  })
+
+  test('an item without a valid step fails alone', async () => {
+    const { each, bill, paid } = setUp()
+    const error = await failure(each([1, undefined, 1.5, '', 2], bill))
+    assert.deepEqual([error.failed, paid()], [3, [1, 2]])
+    assert.match(error.message, /step must be a string or an integer, but got undefined/)
+  })
+
+  test('a repeated step fails in every attempt, also in a second call', async () => {
+    const { each, bill, paid } = setUp()
+    for (const _ of range(2)) assert.deepEqual(failedSteps(await failure(each([1, 2, '1'], bill))), ['1'])
+    for (const id of [run, 'name']) {
+      const holder = lease()
+      await each([7, 8], bill, { holder, id })
+      await assert.rejects(each([7, 8], never, { holder, id }), { failed: 2, message: /different prefixes/ })
+      assert.equal((await setUp().each([7, 8], (_, commit) => commit(), { holder, id })).done, 2)
+    }
+    assert.deepEqual(paid(), [1, 2, 7, 7, 8, 8])
+  })
+
+  test('an unfinished marker fails its step before the function is called', async () => {
+    const { database, each, bill, paid } = setUp()
+    await failure(each([1], (_, commit) => commit(() => database.exec('COMMIT'))))
+    const { errors } = await failure(each([1, 2], bill))
+    assert.deepEqual([errors.map(({ code }) => code), paid()], [['ERR_ONCE_UNFINISHED'], [2]])
+  })
+
+  test('gives up after 1,000 failures in a row, and closes an endless source', async () => {
+    let [read, isClosed] = [0, false]
+    function* endless() {
+      try {
+        for (;;) yield read++
+      } finally {
+        isClosed = true
+      }
+    }
+    const error = await failure(setUp().each(endless(), () => assert.fail('provider down')))
+    assert.deepEqual(
+      [error.failed, error.steps.length, error.gaveUp, isClosed, read],
+      [1_000, 1_000, true, true, 1_500],
+    )
+    assert.match(error.message, /^1000 of 1000 steps failed: "0", .*, \.\.\.\. No more were tried.*provider down$/)
+  })
+
+  test('a retry gets past more than 1,000 lasting failures that lie between committed steps', async () => {
+    const { each, bill, paid } = setUp()
+    const work = (id, commit) => (id % 10 ? assert.fail('declined') : bill(id, commit))
+    for (const length of [1_500, 1_600]) await assert.rejects(each(range(length), work), { gaveUp: false })
+    assert.equal(paid().length, 160)
+  })
+
+  test('calls no further item once the guard cannot write', async () => {
+    const { guard, each, bill } = setUp()
+    const called = []
+    const work = (id, commit) => {
+      if (called.push(id) === 3) guard.advance(lease({ fence: 2n }))
+      return bill(id, commit)
+    }
+    await assert.rejects(each(range(50), work), isStaleFence)
+    assert.deepEqual(called, range(3))
+  })
+})
+
+describe('sources', () => {
+  test('a slow source does not hold back its items, and its error follows them', async () => {
+    const { each, bill, paid } = setUp()
+    async function* source() {
+      yield 1
+      await until('the first item has committed', async () => paid().length === 1)
+      yield 2
+      throw new Error('the cursor broke')
+    }
+    await assert.rejects(each(source(), bill), { message: 'the cursor broke' })
+    assert.deepEqual(paid(), [1, 2])
+  })
+
+  test('a stream is destroyed if the token is refused before the first read', async () => {
+    const { guard, each } = setUp()
+    guard.advance(lease({ fence: 2n }))
+    const stream = Readable.from([1])
+    await assert.rejects(each(stream, never), isStaleFence)
+    assert.equal(stream.destroyed, true)
+  })
+})
+
+test('at close(), it starts no further item, lets the running ones commit, and does not wait for its source', async (t) => {
+  const { each, bill, paid } = setUp()
+  const { leases, close } = testLeases()
+  t.after(close)
+  const holder = await leases.acquire('job')
+  async function* stuck() {
+    yield* range(20)
+    await new Promise(() => {})
+  }
+  let started = 0
+  const work = async (id, commit) => {
+    started++
+    await once(holder.signal, 'abort')
+    await bill(id, commit)
+  }
+  const ended = failure(each(stuck(), work, { holder, concurrency: 4 }))
+  await until('four items have started', async () => started === 4)
+  const closed = leases.close()
+  assert.equal(await ended, holder.signal.reason)
+  await Promise.all([holder.release(), closed])
+  assert.deepEqual([started, paid()], [4, range(4)])
+})
+
+test('reports its counts, and the total as soon as it is known', async () => {
+  const { each, bill } = setUp()
+  await each([1], bill)
+  for (const [items, total] of [
+    [[1, 2, 3], 3],
+    [[1, 4, 3].values(), undefined],
+  ]) {
+    const reports = []
+    const holder = lease({ reportProgress: (progress) => reports.push(progress) })
+    await failure(each(items, (id, commit) => turn().then(() => id !== 3 && bill(id, commit)), { holder }))
+    assert.deepEqual(reports[0], { done: 0, skipped: 0, failed: 0, total })
+    assert.deepEqual(reports.at(-1), { done: 1, skipped: 1, failed: 1, total: 3 })
+  }
+})
