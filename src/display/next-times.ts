@@ -13,8 +13,5 @@ export function calendarOf({ schedule }: JobStatus, wall: number): Calendar | un
 /** Returns up to `count` planned times after `wall`. */
 export function nextTimes(job: JobStatus, wall: number, count: number): Date[] {
   const calendar = calendarOf(job, wall)
-  if (!calendar) return job.nextRunAt ? [job.nextRunAt] : []
-  const times = [wall]
-  while (times.length <= count) times.push(calendar.next(times.at(-1) as number))
-  return times.slice(1).map((time) => new Date(time))
+  return calendar?.nextTimes(wall, count) ?? (job.nextRunAt ? [job.nextRunAt] : [])
 }
