@@ -1,4 +1,4 @@
-/** `fencedFrom`, the ceiling, `idempotencyKey` and `fileGuard`. */
+/** `fencedFrom`, the ceiling and `fileGuard`. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import {
@@ -17,7 +17,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, test } from 'node:test'
 import { Worker } from 'node:worker_threads'
-import { type Fenced, fencedFrom, fileGuard, idempotencyKey, sqliteGuard } from '../../../src/fencing/index.js'
+import { type Fenced, fencedFrom, fileGuard, sqliteGuard } from '../../../src/fencing/index.js'
 import { createLeases, FenceScopeError, StaleFenceError } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { openDatabase } from '../../support/sqlite/database.js'
@@ -72,38 +72,14 @@ test('the ceiling is configurable, and by default accepts tokens from a clock th
   database.close()
 })
 
-test('an idempotency key is stable, and unique for each key, token, scope and step', () => {
-  const all: [Fenced, string][] = [
-    [lease(1n), 'pay'],
-    [lease(2n), 'pay'],
-    [lease(1n), 'mail'],
-    [lease(1n, 'eu'), 'pay'],
-    [{ key: 'other', fence: 1n }, 'pay'],
-  ]
-  const keys = all.map(([lease, step]) => idempotencyKey(lease, step))
-  assert.equal(new Set(keys).size, keys.length)
-  assert.equal(idempotencyKey(lease(1n), 'pay'), keys[0])
-  for (const key of keys) assert.match(key, /^holdfast-[\w-]{43}$/)
-  assert.throws(() => idempotencyKey(lease(1n), ''), RangeError)
-})
-
-test('an idempotency key differs between namespaces, also after JSON and for a write lease', async (t) => {
-  const keys: string[] = []
-  for (const namespace of [undefined, 'default', 'shop', 'blog']) {
+test('fencedFrom keeps the namespace, also of a write lease', async (t) => {
+  for (const namespace of [undefined, 'default', 'shop']) {
     const leases = createLeases(memoryStore(), { namespace })
     t.after(() => leases.close())
-    // The tokens of two namespaces can be equal.
-    const keyOf = (held: Fenced) => idempotencyKey({ ...held, key: 'job', fence: 1n }, 'pay')
-    const key = await leases.run('job', (held) => {
-      assert.equal(idempotencyKey(fencedFrom(JSON.stringify(held)), 'pay'), idempotencyKey(held, 'pay'))
-      return keyOf(held)
-    })
-    assert.equal(await leases.readWrite('other').write.run(keyOf), key)
-    keys.push(key)
+    const copied = (held: Fenced) => fencedFrom(JSON.stringify(held)).namespace ?? 'default'
+    assert.equal(await leases.run('job', copied), namespace ?? 'default')
+    assert.equal(await leases.readWrite('other').write.run(copied), namespace ?? 'default')
   }
-  const withoutNamespace = idempotencyKey(lease(1n), 'pay')
-  assert.deepEqual(keys.slice(0, 2), [withoutNamespace, withoutNamespace])
-  assert.equal(new Set(keys).size, 3)
   assert.throws(() => fencedFrom({ key: 'job', fence: '1', namespace: 7 }), /namespace must be a string/)
 })
 

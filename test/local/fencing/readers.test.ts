@@ -6,7 +6,6 @@ import {
   fencedFrom,
   fencingToken,
   httpGuard,
-  idempotencyKey,
   objectGuard,
   readFencingToken,
   sqliteGuard,
@@ -26,7 +25,6 @@ test('the token survives JSON and the header, and never becomes that of a writer
   for (const header of ['5; key=k; read=5', '0; key=k; read=0', '0; key=k; read='])
     assert.equal(readFencingToken(header), null)
   assert.throws(() => fencedFrom({ key: 'k', fence: '0', readFence: 5 }), TypeError)
-  assert.throws(() => idempotencyKey(lease, 'step'), RangeError)
   await assert.rejects(checkFence(lease, { dialect: 'sqlite', run: assert.fail }), RangeError)
 })
 

@@ -7,7 +7,6 @@ import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import Fastify, { type FastifyInstance } from 'fastify'
 import { nodeDashboard } from '../../../src/dashboard/index.js'
-import { idempotencyKey } from '../../../src/fencing/index.js'
 import { AcquireTimeoutError, type Lease, LeaseError, LeaseLostError, StaleFenceError } from '../../../src/index.js'
 import { deferred } from '../../../src/util/async.js'
 import { testLeases } from '../../../src/verification/testing/index.js'
@@ -253,7 +252,7 @@ describe('idempotency keys', () => {
     async function charge(_, options) {
       if (keys.push(options.idempotencyKey) < 3) throw new Error('no reply')
     }
-    const attempt = (replica) => runUntil(runExample(source, { leases: replica, id: 2031, charge, idempotencyKey }))
+    const attempt = (replica) => runUntil(runExample(source, { leases: replica, id: 2031, charge }))
     await assert.rejects(attempt(leases), /no reply/)
     await assert.rejects(attempt(leases), /no reply/)
     await attempt(other)
@@ -264,17 +263,9 @@ describe('idempotency keys', () => {
     assert.equal(await countCharges(t, code()), 1)
   })
 
-  test('control: with idempotencyKey(), each attempt is charged', async (t) => {
+  test('control: with a key that is derived from the lease, each attempt is charged', async (t) => {
     const withLease = edited(code(), /\(\{ signal \}\)/, '(lease)')
-    assert.equal(await countCharges(t, edited(withLease, /`invoice.*signal/, "idempotencyKey(lease, 'charge')")), 3)
-  })
-
-  test('the comment of idempotencyKey() gives each recipient a key of its own', async (t) => {
-    const keys = new Set()
-    const fetch = (_, { headers }) => keys.add(headers['Idempotency-Key'])
-    const source = docComment('src/fencing/idempotency.ts', 'fetch(')
-    await setUp(t).leases.run('mail', (lease) => runExample(source, { lease, fetch, idempotencyKey }))
-    assert.equal(keys.size, 2)
+    assert.equal(await countCharges(t, edited(withLease, /`invoice.*signal/, 'String(lease.fence)')), 3)
   })
 })
 
