@@ -110,6 +110,24 @@ for (const kind of KINDS)
         assert.equal(await resource.read(), 'finishing')
       })
 
+      test('once the work has rejected, new calls are refused, and a running write goes on', async (t) => {
+        const { leases, name, resource } = await withLeases(t)
+        let kept = null
+        let running = null
+        const failing = leases.run(name, async (lease) => {
+          await resource.write(lease, 'held')
+          kept = lease
+          running = resource.write(lease, 'running')
+          throw new Error('declined')
+        })
+        await assert.rejects(failing, /declined/)
+        await running
+        const isFailure = (error) => error === kept.signal.reason && error.reason === 'work-failed'
+        await assert.rejects(async () => resource.advance(kept), isFailure)
+        await assert.rejects(resource.write(kept, 'late'), isFailure)
+        assert.equal(await resource.read(), 'running')
+      })
+
       const { writeAround } = CONTRACT[kind]
       if (writeAround)
         test('a write changes nothing if its lease is lost before the commit', async (t) => {

@@ -380,6 +380,26 @@ describe('a lease that close() has ended', () => {
   })
 })
 
+describe('work that has rejected', () => {
+  test('the signal aborts once with its first error, and the lease stays valid without an event', () => {
+    const { lease, events } = hold()
+    const [{ signal }, cause, before] = [lease, new Error('declined'), events.length]
+    lease.fail(cause)
+    lease.fail(new Error('another'))
+    assert.equal(signal.reason, lease.failure)
+    const { reason, key, fence, heldForMs } = signal.reason
+    assert.deepEqual([reason, key, fence, heldForMs, signal.reason.cause], ['work-failed', 'k', 7n, 10, cause])
+    assert.deepEqual([lease.lost, lease.isHeld, events.length], [null, true, before])
+  })
+
+  test('an expiry that nobody has noticed comes first', () => {
+    const { lease, clock } = hold()
+    clock.block(1000)
+    lease.fail(new Error('declined'))
+    assert.deepEqual([lease.failure, lease.signal.reason.reason], [undefined, 'expired'])
+  })
+})
+
 describe('a release', () => {
   test('I4: the owner token is retired before its release is sent, and is never renewed again', async () => {
     const seen = []

@@ -20,6 +20,7 @@ function leaseThat({ release = 'released', expiry = null, ...members } = {}) {
     checkExpiry() {
       this.lost = expiry
     },
+    fail: () => steps.push('fail'),
     missingError: () => lossBy('missing'),
     releaseOnce: async () => steps.push('release') && release,
     releaseInBackground: () => steps.push('background release'),
@@ -86,7 +87,7 @@ describe('work that succeeds', () => {
       runWithLease(new CallGate(), lease, async function* () {}),
       TypeError,
     )
-    assert.deepEqual(lease.steps, ['release'])
+    assert.deepEqual(lease.steps, ['fail', 'release'])
   })
 
   test('a synchronous generator is passed to the caller', async () => {
@@ -110,10 +111,10 @@ describe('work that succeeds', () => {
 })
 
 describe('work that throws', () => {
-  test('the lease is released, and the error is unchanged', async () => {
+  test('the rest of it is told to stop, the lease is released, and the error is unchanged', async () => {
     const lease = leaseThat()
     assert.equal('releaseError' in (await failWith(new Error(), lease)), false)
-    assert.deepEqual(lease.steps, ['release'])
+    assert.deepEqual(lease.steps, ['fail', 'release'])
   })
 
   test('I13: a loss is attached to the error, and does not replace it', async () => {

@@ -37,6 +37,16 @@ test('runs appear in the history, as failed if node-cron reports that', async ()
   )
 })
 
+test('a task that fails aborts the signal of its lease', async () => {
+  const coordinator = runCoordinator(testLeases().leases, cron)
+  const [date, error] = [new Date('2030-01-01T00:00Z'), new TypeError()]
+  await coordinator.shouldRun(tick(0))
+  const { signal } = coordinator.leaseFor({ date, task: { name: 'mail:daily' } })
+  cron.task.emit('execution:failed', { date, execution: { error } })
+  await coordinator.onComplete(tick(0))
+  assert.deepEqual([signal.reason.reason, signal.reason.cause], ['work-failed', error])
+})
+
 test('a paused task skips each tick with one attempt, and continues after the resume', async () => {
   for (const options of [{}, { waitMs: 60_000 }]) {
     const { leases, other } = testLeases()

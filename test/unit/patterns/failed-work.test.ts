@@ -1,0 +1,234 @@
+/** Work that rejects aborts its signal before the release, in every kind of call that runs work. */
+import assert from 'node:assert/strict'
+import { DatabaseSync } from 'node:sqlite'
+import { describe } from 'node:test'
+import { sqliteGuard } from '../../../src/fencing/index.js'
+import { LeaseLostError, sleep } from '../../../src/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
+import { onFixture } from '../../support/core/fixture.js'
+
+const DECLINED = new Error('declined')
+const ignore = () => {}
+const decline = () => Promise.reject(DECLINED)
+const isFailure = (error) =>
+  error instanceof LeaseLostError && error.reason === 'work-failed' && error.cause === DECLINED
+const newGuard = () => sqliteGuard(new DatabaseSync(':memory:'))
+
+/** Each starts the work once, and settles as the call does. */
+const CALLS = {
+  run: (leases, work) => leases.run('k', work),
+  tryRun: (leases, work) => leases.tryRun('k', work),
+  runAll: (leases, work) => leases.runAll(['k', 'l'], work),
+  once: (leases, work) => leases.once('k', { everyMs: 60_000 }, work),
+  'once with retry': (leases, work) => leases.once('k', { slot: 'name', retry: true }, work),
+  semaphore: (leases, work) => leases.semaphore('k', { limit: 3 }).run(work),
+  runMany: (leases, work) => leases.semaphore('k', { limit: 3 }).runMany(2, work),
+  write: (leases, work) => leases.readWrite('k').write.run(work),
+  read: (leases, work) => leases.readWrite('k', { fencedReads: true }).read.run(work),
+  schedule: (leases, work) =>
+    new Promise((resolve, reject) => {
+      const job = schedule(leases, 'k', { cron: '* * * * *', onError: reject }, async (lease) => {
+        void job.stop().then(resolve)
+        await work(lease)
+      })
+    }),
+  elect: (leases, work) =>
+    new Promise((_, reject) => {
+      const election = leases.elect(
+        'k',
+        { onError: (error) => setImmediate(() => election.stop(), reject(error)) },
+        work,
+      )
+    }),
+}
+
+for (const reentrant of [false, true])
+  for (const [name, call] of Object.entries(CALLS))
+    describe(`${name}${reentrant ? ', reentrant' : ''}`, () => {
+      const options = { reentrant, lockDelayMs: 5_000, onWarning: ignore }
+
+      onFixture(
+        'a rejection aborts every signal with the key held, and is no loss',
+        async ({ leases, events, ownerOf, runUntil, advance }) => {
+          const guard = newGuard()
+          const seen = []
+          let given = null
+          const called = call(leases, async (lease) => {
+            given = lease
+            guard.advance(lease)
+            for (const each of [lease, ...(lease.leases ?? [])])
+              each.signal.addEventListener('abort', () =>
+                seen.push([isFailure(each.signal.reason), events.some(({ type }) => type === 'released')]),
+              )
+            events.length = 0
+            await decline()
+          })
+          await assert.rejects(runUntil(called), (error) => error === DECLINED && !('releaseError' in error))
+          await advance(100)
+          assert.deepEqual(seen, Array(1 + (given.leases?.length ?? 0)).fill([true, false]))
+          assert.equal(given.held, false)
+          assert.throws(() => given.assertHeld(), isFailure)
+          assert.throws(() => guard.advance(given), isFailure)
+          assert.ok(!events.some(({ type, outcome }) => type === 'lost' || outcome === 'lost'))
+          if (name !== 'elect') assert.equal(ownerOf('k'), null)
+        },
+        options,
+      )
+
+      onFixture(
+        'a signal that is first read afterwards has aborted too',
+        async ({ leases, runUntil, advance }) => {
+          let given = null
+          const called = call(leases, (lease) => {
+            given = lease
+            throw DECLINED
+          })
+          await assert.rejects(runUntil(called), DECLINED)
+          await advance(100)
+          assert.ok(isFailure(given.signal.reason))
+        },
+        options,
+      )
+
+      if (name !== 'elect')
+        onFixture(
+          'a success aborts nothing',
+          async ({ leases, runUntil }) => {
+            const guard = newGuard()
+            let given = null
+            await runUntil(
+              call(leases, (lease) => {
+                given = lease
+                guard.advance(lease)
+              }),
+            )
+            assert.equal(given.signal.aborted, false)
+            guard.advance(given)
+          },
+          options,
+        )
+
+      onFixture(
+        'a lost lease keeps the reason of its loss',
+        async ({ leases, env, runUntil }) => {
+          let given = null
+          const called = call(leases, (lease) => {
+            given = lease
+            env.clock.block(2_000)
+            throw new Error('late')
+          })
+          await assert.rejects(runUntil(called))
+          assert.equal(given.signal.reason.reason, 'expired')
+        },
+        options,
+      )
+    })
+
+onFixture('a job aborts before it records the failure, which it then still does', async ({ leases, runUntil }) => {
+  const steps = []
+  const failing = leases.once('k', { everyMs: 60_000 }, async (lease) => {
+    leases.observeJobs(({ outcome }) => steps.push(outcome))
+    lease.signal.onabort = () => {
+      steps.push(`aborted, held: ${lease.held}`)
+      void lease.release()
+    }
+    throw DECLINED
+  })
+  await assert.rejects(runUntil(failing), DECLINED)
+  assert.deepEqual(steps, ['aborted, held: false', 'failed'])
+  assert.equal((await runUntil(leases.history('k'))).runs[0].outcome, 'failed')
+})
+
+onFixture('the other branches of a failed attempt make no call beside its retry', async ({ leases, env, advance }) => {
+  const attempts = []
+  schedule(leases, 'billing', { cron: '* * * * *', retries: 1, retryDelayMs: 1_000, onError: ignore }, (lease, run) => {
+    const pay = async () => {
+      for (let customer = 0; customer < 100; customer++) {
+        lease.signal.throwIfAborted()
+        attempts.push(run.attempt)
+        await sleep(env.clock, 1_000)
+      }
+    }
+    return Promise.all([pay(), sleep(env.clock, 2_500).then(decline)])
+  })
+  await advance(90_000)
+  assert.deepEqual(attempts.slice(0, 6), [1, 1, 1, 2, 2, 2])
+})
+
+onFixture('a reader that rejects leaves the other readers alone', async ({ leases, runUntil }) => {
+  const { read } = leases.readWrite('k')
+  const reading = read.run(async (lease) => {
+    await assert.rejects(read.run(decline), DECLINED)
+    return [lease.held, lease.signal.aborted]
+  })
+  assert.deepEqual(await runUntil(reading), [true, false])
+})
+
+describe('reentrant calls', () => {
+  const reentrant = (name, body) => onFixture(name, body, { reentrant: true })
+
+  reentrant('a nested call that rejects leaves the shared lease alone', async ({ leases, runUntil }) => {
+    const outer = leases.run('k', async (lease) => {
+      await assert.rejects(leases.run('k', decline), DECLINED)
+      const releasesFirst = (inner) => inner.release().then(decline)
+      await assert.rejects(leases.run('k', releasesFirst), DECLINED)
+      newGuard().advance(lease)
+      return [lease.held, lease.signal.aborted]
+    })
+    assert.deepEqual(await runUntil(outer), [true, false])
+  })
+
+  reentrant(
+    'a nested group aborts its own signal, and those of the keys that it took',
+    async ({ leases, runUntil }) => {
+      const abortedBy = async (keys) => {
+        let given = null
+        await assert.rejects(
+          leases.runAll(keys, (group) => {
+            given = group
+            return decline()
+          }),
+          DECLINED,
+        )
+        return [given, ...keys.map((key) => given.get(key))].map(({ signal }) => isFailure(signal.reason))
+      }
+      const outer = leases.run('k', async () => [await abortedBy(['k']), await abortedBy(['k', 'l'])])
+      assert.deepEqual(await runUntil(outer), [
+        [true, false],
+        [true, false, true],
+      ])
+    },
+  )
+
+  reentrant(
+    'outer work that rejects aborts a nested call, which keeps the key',
+    async ({ leases, ownerOf, runUntil }) => {
+      const resume = Promise.withResolvers()
+      let nested = null
+      let signal = null
+      const outer = leases.run('k', () => {
+        nested = leases.run('k', async (lease) => {
+          signal = lease.signal
+          await resume.promise
+          await assert.rejects(leases.run('k', assert.fail), isFailure)
+        })
+        return decline()
+      })
+      await assert.rejects(runUntil(outer), DECLINED)
+      assert.ok(isFailure(signal.reason))
+      assert.notEqual(ownerOf('k'), null)
+      resume.resolve()
+      await runUntil(nested)
+      assert.equal(ownerOf('k'), null)
+    },
+  )
+
+  reentrant('a nested call that outlasts the outer work aborts the signal', async ({ leases, runUntil }) => {
+    const resume = Promise.withResolvers()
+    const outer = leases.run('k', ({ signal }) => ({ signal, nested: leases.run('k', () => resume.promise) }))
+    const { signal, nested } = await runUntil(outer)
+    resume.reject(DECLINED)
+    await assert.rejects(runUntil(nested), DECLINED)
+    assert.ok(isFailure(signal.reason))
+  })
+})
