@@ -96,8 +96,8 @@ export class LeaseLostError extends LeaseError {
   readonly key: string
   /** The fencing token of the lost lease. */
   readonly fence: bigint
-  /** Why the lease ended. */
-  readonly reason: LossReason
+  /** Why the lease ended. `work-failed` is no loss: the work has rejected with the error in `cause`. */
+  readonly reason: LossReason | 'work-failed'
   /** How long the lease was held. */
   readonly heldForMs: number
   /** How long after the deadline the loss was detected. A large value means that the process was blocked or paused. */
@@ -111,7 +111,7 @@ export class LeaseLostError extends LeaseError {
     details: {
       key: string
       fence: bigint
-      reason: LossReason
+      reason: LossReason | 'work-failed'
       heldForMs: number
       lateByMs: number
       blockedMs?: number

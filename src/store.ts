@@ -186,9 +186,8 @@ export type AcquireOutcome =
  * - `revoked`: the lease was revoked.
  * - `max-hold`: `maxHoldMs` was reached.
  * - `closed`: the `Leases` instance was closed, or the lease was used after `release()`.
- * - `work-failed`: the work rejected, with the error in `cause`. No store, event or metric reports this as a loss.
  */
-export type LossReason = 'expired' | 'taken' | 'missing' | 'session' | 'revoked' | 'max-hold' | 'closed' | 'work-failed'
+export type LossReason = 'expired' | 'taken' | 'missing' | 'session' | 'revoked' | 'max-hold' | 'closed'
 
 /** A store's answer to a renewal. */
 export type RenewOutcome =

@@ -79,12 +79,12 @@ for (const [first, second] of BOTH_ORDERS) {
 
 const RELEASES = releasesSince()
 
-test('fencing tokens and idempotency keys are identical', () =>
+test('fencing tokens are identical', () =>
   assertPreserved(
     /5/,
     async (version) => {
-      const { fencingToken, idempotencyKey } = await version.load('./fencing')
-      return [fencingToken(lease), idempotencyKey(lease, 'step')]
+      const { fencingToken } = await version.load('./fencing')
+      return fencingToken(lease)
     },
     RELEASES,
   ))

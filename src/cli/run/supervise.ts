@@ -1,4 +1,5 @@
 import { coreOf, type ReleaseResult } from '../../core/lease.js'
+import type { Loss } from '../../core/messages.js'
 import type { RunnableLease } from '../../core/run.js'
 import { LeaseLostError } from '../../errors.js'
 import { type Environment, sleep, systemEnvironment, type Timer } from '../../runtime/environment.js'
@@ -298,7 +299,7 @@ function reportLoss(
       ? reason.message
       : `the lease on ${JSON.stringify(lease.key)} could not be renewed in time${formatRenewalError(progress)}`
   const how = ended?.kind === 'ended' ? `; the command ${ended.description}` : ''
-  report.lost(reason instanceof LeaseLostError ? reason.reason : 'expired', what)
+  report.lost(reason instanceof LeaseLostError ? (reason as Loss).reason : 'expired', what)
   const advice = mode === 'run' ? `; exit ${EXIT.lost}: ${lossAdvice(reason, progress.renewalError)}` : ''
   say(`${what}${how}${advice}`)
   reportSurvivors(survivors, say)

@@ -13,7 +13,7 @@ export interface Metric {
 }
 
 // These are records so that the compiler reports a missing reason or outcome.
-const REASONS: Record<Exclude<LossReason, 'work-failed'>, true> = {
+const REASONS: Record<LossReason, true> = {
   expired: true,
   taken: true,
   missing: true,

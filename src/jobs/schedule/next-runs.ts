@@ -16,6 +16,7 @@ export interface NextRunsOptions {
   readonly after?: Date
 }
 
+export const NEXT_RUNS_OPTIONS = ['cron', 'timeZone', 'count', 'after']
 const MAX_COUNT = 1_000
 const MAX_AFTER = Date.UTC(2200, 0)
 
@@ -38,7 +39,7 @@ const MAX_AFTER = Date.UTC(2200, 0)
 export function nextRuns(options: AllowUndefined<NextRunsOptions>): Date[] {
   if (typeof options !== 'object' || options === null)
     throw new TypeError("nextRuns: pass the expression in the options, as in nextRuns({ cron: '@daily' })")
-  check.knownOptions('nextRuns', options, ['cron', 'timeZone', 'count', 'after'])
+  check.knownOptions('nextRuns', options, NEXT_RUNS_OPTIONS)
   const { cron, timeZone, count = 1, after = new Date(systemEnvironment().clock.wall()) } = options
   check.integer('count', count, [1, MAX_COUNT])
   if (!isDate(after)) throw new TypeError(`after must be a Date, but got ${check.describeValue(after)}`)

@@ -8,6 +8,7 @@ import { PAUSE_OPTIONS, TRIGGER_OPTIONS } from '../../../src/jobs/control/operat
 import { STOP_OPTIONS } from '../../../src/jobs/control/stop.js'
 import { HISTORY_OPTIONS } from '../../../src/jobs/queries.js'
 import { ONCE_OPTIONS } from '../../../src/jobs/run/once.js'
+import { NEXT_RUNS_OPTIONS } from '../../../src/jobs/schedule/next-runs.js'
 import { SCHEDULE_OPTIONS } from '../../../src/jobs/schedule/options.js'
 import { REVOKE_OPTIONS } from '../../../src/leases.js'
 import { ELECT_OPTIONS } from '../../../src/patterns/election/election.js'
@@ -25,6 +26,7 @@ export const OPTION_NAMES = {
   check: CHECK_OPTIONS,
   once: ONCE_OPTIONS,
   schedule: SCHEDULE_OPTIONS,
+  nextRuns: NEXT_RUNS_OPTIONS,
   pauseJob: PAUSE_OPTIONS,
   triggerJob: TRIGGER_OPTIONS,
   stopJob: STOP_OPTIONS,

@@ -283,6 +283,20 @@ export function nestjsCases(project: string): void {
     assert.equal(lease.signal.aborted, false)
   })
 
+  test('a job that throws aborts its signal, with the error as the cause', async () => {
+    const error = new Error('declined')
+    const reason = deferred()
+    class Tasks {
+      run({ lease: { signal } }) {
+        signal.onabort = () => reason.resolve(signal.reason)
+        throw error
+      }
+    }
+    nest.CurrentRun()(Tasks.prototype, 'run', 0)
+    await start([decorate(Tasks, 'run', job())], [holdfast()])
+    await assert.rejects(reason.promise.then(Promise.reject.bind(Promise)), { reason: 'work-failed', cause: error })
+  })
+
   test('after drainMs, a job is aborted before the providers are destroyed', async () => {
     const events = []
     class Tasks {

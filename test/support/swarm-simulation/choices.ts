@@ -125,6 +125,8 @@ export const EXCLUDED: Record<string, string> = {
   details: 'It only reads. The simulation of job health checks its results.',
   by: 'It only replaces the label in a record. The tests of stopJob() check it.',
   cancelTriggers: 'It belongs to stopJob(). The simulation of job health draws it.',
+  count: 'It belongs to nextRuns(), which uses no store.',
+  after: 'It belongs to nextRuns(), which uses no store.',
   timeoutMs: 'It belongs to check(), which no seed calls.',
   futureSlots: 'It needs a clock that is minutes ahead. The tests of clearHistory() have one.',
 }
