@@ -137,7 +137,8 @@ const PROGRAMS = {
   sequelize7: `
     import { IsolationLevel, type Sequelize, type Transaction } from '@sequelize/core'
     declare const sequelize: Sequelize
-    const guard = postgresGuard(fencing.sequelizeTransactions(sequelize, { isolationLevel: IsolationLevel.SERIALIZABLE }))
+    const isolationLevel = IsolationLevel.SERIALIZABLE
+    const guard = postgresGuard(fencing.sequelizeTransactions(sequelize, { isolationLevel }))
     gets<Transaction>()(guard, true)
     await sequelize.transaction((tx) => guard.join(tx).write(lease, () => {}))
     guard.join(sequelize.getCurrentClsTransaction()!)`,
@@ -152,7 +153,8 @@ const PROGRAMS = {
   'postgres-js': `
     import postgres from 'postgres'
     gets<postgres.TransactionSql>()(postgresGuard(fencing.postgresJsTransactions(postgres())), true)
-    await postgres().begin((tx) => postgresGuard(fencing.postgresJsTransactions(postgres())).join(tx).write(lease, () => {}))`,
+    const guard = postgresGuard(fencing.postgresJsTransactions(postgres()))
+    await postgres().begin((tx) => guard.join(tx).write(lease, () => {}))`,
 }
 
 const SCHEMA = `generator client {

@@ -275,7 +275,7 @@ for (const database of databases) {
     })
   }
 
-  describe(`the guard's own transaction inside a method of typeorm-transactional, on ${database.title}`, () => {
+  describe(`plain calls inside a method of typeorm-transactional, on ${database.title}`, () => {
     const setup = useApplication(database, typeormTransactional)
 
     test("once() refuses a service's write, and keeps no marker", async (t) => {
@@ -319,7 +319,7 @@ for (const database of databases) {
       assert.equal(await balance(other), 1)
     })
 
-    test('once() allows a write to the enclosing transaction beside the work, with one warning in a process', async (t) => {
+    test('once() allows a write to the enclosing transaction beside the work, and warns once', async (t) => {
       const { app, guard, id, other, lease, credit, balance, warnings } = await setup(t)
       const work = (tx) => credit(other).then(() => app.addThrough(tx, id))
       await app.method(() => guard.once(lease(), 'event', work))
