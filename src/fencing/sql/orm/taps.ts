@@ -32,11 +32,20 @@ function replace(target: Any, name: string, replacement: (send: Any, args: Any[]
 /** Taps a client of `pg`, which also shows the statements of a helper that has taken the client from its ORM. */
 export function tapPg(client: Any): Tap | undefined {
   if (typeof client?.query !== 'function') return undefined
-  let hasDeclared = false
-  const remove = replace(client, 'query', (send, args) => {
+  let isDoubtful = false
+  // The replies also show a statement that was sent through a reference to `query` from before the tap.
+  function onComplete({ text }: Any): void {
+    isDoubtful ||= /^(?:COMMIT|ROLLBACK|BEGIN|START)/.test(text)
+  }
+  function remove(): void {
+    stopQueries()
+    client.connection?.off?.('commandComplete', onComplete)
+  }
+  client.connection?.on?.('commandComplete', onComplete)
+  const stopQueries = replace(client, 'query', (send, args) => {
     const [query] = args
     if (mayControlTransaction(typeof query === 'string' ? query : (query?.text ?? query?.cursor?.text))) {
-      hasDeclared = true
+      isDoubtful = true
       // After a ROLLBACK, the connection may soon have another user.
       remove()
       // The driver keeps the order. If this fails, so does the transaction.
@@ -46,7 +55,7 @@ export function tapPg(client: Any): Tap | undefined {
   })
   // In a pipeline, the status may not yet include the last statement.
   const isSettled = () => client.readyForQuery && client._queryable && !client.pipeline
-  return { remove, isIntact: () => !hasDeclared && isSettled() === true && client.getTransactionStatus?.() === 'T' }
+  return { remove, isIntact: () => !isDoubtful && isSettled() === true && client.getTransactionStatus?.() === 'T' }
 }
 
 /** Taps the connection of a Kysely transaction. Kysely sends its own COMMIT there too. */
