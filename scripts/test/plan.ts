@@ -25,7 +25,7 @@ export const isSlow = matcher([
   /^package\/(?:frameworks|install|nextjs)\./,
   /^matrix\/mysql-table-/,
   /^(?:matrix\/orms|integration\/postgres\/guides)\./,
-  /^matrix\/(?:etcd|etcd-deadlines|pglite|runtimes\/workers)\./,
+  /^matrix\/(?:etcd|etcd-deadlines|guard-faults|pglite|runtimes\/workers)\./,
   /^integration\/(?:fencing|postgres)\/procedures\./,
   /^compat\/quorum-races\./,
   /^integration\/.*\/torture-service\./,

@@ -16,6 +16,7 @@ const DEBIAN_PACKAGES: Readonly<Record<string, readonly string[]>> = {
   postgresql: ['/usr/lib/postgresql/*/bin/postgres'],
   pgbouncer: ['/usr/sbin/pgbouncer'],
   'mariadb-server': ['mariadbd', 'mariadb-install-db', 'mariadb'],
+  'galera-4': ['/usr/lib/galera/libgalera_smm.so'],
   'etcd-server': ['etcd'],
   'etcd-client': ['etcdctl'],
   zookeeper: ['/usr/share/java/zookeeper.jar'],

@@ -28,7 +28,7 @@ export function postgresJs(url: string, options: object = {}): PostgresJs {
  * `prisma generate`, because the Prisma CLI downloads an engine from outside the npm registry. `models` has the
  * body of each model in the schema, with scalar fields only.
  */
-export function prismaClient(url: string, models: Record<string, string> = {}, mysqlOptions?: object): Prisma {
+export function prismaClient(url: string, models: Record<string, string> = {}, adapterOptions?: object): Prisma {
   const declarations = Object.entries(models).map(([name, body]) => `model ${name} {\n${body}\n}\n`)
   const dataModel = Object.entries(models).map(([model, body]) => [
     model,
@@ -53,8 +53,8 @@ export function prismaClient(url: string, models: Record<string, string> = {}, m
   })
   const adapter =
     provider === 'mysql'
-      ? new (load('@prisma/adapter-mariadb').PrismaMariaDb)(url, mysqlOptions)
-      : new (load('@prisma/adapter-pg').PrismaPg)({ connectionString: url })
+      ? new (load('@prisma/adapter-mariadb').PrismaMariaDb)(url, adapterOptions)
+      : new (load('@prisma/adapter-pg').PrismaPg)({ connectionString: url }, adapterOptions)
   // By default, Prisma ends a transaction after 5 s. On a busy machine, a test can pause a holder for longer.
   return new PrismaClient({ adapter, transactionOptions: { maxWait: 120_000, timeout: 120_000 } })
 }
