@@ -169,8 +169,8 @@ export class TypeComparison {
   #publicMembers(type: ts.Type): Map<string, ts.Symbol> {
     const members = type
       .getProperties()
-      // No entry point exports this symbol, so a program cannot name the member. `jobs.test.ts` mixes the copies.
-      .filter((member) => !member.name.startsWith('__@JOBS'))
+      // No entry point exports these symbols, so a program cannot name the members. `jobs.test.ts` mixes the copies.
+      .filter((member) => !/^__@(?:JOBS|TRANSACT)/.test(member.name))
       .filter(
         (member) => !member.name.startsWith('#') && !hasModifier(member.valueDeclaration, ts.ModifierFlags.Private),
       )

@@ -1,4 +1,4 @@
-/** The rules of the loop of `guard.each()`, on SQLite. `support/orms/each-contract.ts` has what depends on the client. */
+/** The rules of `guard.each()`, on SQLite. `support/orms/each-contract.ts` has what depends on the client. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { Readable } from 'node:stream'
@@ -203,7 +203,7 @@ describe('sources', () => {
   })
 })
 
-test('at close(), it starts no further item, lets the running ones commit, and does not wait for its source', async (t) => {
+test('at close(), only the running items commit, and it does not wait for its source', async (t) => {
   const { each, bill, paid } = setUp()
   const { leases, close } = testLeases()
   t.after(close)

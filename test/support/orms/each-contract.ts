@@ -1,4 +1,4 @@
-/** What `guard.each()` promises on every client. It is a part of `contract.ts`. The loop's own rules are tested on SQLite. */
+/** What `guard.each()` promises on every client. It is a part of `contract.ts`. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { isStaleFence } from '../../../src/fencing/index.js'

@@ -110,7 +110,7 @@ export function joinContract({ name, dialect, table, sql, setUp, inPlain, client
     assert.equal(await seen, 11)
   })
 
-  test('join() rejects if the lease is lost in the callback, or if the callback returns what has not run', async (t) => {
+  test('join() rejects if the lease is lost in the callback, or the callback returns what has not run', async (t) => {
     const { guard, key, add, balance } = await setUp()
     const { leases, lose, close } = testLeases()
     t.after(close)

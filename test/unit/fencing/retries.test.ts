@@ -121,7 +121,7 @@ test('a delayed upload is not mistaken for an accepted write of the same holder'
   assert.equal(String(await other.read()), 'successor')
 })
 
-test('an SQL guard backs off between deadlocks, and gives up after five', async () => {
+test('an SQL guard backs off between deadlocks, and gives up after 30', async () => {
   const begin = mock.fn(() => Promise.reject(new Error('deadlock')))
   const session = {
     client: null,
@@ -139,7 +139,7 @@ test('an SQL guard backs off between deadlocks, and gives up after five', async 
     {},
   )
   await assert.rejects(guard.advance(lease(1n)), /deadlock/)
-  assert.deepEqual([begin.mock.callCount(), pauses.length], [5, 3])
+  assert.deepEqual([begin.mock.callCount(), pauses.length], [30, 28])
 })
 
 test("a mocked MySQL pool gets its connection back after failed work, and the work's error is kept", async () => {

@@ -13,7 +13,7 @@ interface Level {
 const levels = new AsyncLocalStorage<Level>()
 const TOP: Level = { depth: 1, last: new WeakMap() }
 
-/** A failed call leaves its cursor open, so later ones need other names. Names recur, because a client may prepare them. */
+/** A failed call leaves its cursor open, so later ones need other names. Few are used, as a client may prepare each. */
 const failures = new WeakMap<object, number>()
 
 /** A timer keeps the context of a callback that has ended. */
