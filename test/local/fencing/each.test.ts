@@ -159,7 +159,7 @@ describe('failures', () => {
       [error.failed, error.steps.length, error.gaveUp, isClosed, read],
       [1_000, 1_000, true, true, 1_500],
     )
-    assert.match(error.message, /^1000 of 1000 steps failed: "0", .*, \.\.\.\. No more were tried.*provider down$/)
+    assert.match(error.message, /^1000 of 1000 steps failed: "0", .* and 995 more\. No more were tried.*provider down$/)
   })
 
   test('a retry gets past more than 1,000 lasting failures that lie between committed steps', async () => {

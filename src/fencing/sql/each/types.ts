@@ -78,9 +78,10 @@ export class FailedStepsError extends AggregateError {
   constructor(steps: readonly FailedStep[], counts: EachResult & { readonly failed: number }, gaveUp: boolean) {
     const { done, skipped, failed } = counts
     const names = steps.slice(0, MAX_NAMED).map(({ step }) => (step === undefined ? '?' : quoteInput(String(step))))
+    const more = failed > MAX_NAMED ? ` and ${failed - MAX_NAMED} more` : ''
     super(
       steps.map(({ error }) => error),
-      `${failed} of ${done + skipped + failed} steps failed: ${names.join(', ')}${failed > MAX_NAMED ? ', ...' : ''}. ` +
+      `${failed} of ${done + skipped + failed} steps failed: ${names.join(', ')}${more}. ` +
         (gaveUp ? `No more were tried after ${MAX_FAILURES} failures in a row. ` : '') +
         `The first error: ${errorMessage(steps[0]?.error)}`,
     )
