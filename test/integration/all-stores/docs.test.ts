@@ -86,6 +86,24 @@ const SETUPS: Record<string, { readonly before: string; readonly after?: string 
     before: `${SCHEDULE}
       for (const signal of ['SIGTERM', 'SIGINT']) process.once(signal, () => leases.close({ drainMs: 15_000 }))`,
   },
+  // For a batch job on Drizzle, which prints its outcome. Each has a resource of its own, because its store is new.
+  batch: {
+    before: `${SCHEDULE}
+      import { drizzle } from 'drizzle-orm/node-postgres'
+      import { integer, pgTable, text } from 'drizzle-orm/pg-core'
+      import { drizzleTransactions, postgresGuard } from 'holdfast/fencing'
+      import pg from 'pg'
+      const connectionString = 'postgres://postgres@localhost:5432/postgres'
+      const pool = new pg.Pool({ connectionString, options: '-c search_path=batch', allowExitOnIdle: true })
+      const db = drizzle(pool)
+      let guard = postgresGuard(drizzleTransactions(db), { resource: crypto.randomUUID() })
+      const customers = pgTable('customers', { id: integer() })
+      const invoices = pgTable('invoices', { id: text(), status: text() })
+      const orders = pgTable('orders', { id: integer(), total: integer() })
+      const pay = async () => {}
+      leases.observeJobs(({ key, outcome }) => console.log(key, outcome))
+      for (const signal of ['SIGTERM', 'SIGINT']) process.once(signal, () => leases.close({ drainMs: 15_000 }))`,
+  },
   // For an `@example`. Each has a namespace of its own, because several use the same keys.
   connected: { before: connected('await using') },
   'connected, staying up': { before: connected('const') },
@@ -118,6 +136,11 @@ const mariadb = await establishedMariadb()
 // The examples of session locks use this database, because the two kinds of locks refuse each other.
 for (const server of [postgres, mariadb]) await server.sql('CREATE DATABASE shop')
 await postgres.sql('CREATE TABLE accounts AS SELECT 7 AS id, 0 AS balance')
+await postgres.sql(`CREATE SCHEMA batch;
+  CREATE TABLE batch.customers AS SELECT 1 AS id;
+  CREATE TABLE batch.invoices (id text, status text);
+  CREATE TABLE batch.orders AS SELECT 1 AS id, 2 AS net, 3 AS tax, 0 AS total;
+  CREATE TABLE batch.schedules AS SELECT 1 AS id, '@daily' AS cron, 'UTC' AS zone, to_timestamp(0) AS due`)
 /** Test servers that replace the default addresses in the examples. */
 const SERVERS = [
   ['localhost:6379', await establishedRedis()],

@@ -313,3 +313,43 @@ test('a leader that needs 13 s to stop has stopped before the preferred one star
   await advance(5_000)
   assert.deepEqual(steps, ['standby leads', 'standby stops', 'preferred leads'])
 })
+
+describe('a rate limit across replicas', () => {
+  const code = edited(example('../examples/recipes', 'A rate limit across replicas', 'js'), /^await limited.*/m, '')
+  const limiterOf = (leases) => runExample(code, { leases }, 'limited')
+
+  test('starts ten calls a second on two replicas, although the calls fail at once', async (t) => {
+    const { leases, other, advance } = setUp(t)
+    const starts: number[] = []
+    let now = 0
+    for (const limited of [await limiterOf(leases), await limiterOf(other)])
+      for (let call = 0; call < 50; call++)
+        settling(
+          limited(() => {
+            starts.push(now)
+            throw new Error('HTTP 500')
+          }),
+        )
+    await advance(0)
+    while (now < 11_000) {
+      now += 10
+      await advance(10)
+    }
+    assert.equal(starts.length, 100)
+    assert.deepEqual(
+      starts.filter((start, index) => start - starts[index - 10] < 1_000),
+      [],
+    )
+  })
+
+  test('counts the calls of a replica that has shut down', async (t) => {
+    const { leases, other, advance, runUntil } = setUp(t)
+    const [first, second, call] = [await limiterOf(leases), await limiterOf(other), t.mock.fn()]
+    await Promise.all(Array.from({ length: 10 }, () => first(() => {})))
+    await leases.close()
+    const done = second(call)
+    await advance(999)
+    assert.equal(call.mock.callCount(), 0)
+    await runUntil(done, 1_000)
+  })
+})
