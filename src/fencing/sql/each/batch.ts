@@ -14,6 +14,8 @@ import { type EachOptions, type EachResult, type FailedStep, FailedStepsError, M
 export interface Steps<Write> {
   /** Throws if the call would wait for a transaction of its own caller. */
   assertFree?(): Promise<void>
+  /** Leaves a connection to the source of the items, until the returned function is called. */
+  reserveForSource?(): () => void
   /** Records the token. It waits for the transactions of earlier holders. */
   advance(): Promise<void>
   /** Looks up the markers that have these names. */
@@ -58,7 +60,7 @@ export class Batch<Item, Write> {
   #total: number | undefined
   #failedInARow = 0
   #gaveUp = false
-  /** Set once the guard is known to be unable to write. */
+  /** Set while the guard is known to be unable to write. */
   #fatal: { readonly error: unknown } | undefined
   #running = 0
   #onEnd = () => {}
@@ -97,8 +99,12 @@ export class Batch<Item, Write> {
 
   async run(): Promise<EachResult> {
     const counts = this.#counts
+    // A cursor holds a connection, which may be from the guard's pool.
+    const endReservation = Symbol.asyncIterator in this.#items ? this.#steps.reserveForSource?.() : undefined
     try {
-      await this.#startAll().finally(() => this.#untilFewerThan(1))
+      await this.#startAll()
+        .finally(endReservation)
+        .finally(() => this.#untilFewerThan(1))
       // The items have then probably failed for that reason.
       if (counts.failed > 0) this.#assertMayGoOn()
       await this.#steps.prune()
@@ -184,10 +190,14 @@ export class Batch<Item, Write> {
   async #commit(step: Step, write: Write | undefined): Promise<GuardOnceResult<unknown>> {
     if (write !== undefined) check.callable('the argument of commit()', write)
     let hasStarted = false
+    const fatal = this.#fatal
     try {
-      return await this.#steps.commit(this.#whole.withStep(step), write, () => {
+      const result = await this.#steps.commit(this.#whole.withStep(step), write, () => {
         hasStarted = true
       })
+      // The function has repeated its commit until the database was back.
+      if (this.#fatal === fatal) this.#fatal = undefined
+      return result
     } catch (error) {
       // If the guard cannot write at all, further items would make outside calls that nothing records.
       if (!this.#fatal && (!hasStarted || Object(error).effect === 'unknown'))

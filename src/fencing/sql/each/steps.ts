@@ -5,6 +5,7 @@ import type { Marker } from '../once/marker.js'
 import { commitOnce, prune } from '../once/write.js'
 import { enclose, recordOnly, type Transactor } from '../transaction.js'
 import type { Steps } from './batch.js'
+import { Limiter, shareOf } from './connections.js'
 import { foundMarkers, markerLookup } from './lookup.js'
 import { isNotShared } from './shared-check.js'
 
@@ -13,39 +14,23 @@ import { isNotShared } from './shared-check.js'
  * writer out for ever. At this interval they pause, until this holder has had the exclusive lock itself.
  */
 const PAUSE_EVERY_MS = 10_000
-/** The default of `pg`, mysql2, postgres.js and Prisma. */
-const USUAL_POOL_SIZE = 10
-
-/** Returns a function that runs up to `limit` tasks at a time, in the order of their arrival. */
-function limiter(limit: number): <T>(task: () => Promise<T>) => Promise<T> {
-  const waiting: (() => void)[] = []
-  let free = limit
-  return async (task) => {
-    if (free > 0) free--
-    else await new Promise<void>((resolve) => waiting.push(resolve))
-    try {
-      return await task()
-    } finally {
-      const next = waiting.shift()
-      if (next) next()
-      else free++
-    }
-  }
-}
 
 export function sqlSteps<Client>(
-  { transact, table, poolSize }: Transactor<Client>,
+  transactor: Transactor<Client>,
   holder: object,
   whole: Marker,
 ): Steps<(client: Client) => unknown> {
   const { clock } = systemEnvironment()
-  // The application, and a store on the same pool, must still get a connection.
-  const withConnection = limiter(Math.max((Number(poolSize()) || USUAL_POOL_SIZE) - 1, 1))
-  const alone = limiter(1)
+  const { table } = transactor
+  const share = shareOf(transactor)
+  const transact = share.limited(transactor)
+  // Further steps wait here, where a pause still holds them back, and they do not delay the pool's other calls.
+  const admitted = new Limiter(() => share.limit)
+  const alone = new Limiter(() => 1)
   let isShared = true
   let advancing: Promise<void> | undefined
   let advancedAt = clock.now()
-  const inTurn = <T>(task: () => Promise<T>): Promise<T> => (isShared ? task() : alone(task))
+  const inTurn = <T>(task: () => Promise<T>): Promise<T> => (isShared ? task() : alone.run(task))
 
   function advance(): Promise<void> {
     advancing ??= inTurn(() => transact({ claims: whole.claims }, recordOnly)).finally(() => {
@@ -58,8 +43,9 @@ export function sqlSteps<Client>(
   return {
     async assertFree() {
       enclose(table, whole.claims)
-      await assertNotJoined(transact, holder, whole)
+      await assertNotJoined(transactor.transact, holder, whole)
     },
+    reserveForSource: () => share.reserve(),
     advance,
     // This is not the transaction of `advance()`, whose snapshot may be older than a former holder's last step.
     find: (names) =>
@@ -69,7 +55,7 @@ export function sqlSteps<Client>(
         ),
       ),
     commit: (marker, write, onStart) =>
-      withConnection(async () => {
+      admitted.run(async () => {
         const isDue = table.dialect === 'postgres' && clock.now() - advancedAt >= PAUSE_EVERY_MS
         // The step's own check has the last word.
         if (advancing || (isShared && isDue)) await advance().catch(() => {})
@@ -80,7 +66,7 @@ export function sqlSteps<Client>(
           if (!isNotShared(error)) throw error
           isShared = false
         }
-        return alone(() => commitOnce(transact, marker, work, { onStart }))
+        return alone.run(() => commitOnce(transact, marker, work, { onStart }))
       }),
     prune: () => prune(transact, whole),
   }
