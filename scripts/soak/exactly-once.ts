@@ -24,19 +24,15 @@
  * inserts a second row. A time has also finished if its process has died between the writes of its slot and its
  * history, which then shows `unknown`. It also fails if `write()` never repeats or `once()` never finds a marker,
  * because the faults have then shown nothing. `--faults` sets the least number of faults for each of the two methods.
- * The slow tier has a short run.
+ * The slow tier has a short run. The soak `exactly-once-each` applies the same faults to `guard.each()`.
  */
 import { parseArgs } from 'node:util'
 import { table } from '../../bench/support/table.js'
 import { shutDown } from '../../src/verification/torture/servers/process.js'
-import { type Job, KINDS, POINTS } from './exactly-once/plan.js'
+import { CLIENTS, clientName, DATABASES, type Job, KINDS, POINTS } from './exactly-once/plan.js'
 import { type Outcome, trial, violations } from './exactly-once/trial.js'
 
 export const summary = '[--faults 300] [--seed 1]: jobs with guard.once() and guard.write(), struck around their commit'
-
-const DRIVERS = { PostgreSQL: 'pg', MariaDB: 'mysql2' }
-const DATABASES = ['PostgreSQL', 'MariaDB'] as const
-const CLIENTS = ['driver', 'Kysely', 'Drizzle'] as const
 
 export async function run(args: readonly string[]): Promise<void> {
   const options = { faults: { type: 'string', default: '300' }, seed: { type: 'string', default: '1' } } as const
@@ -52,9 +48,9 @@ export async function run(args: readonly string[]): Promise<void> {
   console.log(table(['Job', ...head], totals))
 
   const rows = [...using('once'), ...using('write')].map((outcome) => {
-    const { database, client, method } = outcome.job
+    const { database, method } = outcome.job
     const skips = outcome.times.reduce((sum, { skips }) => sum + skips, 0)
-    const name = `${method}(), ${database}, ${client === 'driver' ? DRIVERS[database] : client}`
+    const name = `${method}(), ${database}, ${clientName(outcome.job)}`
     const latestMs = Math.max(0, ...outcome.times.flatMap(({ at, starts }) => starts.map((start) => start - at)))
     return [name, ...counts([outcome]), ...[skips, outcome.crashes.length, Math.round(latestMs / 1_000)].map(String)]
   })

@@ -1,14 +1,14 @@
-/** Runs one job on two replicas, one planned time after another, and strikes its attempts. */
+/** Runs one job on its replicas, one planned time after another, and strikes its attempts. */
 import type { Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Leases } from '../../../src/leases.js'
 import { SeededRandom } from '../../../src/verification/simulation/index.js'
-import { drawFaults, type Fault, type Job, keyOf, POINTS, type Point } from './plan.js'
-import { type Observer, Replica } from './replica.js'
-import type { Report } from './worker.js'
+import { drawFaults, drawStepFaults, type Fault, type Job, keyOf, MAIN_KINDS, POINTS, type Point } from './plan.js'
+import { type Build, type Observer, Replica } from './replica.js'
+import type { Report, Sighting } from './worker.js'
 
 /** The first attempts at a planned time meet a fault each, and the others are left alone. */
-const MAX_FAULTS_PER_TIME = 3
+const MAX_FAULTS_PER_TIME = { once: 3, write: 3, each: 5 }
 const FINISHED_WITHIN_MS = 180_000
 const UNRECORDED_AFTER_MS = 20_000
 
@@ -31,8 +31,9 @@ export class JobUnderFaults implements Observer {
   readonly job: Job
   readonly times: PlannedTime[] = []
   readonly crashes: string[] = []
+  readonly sightings: Sighting[] = []
   readonly #leases: Leases
-  readonly #replicas: readonly [Replica, Replica]
+  readonly #replicas: readonly Replica[]
   readonly #draws: Iterator<Fault, never>
   /** The fault that awaits each replica's current attempt. */
   readonly #armed = new Map<Replica, Fault>()
@@ -43,24 +44,33 @@ export class JobUnderFaults implements Observer {
   readonly #unused: Fault[] = []
   #time: Omit<PlannedTime, 'at'> = { faults: [], starts: [], skips: 0, outcomes: [] }
 
-  /** @param leases Reads the history without a proxy. */
-  constructor(job: Job, url: string, leases: Leases, seed: string) {
+  /**
+   * @param leases Reads the history without a proxy.
+   * @param builds One for each replica.
+   */
+  constructor(job: Job, url: string, leases: Leases, seed: string, builds: readonly Build[]) {
     this.job = job
     this.#leases = leases
-    this.#replicas = [new Replica(url, this), new Replica(url, this)]
+    this.#replicas = builds.map((build) => new Replica(url, this, build))
+    const draw = job.method === 'each' ? drawStepFaults : drawFaults
     // The control draws the same faults.
-    this.#draws = drawFaults(new SeededRandom(`${seed}/${job.database}/${job.client}`))
+    this.#draws = draw(new SeededRandom(`${seed}/${job.database}/${job.client}`))
   }
 
   /** Ends after at least this many faults, or at the first crash or planned time that does not finish. */
   async run(faults: number): Promise<void> {
+    const counts = ({ kind }: Fault) => this.job.method !== 'each' || MAIN_KINDS.includes(kind)
     try {
       await Promise.all(this.#replicas.map((replica) => replica.start(this.job)))
-      while (this.crashes.length === 0 && this.times.flatMap((time) => time.faults).length < faults)
+      while (this.crashes.length === 0 && this.times.flatMap((time) => time.faults).filter(counts).length < faults)
         if (!(await this.#runPlannedTime())) break
     } finally {
       await Promise.all(this.#replicas.map((replica) => replica.end()))
     }
+  }
+
+  onSighting(sighting: Sighting): void {
+    this.sightings.push(sighting)
   }
 
   onCrash(output: string): void {
@@ -76,7 +86,8 @@ export class JobUnderFaults implements Observer {
     const fault = this.#armed.get(replica)
     // An attempt that finds the marker has no INSERT, so its fault strikes at the next point.
     if (!fault || POINTS.indexOf(point) < POINTS.indexOf(fault.point)) return
-    if (point !== fault.point && fault.point !== 'insert') return
+    if (point !== fault.point && (fault.point !== 'insert' || this.job.method === 'each')) return
+    if (fault.passes) return void this.#armed.set(replica, { ...fault, passes: fault.passes - 1 })
     this.#armed.delete(replica)
     this.#time.faults.push({ ...fault, point })
     const struck = (fault.afterMs ? sleep(fault.afterMs) : Promise.resolve()).then(() =>
@@ -92,7 +103,7 @@ export class JobUnderFaults implements Observer {
     this.#time.starts.push(Date.now())
     this.#unused.push(...this.#armed.values())
     this.#armed.clear()
-    if (this.#time.faults.length < MAX_FAULTS_PER_TIME)
+    if (this.#time.faults.length < MAX_FAULTS_PER_TIME[this.job.method])
       this.#armed.set(replica, this.#unused.shift() ?? this.#draws.next().value)
   }
 
@@ -100,10 +111,10 @@ export class JobUnderFaults implements Observer {
   async #runPlannedTime(): Promise<boolean> {
     const time: Omit<PlannedTime, 'at'> = { faults: [], starts: [], skips: 0, outcomes: [] }
     this.#time = time
-    const [first, second] = this.#replicas
+    const [first, ...others] = this.#replicas
     const at = await first.schedule()
     if (at === undefined) return false
-    await second.schedule(at)
+    await Promise.all(others.map((replica) => replica.schedule(at)))
     const deadline = performance.now() + FINISHED_WITHIN_MS
     while (!time.isFinished && performance.now() < deadline && this.crashes.length === 0) {
       await sleep(250)

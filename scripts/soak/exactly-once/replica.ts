@@ -1,4 +1,4 @@
-/** One of a job's two replicas: a process that is replaced whenever it ends, and its proxies. */
+/** One of a job's replicas: a process that is replaced whenever it ends, and its proxies. */
 import type { ChildProcess } from 'node:child_process'
 import type { Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -6,15 +6,21 @@ import { fileURLToPath } from 'node:url'
 import { spawnOwned, stopChild } from '../../../src/verification/torture/servers/process.js'
 import { type Fault, type Job, type Point, TTL_MS } from './plan.js'
 import { DatabaseProxy } from './proxy.js'
-import type { Command, Report, WorkerConfig } from './worker.js'
+import type { Command, Report, Sighting, WorkerConfig } from './worker.js'
 
 const WORKER = fileURLToPath(new URL('./worker.js', import.meta.url))
 
 export interface Observer {
   /** The attempt goes on when the promise resolves. At `commit` and `reply`, `client` is the guard's connection. */
   onPoint(replica: Replica, point: Point, details: Partial<Report> & { client?: Socket }): Promise<void>
+  onSighting(sighting: Sighting): void
   onCrash(output: string): void
 }
+
+/** The build that a replica loads. */
+export type Build = Pick<WorkerConfig, 'library' | 'isRelease'>
+
+type Message = { id: number; report?: Report; sighting?: Sighting; result?: number }
 
 export interface Strike {
   /** Until then, an attempt that waits for the fault does not go on. */
@@ -25,6 +31,7 @@ export interface Strike {
 
 export class Replica {
   readonly #observer: Observer
+  readonly #build: Build
   readonly #store: DatabaseProxy
   readonly #data: DatabaseProxy
   readonly #replies = new Map<number, (result?: number) => void>()
@@ -37,14 +44,15 @@ export class Replica {
   #lastId = 0
   #plannedAt: number | undefined
 
-  constructor(url: string, observer: Observer) {
+  constructor(url: string, observer: Observer, build: Build) {
     this.#observer = observer
+    this.#build = build
     this.#store = new DatabaseProxy(url)
     this.#data = new DatabaseProxy(url, (point, client) => observer.onPoint(this, point, { client }))
   }
 
   async start(job: Job): Promise<void> {
-    this.#config = { ...job, storeUrl: await this.#store.listen(), dataUrl: await this.#data.listen() }
+    this.#config = { ...job, ...this.#build, storeUrl: await this.#store.listen(), dataUrl: await this.#data.listen() }
     this.#spawn()
     await this.#ready
   }
@@ -123,7 +131,8 @@ export class Replica {
     child.stderr?.on('data', (chunk) => {
       output += chunk
     })
-    child.on('message', async ({ id, report, result }: { id: number; report?: Report; result?: number }) => {
+    child.on('message', async ({ id, report, sighting, result }: Message) => {
+      if (sighting) return this.#observer.onSighting(sighting)
       if (!report) return this.#replies.get(id)?.(result)
       await this.#observer.onPoint(this, report.point, report)
       child.send({ id }, () => {})

@@ -2,6 +2,7 @@
 import { connect } from '../../../src/connect/index.js'
 import { mariadbServer } from '../../../test/support/servers/mariadb.js'
 import { postgresServer } from '../../../test/support/servers/postgres.js'
+import { ROOT } from '../../results/record.js'
 import { JobUnderFaults, type PlannedTime } from './job-under-faults.js'
 import { type Job, keyOf } from './plan.js'
 
@@ -19,6 +20,20 @@ const SERVERS = {
   MariaDB: () => mariadbServer(['max-connections=300']),
 }
 
+/** Starts a server that has the lease table, and ends it with `stack`. */
+export async function openServer(stack: AsyncDisposableStack, database: Job['database']) {
+  const server = stack.adopt(await SERVERS[database](), (each) => each.end())
+  const { url } = server.database
+  const leases = stack.adopt(await connect(url, { ttlMs: 60_000, onWarning() {} }), (each) => each.close())
+  await leases.run('create-tables', { waitMs: 60_000 }, () => {})
+  return { server, url, leases }
+}
+
+/** Describes what has happened to a planned time. */
+export const describeTime = ({ at, outcomes, faults, starts }: PlannedTime): string =>
+  `history: ${outcomes.join(', ')}; starts after ms: ${starts.map((start) => start - at).join(', ')}; faults: ` +
+  faults.map(({ kind, point, afterMs }) => `${kind} ${afterMs} ms after ${point}`).join(', ')
+
 /** Runs the job with each client, both with `once()` and with `write()`. Each meets at least `faults` faults. */
 export async function trial(
   database: Job['database'],
@@ -27,16 +42,14 @@ export async function trial(
   seed: string,
 ): Promise<Outcome[]> {
   await using stack = new AsyncDisposableStack()
-  const server = stack.adopt(await SERVERS[database](), (each) => each.end())
-  const { url } = server.database
+  const { server, url, leases } = await openServer(stack, database)
   const table = database === 'MariaDB' ? 'test.effects' : 'effects'
   await server.sql(`CREATE TABLE ${table} (job VARCHAR(64) NOT NULL, planned_at BIGINT NOT NULL)`)
-  const leases = stack.adopt(await connect(url, { ttlMs: 60_000, onWarning() {} }), (each) => each.close())
-  await leases.run('create-tables', { waitMs: 60_000 }, () => {})
 
+  const build = { library: ROOT, isRelease: false }
   const methods = ['once', 'write'] as const
   const jobs = clients.flatMap((client) =>
-    methods.map((method) => new JobUnderFaults({ database, client, method }, url, leases, seed)),
+    methods.map((method) => new JobUnderFaults({ database, client, method }, url, leases, seed, [build, build])),
   )
   await Promise.all(jobs.map((job) => job.run(faults)))
   // All processes have ended, so this also counts a commit that came late.
@@ -55,12 +68,7 @@ export function violations(outcomes: readonly Outcome[]): string[] {
     ...crashes.map((output) => `${keyOf(job)}: a replica crashed: ${output}`),
     ...times
       .filter(({ isFinished, effects }) => !isFinished || effects === 0 || (effects > 1 && job.method === 'once'))
-      .map(
-        ({ at, effects, outcomes, faults, starts }) =>
-          `${keyOf(job)} at ${new Date(at).toJSON()}: ${effects} effects; history: ${outcomes.join(', ')}; ` +
-          `starts after ms: ${starts.map((start) => start - at).join(', ')}; faults: ` +
-          faults.map(({ kind, point, afterMs }) => `${kind} ${afterMs} ms after ${point}`).join(', '),
-      ),
+      .map((time) => `${keyOf(job)} at ${new Date(time.at).toJSON()}: ${time.effects} effects; ${describeTime(time)}`),
   ])
   for (const { job, times, effects } of outcomes)
     if (effects !== times.reduce((sum, time) => sum + time.effects, 0))

@@ -1,11 +1,15 @@
-/** A replica of one job, which uses the package in `dist/bundle/`. Its argument is a `WorkerConfig`. */
-import { ROOT } from '../../results/record.js'
+/** A replica of one job, which uses a built package. Its argument is a `WorkerConfig`. */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { loader } from '../swarm/library.js'
-import { IDLE_MS, type Job, keyOf, type Point, TTL_MS } from './plan.js'
+import { IDLE_MS, type Job, keyOf, type Point, STEPS, TTL_MS } from './plan.js'
 
 export interface WorkerConfig extends Job {
   readonly storeUrl: string
   readonly dataUrl: string
+  /** The directory of the package. */
+  readonly library: string
+  /** A release does the steps of `each()` with a loop of `once()`. */
+  readonly isRelease: boolean
 }
 
 export type Command =
@@ -17,17 +21,25 @@ export type Command =
 /** A report waits for the reply with its `id`. */
 export type Report = { readonly point: Point; readonly attempt: number; readonly wasSkipped?: boolean }
 
+export type Sighting =
+  /** When its token had been recorded, this holder found so many rows of earlier holders. */
+  | { readonly type: 'advanced'; readonly fence: string; readonly rows: number }
+  /** `each()` has called its function for a step that an earlier holder had committed. */
+  | { readonly type: 'called-again'; readonly at: number; readonly step: number }
+
 const config: WorkerConfig = JSON.parse(process.argv[2] as string)
 const key = keyOf(config)
-const load = loader(ROOT)
+const load = loader(config.library)
 const [{ connect }, { schedule }, fencing] = await Promise.all(['./connect', './cron', './fencing'].map(load))
 
+const isPostgres = config.database === 'PostgreSQL'
+const poolSize = config.method === 'each' ? 5 : 3
+const pool = isPostgres
+  ? new (await import('pg')).Pool({ connectionString: config.dataUrl, max: poolSize })
+  : (await import('mysql2')).createPool({ uri: config.dataUrl, connectionLimit: poolSize })
+
 /** Returns what the guard takes, and a function that runs a statement in the transaction that the guard provides. */
-async function openClient({ database, client, dataUrl }: WorkerConfig) {
-  const isPostgres = database === 'PostgreSQL'
-  const pool = isPostgres
-    ? new (await import('pg')).Pool({ connectionString: dataUrl, max: 3 })
-    : (await import('mysql2')).createPool({ uri: dataUrl, connectionLimit: 3 })
+async function openClient({ client }: WorkerConfig) {
   if (client === 'Kysely') {
     const { Kysely, MysqlDialect, PostgresDialect, sql } = await import('kysely')
     const db = new Kysely({ dialect: isPostgres ? new PostgresDialect({ pool }) : new MysqlDialect({ pool }) })
@@ -43,7 +55,7 @@ async function openClient({ database, client, dataUrl }: WorkerConfig) {
 }
 
 const { source, run } = await openClient(config)
-const guard = fencing[config.database === 'PostgreSQL' ? 'postgresGuard' : 'mysqlGuard'](source, { idleMs: IDLE_MS })
+const guard = fencing[isPostgres ? 'postgresGuard' : 'mysqlGuard'](source, { idleMs: IDLE_MS })
 // After each call that times out, a replica waits another 15 s before it retries an attempt that has no recorded end.
 const leases = await connect(config.storeUrl, { ttlMs: TTL_MS, callTimeoutMs: TTL_MS / 2, onWarning() {} })
 
@@ -68,6 +80,42 @@ async function job(lease, scheduled: { plannedAt: Date; attempt: number }): Prom
   await report({ point: 'end', attempt, wasSkipped: result?.ran === false })
 }
 
+const sight = (sighting: Sighting): unknown => process.send?.({ sighting })
+const select = async (text: string) =>
+  isPostgres ? (await pool.query(text)).rows : (await pool.promise().query(text))[0]
+
+async function batchJob(lease, scheduled: { plannedAt: Date; attempt: number }): Promise<void> {
+  const { attempt } = scheduled
+  const at = scheduled.plannedAt.getTime()
+  const { fence, scope, namespace } = lease
+  // A bare token never learns of a loss, so only the database can stop it.
+  const holder = attempt % 2 === 0 ? lease : { key: lease.key, fence, scope, namespace }
+  const insert = (step: number) => async (transaction) => {
+    await run(transaction, `INSERT INTO steps VALUES ('${key}', ${at}, ${step}, ${fence}, ${Number(config.isRelease)})`)
+    await report({ point: 'insert', attempt })
+  }
+  let committed = new Set<number>()
+  /** Starts once the token has been recorded. */
+  async function* steps(): AsyncGenerator<number> {
+    const rows = await select(`SELECT planned_at, step FROM steps WHERE job = '${key}' AND fence < ${fence}`)
+    sight({ type: 'advanced', fence: String(fence), rows: rows.length })
+    committed = new Set(rows.filter((row) => Number(row.planned_at) === at).map((row) => row.step))
+    for (let step = 0; step < STEPS; step++) yield step
+  }
+  await report({ point: 'start', attempt })
+  if (config.isRelease) {
+    await guard.advance(holder)
+    for await (const step of steps()) await guard.once(holder, { ...scheduled, step }, insert(step))
+  } else
+    await guard.each(holder, scheduled, steps(), { step: Number, concurrency: 6 }, async (step: number, commit) => {
+      if (committed.has(step)) sight({ type: 'called-again', at, step })
+      // This stands for an outside call.
+      await sleep(20 * (step % 4))
+      await commit(insert(step))
+    })
+  await report({ point: 'end', attempt })
+}
+
 let current: { stop(): Promise<void> } | undefined
 
 async function obey(command: Command): Promise<number | undefined> {
@@ -78,7 +126,8 @@ async function obey(command: Command): Promise<number | undefined> {
   }
   const at = new Date(command.at ?? Math.ceil(Date.now() / 1_000 + 1) * 1_000)
   const cron = `${at.getUTCSeconds()} ${at.getUTCMinutes()} ${at.getUTCHours()} * * *`
-  current = schedule(leases, key, { cron, retries: 20, retryDelayMs: 100, onError() {} }, job)
+  const work = config.method === 'each' ? batchJob : job
+  current = schedule(leases, key, { cron, retries: 20, retryDelayMs: 100, onError() {} }, work)
   if (command.at || Date.now() < at.getTime()) return at.getTime()
   // The machine has stalled, and a new schedule does not run a time that precedes it.
   await current?.stop()
