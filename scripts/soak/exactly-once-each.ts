@@ -2,8 +2,8 @@
  * Strikes scheduled jobs in the middle of `guard.each()`. It has the faults, the settings and the clients of
  * `exactly-once`, whose opening comment describes them.
  *
- * The soak takes about five minutes, and runs six jobs side by side. Each job has three processes. Two use `each()` with
- * six items at a time on a pool of five. The third has the last release, and does the same steps with a loop of
+ * The soak takes about five minutes, and runs six jobs side by side. Each job has three processes. Two use `each()`
+ * with six items at a time on a pool of five. The third has the last release, and does the same steps with a loop of
  * `guard.once()`. A planned time has 60 steps, each of which inserts a row, and meets up to five faults, one in each
  * attempt. Every other attempt presents a bare token, which never learns that its lease is lost.
  *
