@@ -138,6 +138,14 @@ describe('failures', () => {
     assert.deepEqual(paid(), [1, 2, 7, 7, 8, 8])
   })
 
+  test('the error of a repeated step names the likely cause', async () => {
+    const { each } = setUp()
+    const [holder, work] = [lease(), (_, commit) => commit()]
+    await assert.rejects(each([1, 2, 1], work), /continue after the last ID/)
+    await each([3], work, { holder })
+    await assert.rejects(each([3], work, { holder }), /different prefixes/)
+  })
+
   test('an unfinished marker fails its step before the function is called', async () => {
     const { database, each, bill, paid } = setUp()
     await failure(each([1], (_, commit) => commit(() => database.exec('COMMIT'))))

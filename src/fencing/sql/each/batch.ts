@@ -38,10 +38,13 @@ type Entry<Item> = { readonly item: Item; readonly step: Step; readonly name: st
 const sizeOf = (items: object): number | undefined =>
   Array.isArray(items) ? items.length : items instanceof Set || items instanceof Map ? items.size : undefined
 
-const duplicateError = (step: Step): Error =>
+const duplicateError = (step: Step, isFromSameCall: boolean): Error =>
   new RangeError(
-    `each: this run has already had the step ${quoteInput(String(step))}, so the item was left out. If the run calls ` +
-      "each() twice, give the steps different prefixes, as in step: (user) => 'mail:' + user.id",
+    `each: this run has already had the step ${quoteInput(String(step))}, so the item was left out. ` +
+      (isFromSameCall
+        ? 'Give each item its own step. Items are read ahead of their commits, so a query for pages must continue ' +
+          'after the last ID, instead of asking again for the rows that are not done'
+        : "If the run calls each() twice, give the steps different prefixes, as in step: (user) => 'mail:' + user.id"),
   )
 
 export class Batch<Item, Write> {
@@ -145,7 +148,7 @@ export class Batch<Item, Write> {
       const step = this.#stepOf.call(undefined, item)
       const text = checkStep(step)
       const name = this.#whole.nameOfStep(text)
-      if (this.#seen.has(text)) return { step, error: duplicateError(step) }
+      if (this.#seen.has(text)) return { step, error: duplicateError(step, this.#own.has(text)) }
       this.#seen.add(text)
       this.#own.add(text)
       return { item, step, name }

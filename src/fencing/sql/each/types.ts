@@ -80,7 +80,8 @@ export class FailedStepsError extends AggregateError {
     const names = steps.slice(0, MAX_NAMED).map(({ step }) => (step === undefined ? '?' : quoteInput(String(step))))
     super(
       steps.map(({ error }) => error),
-      `${failed} of ${done + skipped + failed} steps failed: ${names.join(', ')}${failed > MAX_NAMED ? ', ...' : ''}. ` +
+      `${failed} of ${done + skipped + failed} steps failed: ` +
+        `${names.join(', ')}${failed > MAX_NAMED ? ', ...' : ''}. ` +
         (gaveUp ? `No more were tried after ${MAX_FAILURES} failures in a row. ` : '') +
         `The first error: ${errorMessage(steps[0]?.error)}`,
     )
