@@ -14,6 +14,8 @@ import { type EachOptions, type EachResult, type FailedStep, FailedStepsError, M
 export interface Steps<Write> {
   /** Throws if the call would wait for a transaction of its own caller. */
   assertFree?(): Promise<void>
+  /** Leaves a connection to the source of the items, until the returned function is called. */
+  reserveForSource?(): () => void
   /** Records the token. It waits for the transactions of earlier holders. */
   advance(): Promise<void>
   /** Looks up the markers that have these names. */
@@ -36,10 +38,13 @@ type Entry<Item> = { readonly item: Item; readonly step: Step; readonly name: st
 const sizeOf = (items: object): number | undefined =>
   Array.isArray(items) ? items.length : items instanceof Set || items instanceof Map ? items.size : undefined
 
-const duplicateError = (step: Step): Error =>
+const duplicateError = (step: Step, isFromSameCall: boolean): Error =>
   new RangeError(
-    `each: this run has already had the step ${quoteInput(String(step))}, so the item was left out. If the run calls ` +
-      "each() twice, give the steps different prefixes, as in step: (user) => 'mail:' + user.id",
+    `each: this run has already had the step ${quoteInput(String(step))}, so the item was left out. ` +
+      (isFromSameCall
+        ? 'Give each item its own step. Items are read ahead of their commits, so a query for pages must continue ' +
+          'after the last ID, instead of asking again for the rows that are not done'
+        : "If the run calls each() twice, give the steps different prefixes, as in step: (user) => 'mail:' + user.id"),
   )
 
 export class Batch<Item, Write> {
@@ -58,7 +63,7 @@ export class Batch<Item, Write> {
   #total: number | undefined
   #failedInARow = 0
   #gaveUp = false
-  /** Set once the guard is known to be unable to write. */
+  /** Set while the guard is known to be unable to write. */
   #fatal: { readonly error: unknown } | undefined
   #running = 0
   #onEnd = () => {}
@@ -97,8 +102,12 @@ export class Batch<Item, Write> {
 
   async run(): Promise<EachResult> {
     const counts = this.#counts
+    // A cursor holds a connection, which may be from the guard's pool.
+    const endReservation = Symbol.asyncIterator in this.#items ? this.#steps.reserveForSource?.() : undefined
     try {
-      await this.#startAll().finally(() => this.#untilFewerThan(1))
+      await this.#startAll()
+        .finally(endReservation)
+        .finally(() => this.#untilFewerThan(1))
       // The items have then probably failed for that reason.
       if (counts.failed > 0) this.#assertMayGoOn()
       await this.#steps.prune()
@@ -139,7 +148,7 @@ export class Batch<Item, Write> {
       const step = this.#stepOf.call(undefined, item)
       const text = checkStep(step)
       const name = this.#whole.nameOfStep(text)
-      if (this.#seen.has(text)) return { step, error: duplicateError(step) }
+      if (this.#seen.has(text)) return { step, error: duplicateError(step, this.#own.has(text)) }
       this.#seen.add(text)
       this.#own.add(text)
       return { item, step, name }
@@ -184,10 +193,14 @@ export class Batch<Item, Write> {
   async #commit(step: Step, write: Write | undefined): Promise<GuardOnceResult<unknown>> {
     if (write !== undefined) check.callable('the argument of commit()', write)
     let hasStarted = false
+    const fatal = this.#fatal
     try {
-      return await this.#steps.commit(this.#whole.withStep(step), write, () => {
+      const result = await this.#steps.commit(this.#whole.withStep(step), write, () => {
         hasStarted = true
       })
+      // The function has repeated its commit until the database was back.
+      if (this.#fatal === fatal) this.#fatal = undefined
+      return result
     } catch (error) {
       // If the guard cannot write at all, further items would make outside calls that nothing records.
       if (!this.#fatal && (!hasStarted || Object(error).effect === 'unknown'))
