@@ -119,6 +119,14 @@ describe('failures', () => {
     assert.deepEqual(called, [3, 4, 5, 8, 9])
   })
 
+  test("the message has the server's reason, which an ORM may keep in a cause", async () => {
+    const error = new Error('Failed query', { cause: new Error('duplicate key') })
+    await assert.rejects(
+      setUp().each([1], () => Promise.reject(error)),
+      { message: /Failed query \(duplicate key\)$/ },
+    )
+  })
+
   test('an item without a valid step fails alone', async () => {
     const { each, bill, paid } = setUp()
     const error = await failure(each([1, undefined, 1.5, '', 2], bill))

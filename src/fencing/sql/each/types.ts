@@ -1,6 +1,7 @@
 /** The public types of `guard.each()`. */
 import { errorMessage } from '../../../util/error-message.js'
 import { quoteInput } from '../../../util/redact.js'
+import { withCauses } from '../errors.js'
 import type { GuardOnceResult } from '../once/marker.js'
 
 /**
@@ -48,6 +49,13 @@ export interface FailedStep {
 export const MAX_FAILURES = 1_000
 const MAX_NAMED = 5
 
+/** An ORM's message may only quote the statement, and leave the server's reason to its cause. */
+function describe(error: unknown): string {
+  const message = errorMessage(error)
+  const reason = errorMessage(withCauses(error).at(-1) ?? error)
+  return message.includes(reason) ? message : `${message} (${reason})`
+}
+
 /**
  * `ERR_STEPS_FAILED`: some items of `each()` have failed. Another attempt does only those that have not committed.
  * @example
@@ -83,7 +91,7 @@ export class FailedStepsError extends AggregateError {
       steps.map(({ error }) => error),
       `${failed} of ${done + skipped + failed} steps failed: ${names.join(', ')}${more}. ` +
         (gaveUp ? `No more were tried after ${MAX_FAILURES} failures in a row. ` : '') +
-        `The first error: ${errorMessage(steps[0]?.error)}`,
+        `The first error: ${describe(steps[0]?.error)}`,
     )
     this.name = 'FailedStepsError'
     this.steps = steps
