@@ -12,6 +12,7 @@
  * - `--items N` sets the number of items.
  * - `--only ID,…` selects from the contestants in `contestants/batches.ts`.
  */
+import assert from 'node:assert/strict'
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
@@ -20,8 +21,8 @@ import { relay } from '../test/support/network/relay.js'
 import { establishedPostgres } from '../test/support/servers/postgres.js'
 import { BATCH_CONTESTANTS, type BatchContestantId, POOL_SIZE, TRANSACTIONS } from './contestants/batches.js'
 import { installSchedulers } from './contestants/schedulers.js'
+import { parseItems, parseOnly } from './support/batch-options.js'
 import type { Setup } from './support/batch-worker.js'
-import { assertEachDoneOnce, CREATE_INVOICES, parseItems, parseOnly } from './support/batches.js'
 import { formatNumber, table } from './support/table.js'
 
 export const summary = 'each() beside plain transactions and pg-boss: [--items 2000] [--only ID,...]'
@@ -58,7 +59,8 @@ async function countingRelay(port: number) {
 async function measure(id: BatchContestantId, items: number): Promise<Result> {
   await using stack = new AsyncDisposableStack()
   const server = stack.adopt(await establishedPostgres(), (started) => started.end())
-  await server.sql(CREATE_INVOICES)
+  // Without a unique index, an item that is done twice leaves two rows.
+  await server.sql('CREATE TABLE invoices (id integer NOT NULL)')
   const proxy = stack.use(await countingRelay(server.port))
   const directUrl = server.url()
   const setup: Setup = { id, items, directUrl, url: directUrl.replace(`:${server.port}`, `:${proxy.port}`) }
@@ -74,7 +76,8 @@ async function measure(id: BatchContestantId, items: number): Promise<Result> {
     worker.send('start')
     await reply()
     const cost = { seconds: (performance.now() - from) / 1_000, roundTrips: proxy.roundTrips() - before }
-    await assertEachDoneOnce(server, items, id)
+    const counts = await server.sql('SELECT unnest(ARRAY[count(*), count(DISTINCT id)]) FROM invoices')
+    assert.deepEqual(counts.map(Number), [items, items], `${id} must do each item once`)
     return cost
   }
   await reply()

@@ -1,10 +1,11 @@
 /**
- * Runs `guard.each()` over a million rows, read from a cursor and from keyset pages. An item is one INSERT. Each source
- * gets a new PostgreSQL server on loopback, with `synchronous_commit` off. The lease is in the same database.
+ * Runs `guard.each()` over a million rows, read from a cursor and from keyset pages. A step commits only its marker, so
+ * the figures are the cost of `each()` itself. Each source gets a new PostgreSQL server on loopback, with
+ * `synchronous_commit` off. The lease is in the same database.
  *
  * After each tenth of the items, it notes the time, collects the garbage and reads the size of the heap. The time of a
  * step is the elapsed time divided by the number of steps, so it is less than the latency of one. The snapshot's age is
- * that of the server's oldest, in transactions. Vacuum cannot remove a row that was deleted since.
+ * that of the server's oldest, in transaction IDs. Vacuum cannot remove a row version that was replaced since.
  *
  * The run fails unless each item is done once and the heap stays flat. `each()` remembers a run's first 100,000 steps,
  * so the heap is compared only from there on.
@@ -12,6 +13,7 @@
  * - `--items N` sets the number of items.
  * - `--only ID,…` selects from `cursor` and `pages`.
  */
+import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'
 import { parseArgs } from 'node:util'
 import { setFlagsFromString } from 'node:v8'
@@ -22,7 +24,7 @@ import { postgresGuard } from '../src/fencing/index.js'
 import { MAX_REMEMBERED } from '../src/fencing/sql/once/runs.js'
 import { consumerTool } from '../test/support/host/packaging.js'
 import { establishedPostgres } from '../test/support/servers/postgres.js'
-import { assertEachDoneOnce, CREATE_INVOICES, parseItems, parseOnly } from './support/batches.js'
+import { parseItems, parseOnly } from './support/batch-options.js'
 import { formatNumber, table } from './support/table.js'
 
 export const summary =
@@ -80,7 +82,7 @@ async function measure(source: Source, items: number): Promise<Sample[]> {
   // The tests' servers have small WAL segments, which lower max_wal_size from its default.
   server.configure('synchronous_commit = off', 'max_wal_size = 1GB')
   await server.sql('SELECT pg_reload_conf()')
-  await server.sql(`${CREATE_INVOICES}; CREATE TABLE customers (id integer PRIMARY KEY, name text NOT NULL);
+  await server.sql(`CREATE TABLE customers (id integer PRIMARY KEY, name text NOT NULL);
     INSERT INTO customers SELECT id, md5(id::text) FROM generate_series(1, ${items}) AS id`)
   await server.sql('VACUUM ANALYZE customers')
   const pool = stack.adopt(new pg.Pool(server.config), (opened) => opened.end())
@@ -103,13 +105,15 @@ async function measure(source: Source, items: number): Promise<Sample[]> {
 
   let done = 0
   const options = { step: ({ id }: Customer) => id, concurrency: CONCURRENCY }
-  await leases.run('billing', (lease) =>
-    guard.each(lease, { plannedAt: new Date() }, SOURCES[source](pool), options, async ({ id }, commit) => {
-      await commit((client) => client.query('INSERT INTO invoices VALUES ($1)', [id]))
+  const result = await leases.run('billing', (lease) =>
+    guard.each(lease, { plannedAt: new Date() }, SOURCES[source](pool), options, async (_customer, commit) => {
+      await commit()
       if (++done % Math.floor(items / SAMPLES) === 0) await sample(done)
     }),
   )
-  await assertEachDoneOnce(server, items, source)
+  assert.deepEqual({ ...result, calls: done }, { done: items, skipped: 0, calls: items }, 'each item must be done once')
+  const [rows] = await server.sql('SELECT count(*) FROM holdfast_fences')
+  assert.ok(Number(rows) > items, 'each item must have a marker')
   return samples
 }
 
@@ -124,10 +128,10 @@ export async function run(args: readonly string[]): Promise<void> {
   const items = parseItems(values.items, 1_000)
   const sources = parseOnly(values.only, Object.keys(SOURCES) as Source[])
   setFlagsFromString('--expose-gc')
+  console.log(`${items.toLocaleString('en')} steps that commit only their marker, on a \`pg\` pool over loopback,`)
   console.log(
-    `${items.toLocaleString('en')} items of one INSERT each, on a \`pg\` pool over loopback, with a concurrency`,
+    `with a concurrency of ${CONCURRENCY} and \`synchronous_commit\` off. Times are averages since the row above.`,
   )
-  console.log(`of ${CONCURRENCY} and \`synchronous_commit\` off. Times are averages since the previous row.`)
   for (const source of sources) {
     const samples = await measure(source, items)
     const rows = samples.map(({ done, stepMs, cpuMs, heapMb, snapshotAge }) => [

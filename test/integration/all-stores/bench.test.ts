@@ -28,6 +28,14 @@ describe('npm run bench', () => {
       stdout,
     )
   })
+  test('counts the round trips of each(), and reads items from both sources', () => {
+    const peers = bench('batch-peers', '--items', '100', '--only', 'each-pg')
+    assert.equal(peers.status, 0, peers.stderr)
+    assert.match(peers.stdout, /^\| `each\(\)`, `pg` +\| +1 \| +[\d.]+ \| +3\.\d \| +\d+ \|$/m)
+    const sources = bench('batch-sources', '--items', '1000')
+    assert.equal(sources.status, 0, sources.stderr)
+    assert.equal(sources.stdout.match(/^\| 1,000 /gm)?.length, 2, sources.stdout)
+  })
   test('lists its measurements, and refuses a name or an option that it does not know', () => {
     assert.match(bench('--help').stdout, /^redis +\S.*\n(?:.*\n)*redis-faults /m)
     assert.equal(bench('no-such-bench').status, 64)
