@@ -8,7 +8,7 @@
  * that of the server's oldest, in transaction IDs. Vacuum cannot remove a row version that was replaced since.
  *
  * The run fails unless each item is done once and the heap stays flat. `each()` remembers a run's first 100,000 steps,
- * so the heap is compared only from there on.
+ * and the hash tables for them double once more after that, so the heap is compared from twice that number on.
  *
  * - `--items N` sets the number of items.
  * - `--only ID,…` selects from `cursor` and `pages`.
@@ -33,6 +33,7 @@ export const summary =
 const SAMPLES = 10
 const ROWS_A_READ = 1_000
 const CONCURRENCY = 16
+const SETTLED = 2 * MAX_REMEMBERED
 const GOAL_GROWTH_MB = 5
 const SNAPSHOT_AGE = 'SELECT coalesce(max(age(backend_xmin)), 0) AS age FROM pg_stat_activity'
 
@@ -118,7 +119,7 @@ async function measure(source: Source, items: number): Promise<Sample[]> {
 }
 
 function growthMb(samples: readonly Sample[]): number | undefined {
-  const [first, ...later] = samples.filter(({ done }) => done >= MAX_REMEMBERED).map(({ heapMb }) => heapMb)
+  const [first, ...later] = samples.filter(({ done }) => done >= SETTLED).map(({ heapMb }) => heapMb)
   return later.length > 0 ? Math.max(...later) - first : undefined
 }
 
@@ -145,7 +146,8 @@ export async function run(args: readonly string[]): Promise<void> {
     const growth = growthMb(samples)
     if (growth === undefined) continue
     const isMet = growth <= GOAL_GROWTH_MB
-    console.log(`\ngoal: the heap grows by at most ${GOAL_GROWTH_MB} MB; goal met: ${isMet ? 'yes' : 'no'}`)
+    const goal = `after ${SETTLED.toLocaleString('en')} items, the heap grows by at most ${GOAL_GROWTH_MB} MB`
+    console.log(`\ngoal: ${goal}; goal met: ${isMet ? 'yes' : 'no'}`)
     if (!isMet) process.exitCode = 1
   }
 }
