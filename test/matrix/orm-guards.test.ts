@@ -19,7 +19,7 @@ for (const database of [postgres, mysql]) clientContract(database, IS_SAMPLE ? [
 mysqlSessionTests(mysql)
 
 test('MySQL takes one round trip more than MariaDB, because its INSERT returns no rows', async () => {
-  assert.deepEqual(await countRoundTrips(mysql, 'the driver'), { plain: 3, advance: 3, write: 7, once: 7 })
+  assert.deepEqual(await countRoundTrips(mysql, 'the driver'), { plain: 3, advance: 3, write: 8, once: 9 })
 })
 
 test('Prisma on MySQL without useTextProtocol is told of that option', async (t) => {

@@ -6,11 +6,10 @@ import { createTable, type FenceTableName, qualifiedName } from './fence-table.j
 import { extractRows } from './results.js'
 import { type Fragment, type Run, sql, text, toStatement } from './statement.js'
 
-const API_ROLES = ['anon', 'authenticated']
-const NAMES = API_ROLES.map((role) => `'${role}'`).join(', ')
+const NAMES = "'anon', 'authenticated'"
 
 /** A server that several tenants share may deny access to `pg_roles`. */
-const ROLES_TO_REVOKE = `SELECT name FROM unnest(ARRAY[${NAMES}]) AS roles (name)
+const rolesToRevoke = (): string => `SELECT name FROM unnest(ARRAY[${NAMES}]) AS roles (name)
   WHERE to_regrole(name) IS NOT NULL AND current_user NOT IN (${NAMES})`
 
 /** Reads only the catalog, so it waits for no lock on the table. */
@@ -30,7 +29,7 @@ const revokeAll = (table: string, roles: string): string => `REVOKE ALL ON ${tab
 
 /** Returns the statements that create the table. They must run in one transaction. */
 export async function createClosedTable(run: Run, tableName: FenceTableName): Promise<string[]> {
-  const roles = await selectRoles(run, text(ROLES_TO_REVOKE))
+  const roles = await selectRoles(run, text(rolesToRevoke()))
   if (roles === '') return [createTable('postgres', tableName)]
   // If the table exists by now, the CREATE must fail, so that the table keeps its grants.
   const create = createTable('postgres', tableName, { mayExist: false })
@@ -47,7 +46,7 @@ BEGIN
   IF to_regclass('${name}') IS NOT NULL THEN RETURN; END IF;
   ${createTable('postgres', tableName, { mayExist: false })};
   -- Supabase grants every new table to the roles of its Data API.
-  FOR api_role IN ${ROLES_TO_REVOKE} LOOP
+  FOR api_role IN ${rolesToRevoke()} LOOP
     EXECUTE format('${revokeAll(name, '%I')}', api_role);
   END LOOP;
 END`

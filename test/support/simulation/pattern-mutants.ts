@@ -35,6 +35,6 @@ export const PATTERN_MUTANTS = [
     check: 'resource' as const,
     message: /later lost/,
     setting: { reentrant: true, memory: 'kept' },
-    edits: [{ file: 'core/reentrancy.js', from: 'throw lease.lost;', to: 'return undefined;' }],
+    edits: [{ file: 'core/reentrancy.js', from: 'throw lease.lost ?? lease.failure;', to: 'return undefined;' }],
   },
 ]

@@ -27,7 +27,7 @@ const notShared = (): Error => Object.assign(new Error('the token cannot be shar
  * then wait for a step, and go on with a snapshot that lacks it. At SERIALIZABLE, the markers' index also makes
  * overlapping steps fail.
  */
-const IS_READ_COMMITTED = text("current_setting('transaction_isolation') = 'read committed'")
+const IS_READ_COMMITTED = "current_setting('transaction_isolation') = 'read committed'"
 
 function lockOf({ dialect, tableName }: FenceTable, { presented: { resource, scope, fence } }: Claim): Fragment {
   const isOurs = sql`resource = ${sqlString(dialect, resource)} AND scope = ${sqlString(dialect, scope)}`
@@ -40,7 +40,7 @@ function lockOf({ dialect, tableName }: FenceTable, { presented: { resource, sco
 
 async function shareOnPostgres(table: FenceTable, run: Run, { claims, markers = [] }: Call): Promise<Checked> {
   const { dialect, tableName } = table
-  const isHeld = list([IS_READ_COMMITTED, ...claims.map((claim) => sql`(${lockOf(table, claim)})`)], ' AND ')
+  const isHeld = list([text(IS_READ_COMMITTED), ...claims.map((claim) => sql`(${lockOf(table, claim)})`)], ' AND ')
   if (markers.length !== 1) {
     if (!hasRows(await run(toStatement(dialect, sql`SELECT 1 WHERE ${isHeld}`)))) throw notShared()
     return { stored: markers.length > 0 ? (await raiseFences(dialect, run, tableName, [], markers)).markers : [] }

@@ -24,7 +24,7 @@ const PATIENCE_MS = 1_000
 const POLL_MS = 100
 
 /** Each server executes one of the comments. */
-const NO_WAIT = text('/*M! LOCK IN SHARE MODE NOWAIT */ /*!80000 FOR SHARE NOWAIT */')
+const NO_WAIT = '/*M! LOCK IN SHARE MODE NOWAIT */ /*!80000 FOR SHARE NOWAIT */'
 const LOCKED = /^(?:1205|3572|ER_LOCK_WAIT_TIMEOUT|ER_LOCK_NOWAIT)$/
 
 export function noteJoin(holder: object, table: FenceTable, [claim]: readonly Claim[], id: string | undefined): void {
@@ -41,7 +41,7 @@ async function isOpen(transact: Transact<unknown>, { table, resource, id }: Join
     return transact({ claims: [], read }, (_client, { result }) => hasRows(result))
   }
   const select = text(`SELECT '1' AS free FROM ${qualifiedName(dialect, tableName)}`)
-  const read = toStatement(dialect, sql`${select} WHERE resource = ${sqlString(dialect, resource)} ${NO_WAIT}`)
+  const read = toStatement(dialect, sql`${select} WHERE resource = ${sqlString(dialect, resource)} ${text(NO_WAIT)}`)
   return transact({ claims: [], read }, () => false).catch((error: unknown) => {
     if (hasState(error, LOCKED)) return true
     throw error

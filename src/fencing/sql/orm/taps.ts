@@ -13,8 +13,6 @@ export interface Tap {
   remove(): void
 }
 
-const DECLARE = forbidCommit(OWN_CURSOR)
-
 /** Replaces a method until the result is called. The connection outlives the transaction, so it must be restored. */
 function replace(target: Any, name: string, replacement: (send: Any, args: Any[]) => unknown): () => void {
   const own = Reflect.getOwnPropertyDescriptor(target, name)
@@ -49,7 +47,7 @@ export function tapPg(client: Any): Tap | undefined {
       // After a ROLLBACK, the connection may soon have another user.
       remove()
       // The driver keeps the order. If this fails, so does the transaction.
-      send(DECLARE, () => {})
+      send(forbidCommit(OWN_CURSOR), () => {})
     }
     return send(...args)
   })
@@ -66,7 +64,7 @@ export async function tapKysely(transaction: Any): Promise<Tap> {
     if (mayControlTransaction(query.sql)) {
       remove()
       // If this fails, so does the transaction.
-      await send({ ...query, sql: DECLARE, parameters: [] }).catch(() => {})
+      await send({ ...query, sql: forbidCommit(OWN_CURSOR), parameters: [] }).catch(() => {})
     }
     return send(...args)
   })

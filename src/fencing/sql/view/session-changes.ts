@@ -33,10 +33,12 @@ const POSTGRES_EXCEPTIONS = [
   String.raw`COMMIT|END|ABORT|ROLLBACK(?!\s+(?:WORK\s+|TRANSACTION\s+)?TO\b)`,
 ]
 
+/** A nested comment does not match, and is then not a harmless start either. */
+const POSTGRES_COMMENT = /--[^\n\r]*|\/\*(?:(?!\/\*).)*?\*\//sy
+
 const POSTGRES: Rules = {
   effect: /pg_(?:try_)?advisory_lock|dblink_connect|origin_session_setup/i,
-  // A nested comment does not match, and is then not a harmless start either.
-  comment: /--[^\n\r]*|\/\*(?:(?!\/\*).)*?\*\//sy,
+  comment: POSTGRES_COMMENT,
   harmlessStart: new RegExp(String.raw`(?!(?:${POSTGRES_EXCEPTIONS.join('|')})\b|/\*)`, 'iy'),
 }
 
@@ -81,7 +83,7 @@ export const mayChangePostgresSession = (sql: unknown): boolean => mayChange(POS
 
 /** Inside a transaction, PostgreSQL does not let a procedure or a `DO` block end it. */
 const TRANSACTION_CONTROL: Rules = {
-  comment: POSTGRES.comment,
+  comment: POSTGRES_COMMENT,
   harmlessStart: /(?!(?:COMMIT|END|PREPARE|ABORT|ROLLBACK|SAVEPOINT)\b|\/\*)/iy,
 }
 
