@@ -23,10 +23,11 @@ export class MysqlAdmin implements Admin {
     this.#release = release
   }
 
-  async inspect(session: Session, key: Key): Promise<Holding | null> {
+  async inspect(session: Session, key: Key, isBrief = false): Promise<Holding | null> {
     const lock = lockOf(key)
     const pid = await readHolderId(session, lock.id)
     if (pid === null) return null
+    if (isBrief) return { namespace: key.namespace, key: key.name, fence: 0n, state: 'held' }
     const local = this.#findLocal(key, pid)
     if (local) return local.holding(this.#clock.now())
     const holder = await session.submit(describeHolder, lock)

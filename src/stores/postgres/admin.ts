@@ -33,10 +33,11 @@ export class PostgresAdmin implements Admin {
     this.#peers.handleNotification(text, session)
   }
 
-  async inspect(session: Session, key: Key): Promise<Holding | null> {
+  async inspect(session: Session, key: Key, isBrief = false): Promise<Holding | null> {
     const lock = lockOf(key)
     const { holderPid: pid, waiters } = await session.submit(inspectLock, lock)
     if (pid === null) return null
+    if (isBrief) return { namespace: key.namespace, key: key.name, fence: 0n, state: 'held' }
     const replies = await this.#requestHoldings(session, pid, { what: 'show', about: lock.id })
     const [reply] = replies ?? [
       {

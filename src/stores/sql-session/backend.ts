@@ -140,7 +140,8 @@ export interface WaitQueue {
 
 /** Inspects, lists and revokes leases, including those of other processes. */
 export interface Admin {
-  inspect(session: Session, key: Key): Promise<Holding | null>
+  /** With `isBrief`, it does not describe the holder, which may have to be asked. */
+  inspect(session: Session, key: Key, isBrief?: boolean): Promise<Holding | null>
   revoke(session: Session, key: Key, force: boolean): Promise<RevokeOutcome>
   revokeGrant(session: Session, key: Key, fence: bigint): Promise<RevokeOutcome>
   /** Absent if key names cannot be recovered from their locks. */

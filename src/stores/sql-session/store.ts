@@ -9,6 +9,7 @@ import type {
   ClaimRef,
   HeldRef,
   Holding,
+  InspectOptions,
   Key,
   KeyRecord,
   Probe,
@@ -275,8 +276,8 @@ export class SessionStore implements Store {
     return ABSENT
   }
 
-  async inspect(key: Key, call: CallOptions): Promise<Holding | null> {
-    const holding = await this.#read(cancellationOf(call), (session) => this.#admin.inspect(session, key))
+  async inspect(key: Key, call: InspectOptions): Promise<Holding | null> {
+    const holding = await this.#read(cancellationOf(call), (session) => this.#admin.inspect(session, key, call.brief))
     this.#others.onUse(key)
     return holding
   }

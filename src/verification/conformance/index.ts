@@ -9,6 +9,7 @@ import { contentionChecks } from './checks/contention.js'
 import { deathChecks } from './checks/death.js'
 import { expiryChecks } from './checks/expiry.js'
 import { fencingChecks } from './checks/fencing.js'
+import { freeKeyChecks } from './checks/free-keys.js'
 import { handoverChecks } from './checks/handover.js'
 import { isolationChecks } from './checks/isolation.js'
 import { listingChecks } from './checks/listing.js'
@@ -39,6 +40,7 @@ const checks: readonly Check[] = [
   ...namesChecks,
   ...revokeChecks,
   ...listingChecks,
+  ...freeKeyChecks,
   ...watchChecks,
   ...orderChecks,
   ...handoverChecks,
