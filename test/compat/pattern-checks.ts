@@ -1,6 +1,7 @@
 /** What must hold when two versions share slot records, permits, groups of keys, detached leases and elections. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { Lease, Leases } from '../../src/index.js'
 import { checkSeveralPermits } from '../support/checks/shared-lease-checks.js'
 import { until } from '../support/waiting/until.js'
@@ -23,6 +24,26 @@ export async function refusal(leases: Leases): Promise<void> {
     isRefused ||= event.type === 'attempt' && event.outcome === 'held'
   })
   await until('an attempt is refused', async () => isRefused).finally(unsubscribe)
+}
+
+/** Each client alone could keep every permit busy. They compete until each has had several rounds of permits. */
+async function assertSharedLimit(clients: readonly Leases[], limit: number): Promise<void> {
+  const grants = clients.map(() => 0)
+  let working = 0
+  let hasEnded = false
+  const compete = async (leases: Leases, client: number) => {
+    while (!hasEnded && grants.some((count) => count < 2 * limit))
+      await leases.semaphore(`limit ${limit}`, { limit }).run(WAIT, async () => {
+        assert.ok(++working <= limit, `${working} callers work at once`)
+        grants[client]++
+        await sleep(50)
+        working--
+      })
+  }
+  const callers = clients.flatMap((leases, client) => Array.from({ length: limit + 1 }, () => compete(leases, client)))
+  await Promise.all(callers).finally(() => {
+    hasEnded = true
+  })
 }
 
 export function patternChecks(open: OpenStore): void {
@@ -71,6 +92,12 @@ export function patternChecks(open: OpenStore): void {
   })
 
   const releasedFirst = [[previous, current]] as const
+  pairTest(open, releasedFirst, 'one FIRST and two SECOND keep the limit, and each gets permits', async (pair) => {
+    const clients = [pair.first, pair.second, await pair.connect(current)]
+    // A process waits at the store for at most eight permits, and searches for the others.
+    await Promise.all([2, 10].map((limit) => assertSharedLimit(clients, limit)))
+  })
+
   pairTest(open, releasedFirst, 'FIRST takes single permits, SECOND takes 3 of 5 and is not starved', async (pair) => {
     await checkSeveralPermits([pair.second, await pair.connect(current)], pair.first)
   })

@@ -12,7 +12,7 @@ export interface Relay {
 /** Starts the proxy. `onResponse` receives each chunk from the server and decides what to write to the client. */
 export async function relay(
   port: number | (() => number),
-  onResponse: (chunk: Buffer, client: Socket) => void,
+  onResponse: (chunk: Buffer, client: Socket, upstream: Socket) => void,
   onRequest: (chunk: Buffer, upstream: Socket) => void = (chunk, upstream) => upstream.write(chunk),
 ): Promise<Relay> {
   const sockets = new Set<Socket>()
@@ -23,7 +23,7 @@ export async function relay(
       socket.setNoDelay(true).on('error', () => {})
     }
     client.on('data', (chunk) => onRequest(chunk, upstream)).on('close', () => upstream.destroy())
-    upstream.on('data', (chunk) => onResponse(chunk, client)).on('close', () => client.destroy())
+    upstream.on('data', (chunk) => onResponse(chunk, client, upstream)).on('close', () => client.destroy())
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
   const cut = () => {

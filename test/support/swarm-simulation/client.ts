@@ -2,6 +2,7 @@
 import { createLeases, DEFAULTS, type Leases } from '../../../src/index.js'
 import type { Claim, Store } from '../../../src/store.js'
 import type { VirtualEnvironment } from '../../../src/verification/simulation/index.js'
+import { searchByInspection } from '../core/find-free.js'
 import type { Deployment } from './deployment.js'
 import type { ClientPlan, Options, Plan } from './plan.js'
 
@@ -152,6 +153,7 @@ export class Client {
         }
       },
       inspect: read('inspect'),
+      ...(world.plan.seed % 4 < 2 && { findFree: searchByInspection({ ...store, inspect: read('inspect') }) }),
       peekRecord: read('peekRecord'),
       readRecord: read('readRecord'),
       writeRecord: read('writeRecord'),
