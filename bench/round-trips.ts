@@ -10,10 +10,11 @@ import { KINDS, type Kind } from '../src/verification/torture/names.js'
 import { shutDown } from '../src/verification/torture/servers/process.js'
 import { WorkerProcess } from '../src/verification/torture/worker-process.js'
 import type { Report, Timings } from './jobs/round-trips.js'
+import { installPeers } from './support/peers.js'
 import { storeName } from './support/store-names.js'
 import { table } from './support/table.js'
 
-export const summary = 'round trips of a lease, once() and the SQL guards: [KIND... | guards]'
+export const summary = 'round trips of leases, SQL guards, or semaphores and groups: [KIND... | guards | patterns]'
 
 const ROUND_TRIP_MS = 100
 const TTL_MS = 5_000
@@ -29,17 +30,17 @@ const COLUMNS: Record<keyof Timings, string> = {
   first: 'First lease',
 }
 
+/** The other parts are imported late, because listing the benchmarks must not need the clients that they use. */
 export async function run(args: readonly string[]): Promise<void> {
-  const isOnlyGuards = args.join() === 'guards'
-  // This comes first, because no server can start once the stores' have been shut down.
-  const guards = isOnlyGuards || args.length === 0 ? await measureGuards() : undefined
-  if (!isOnlyGuards) await measureStores(args)
-  if (!guards) return
-  console.log(`\nRound trips of the SQL guards, counted by a relay. Each transaction has one statement.\n\n${guards}`)
+  if (args.join() === 'guards') {
+    console.log('Round trips of the SQL guards, counted by a relay. Each transaction has one statement.\n')
+    console.log(await (await import('./support/guard-costs.js')).guardRoundTrips())
+  } else if (args.join() === 'patterns') {
+    installPeers()
+    console.log(await (await import('./support/pattern-trips.js')).patternRoundTrips())
+    console.log(`\n${await (await import('./support/saturation.js')).saturatedSemaphores()}`)
+  } else await measureStores(args)
 }
-
-/** Imports late, because listing the benchmarks must not need the clients that `npm run test:setup` installs. */
-const measureGuards = async (): Promise<string> => (await import('./support/guard-costs.js')).guardRoundTrips()
 
 async function measureStores(args: readonly string[]): Promise<void> {
   const unknown = args.find((name) => !NETWORK_KINDS.includes(name as Kind))
