@@ -1,5 +1,6 @@
 /** Refuses the result of a callback whose statements would never run, so that no marker commits without its work. */
-import { isGeneratorObject, isPromise, isSet } from 'node:util/types'
+import { isGeneratorObject, isSet } from 'node:util/types'
+import { isAnyPromise } from '../../util/any-promise.js'
 
 const ITERATOR_HELPER: object = Object.getPrototypeOf([].values().drop(0))
 
@@ -22,7 +23,7 @@ function describe(value: unknown): string | undefined {
     if (isGeneratorObject(value) || Object.prototype.isPrototypeOf.call(ITERATOR_HELPER, value))
       return 'a generator or a lazy iterator. Run its statements in the callback'
     // Such a builder runs each time that it is awaited, so awaiting it here could repeat it.
-    if (has('then') && !isPromise(value))
+    if (has('then') && !isAnyPromise(value))
       return 'query builders in an array. Return Promise.all(items), or nothing if they have run'
     // The builders of Kysely, and those of TypeORM and MikroORM.
     if (has('execute', 'compile') || has('execute', 'getQuery')) return 'a query builder. Call its execute()'
@@ -46,7 +47,7 @@ export const assertHasRun = (result: unknown): void => assertLeavesHaveRun(leave
 export async function finishResult<T>(work: PromiseLike<T> | T): Promise<T> {
   const result = await work
   const leaves = leavesOf(result)
-  const rests = await Promise.allSettled(leaves.filter(isPromise).map(finishResult))
+  const rests = await Promise.allSettled(leaves.filter(isAnyPromise).map(finishResult))
   for (const rest of rests) if (rest.status === 'rejected') throw rest.reason
   assertLeavesHaveRun(leaves)
   return result
