@@ -5,7 +5,7 @@
 import { spawn } from 'node:child_process'
 import { closeSync, fstatSync } from 'node:fs'
 import type { Readable } from 'node:stream'
-import { systemEnvironment } from '../../runtime/environment.js'
+import { systemEnvironment, type Timer } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
 import { within } from '../../util/within.js'
 import { flushWhileRead, relay, say } from '../output/output.js'
@@ -13,6 +13,7 @@ import { attempt, openFilesLimit, withoutInherited } from '../process/descriptor
 import { hasMadePipes, openPipe, type Pipe, readPipe, SUPPORTS_PIPES } from '../process/pipes.js'
 import { withoutSecrets } from '../process/secrets.js'
 import { SHELL } from '../process/shell.js'
+import { LineKeeper } from './line-keeper.js'
 import { LinePrefixer } from './line-prefixer.js'
 
 export const TAIL_BYTES = 16_384
@@ -20,6 +21,8 @@ export const TAIL_BYTES = 16_384
 const BACKLOG_BYTES = { running: 65_536, ended: 2_097_152 }
 /** A process that escaped supervision can keep the pipes open. */
 const CLOSE_TIMEOUT_MS = 1_000
+/** Without a prefix, the start of a line waits this long for the rest. */
+const LINE_TIMEOUT_MS = 1_000
 /** Runs with little output never have to wait, so a reader that has stalled would let their output pile up. */
 const MAX_LEFT_BYTES = 1_048_576
 const FLUSH_TIMEOUT_MS = 10_000
@@ -173,13 +176,21 @@ export class OutputCapture {
         if (backlog <= this.#maxBacklog) stream.resume()
       })
     }
-    const lines = this.#prefix === undefined ? undefined : new LinePrefixer(this.#prefix)
-    const flush = () => lines && write(lines.flush())
+    const lines = this.#prefix === undefined ? new LineKeeper() : new LinePrefixer(this.#prefix)
+    const flush = () => write(lines.flush())
+    let timer: Timer | undefined
+    const flushSoon = () => {
+      timer?.cancel()
+      // A stream that is paused may have the rest already.
+      const onTimeout = () => (stream.isPaused() && !stream.destroyed ? flushSoon() : flush())
+      timer = systemEnvironment().clock.timer(LINE_TIMEOUT_MS, onTimeout, { afterIo: true })
+    }
     const closed = new Promise((resolve) => stream.on('error', resolve).on('close', resolve))
     this.#streams.set(stream, { fd, closed, flush })
     stream.on('end', flush).on('data', (chunk: Buffer) => {
       if (this.#keepsTail) this.#tail = Buffer.concat([this.#tail, chunk]).subarray(-TAIL_BYTES)
-      write(lines?.push(chunk) ?? chunk)
+      write(lines.push(chunk))
+      if (lines instanceof LineKeeper) flushSoon()
     })
   }
 

@@ -36,7 +36,7 @@ const FULL_PIPE = { tries: 4, maxPauseMs: 10 }
 let queue: Promise<unknown> = Promise.resolve()
 
 /** A longer write to a pipe can be mixed with the output of a command. */
-const PIPE_BUF = 4_096
+export const PIPE_BUF = 4_096
 /** Messages that wait for one write. Each write takes a turn of the event loop, which is long while jobs start. */
 let batch: { text: string; written?: Promise<unknown> } | undefined
 

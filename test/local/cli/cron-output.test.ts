@@ -120,6 +120,29 @@ describe('the output of cron', { concurrency: 4 }, () => {
     assert.deepEqual(new Set(read(cli, 'out').split('\n')), new Set(['a'.repeat(50), 'b'.repeat(50), '']))
   })
 
+  isolatedLinuxTest('long lines of concurrent jobs stay whole in a log', async (cli) => {
+    const lineOf = (key) => key.repeat(6_000)
+    for (const key of 'ab') writeFileSync(join(cli.directory, key), `${lineOf(key)}\n`.repeat(1_000))
+    const job = (key, other) =>
+      `touch ${key}.up; until [ -e ${other}.up ]; do sleep 0.01; done; dd if=${key} bs=6001 status=none`
+    await crontabDueNow(cli, { a: job('a', 'b'), b: job('b', 'a') })
+    const replica = startIn(cli, 'exec "$@" >>log', ['--file=tab'])
+    await replica.waitForOutput(/(?:succeeded[\s\S]*){2}/)
+    await stop(replica)
+    const lines = read(cli, 'log').split('\n')
+    assert.deepEqual(
+      ['a', 'b'].map((key) => lines.filter((line) => line === lineOf(key)).length),
+      [1_000, 1_000],
+    )
+  })
+
+  isolatedLinuxTest('a long line without an end appears while its job is still running', async (cli) => {
+    await crontabDueNow(cli, { job: 'dd if=/dev/zero bs=6000 count=1 status=none; exec sleep 600' })
+    const replica = startIn(cli, 'exec "$@" >>log', ['--file=tab'])
+    await eventually('the output is in the log', () => read(cli, 'log').length === 6_000)
+    await stop(replica)
+  })
+
   isolatedLinuxTest('behind a stalled reader, jobs that write wait, and nothing is lost', async (cli) => {
     const noisy = Array.from(
       { length: 12 },
