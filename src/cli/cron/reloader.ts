@@ -102,7 +102,7 @@ export class Reloader implements ReloadState {
     this.#adviseClearing(session, removed, `has left ${path}, and becomes overdue. Once no host runs it`)
   }
 
-  /** The store does not know which file a job came from, so this also finds those of other programs. */
+  /** The store does not know which file a job came from, so this also finds those of programs that are down. */
   async #listStoredJobs(scheduler: Scheduler, session: CommandSession): Promise<void> {
     if (session.request.quiet) return
     const others: string[] = []
@@ -111,8 +111,8 @@ export class Reloader implements ReloadState {
       const isScheduled = (value: string) => Boolean(tryParse(value)?.schedules.length)
       const keys = await listKeys(session.leases[JOBS], Number.POSITIVE_INFINITY, isScheduled)
       for (const key of keys.filter((each) => !scheduler.has(each)).sort()) {
-        const { schedule } = (await session.leases.history(key).catch(() => null)) ?? {}
-        if (schedule && 'cron' in schedule) others.push(key)
+        const { schedule, replicas } = (await session.leases.history(key, { details: true }).catch(() => null)) ?? {}
+        if (schedule && 'cron' in schedule && replicas?.state !== 'present') others.push(key)
       }
     } catch {
       // The scheduler reports a store that fails.

@@ -36,6 +36,8 @@ export class Registrar {
   /** Where to resume if the registration is cleared or lost. */
   #cursor: number
   #wasCurrent = false
+  /** When the history was last cleared, as far as the schedule knew before it was stopped. */
+  #knownCleared = Number.POSITIVE_INFINITY
   /** The latest time that is late here for lack of a place among the running jobs. */
   #queued: Confirmation['queued']
   /** The same for a trigger, and whether the last write found that it was still waiting. */
@@ -57,8 +59,9 @@ export class Registrar {
 
   /** Call this with each version of the history. Returns whether this replica takes part in the job. */
   examine(record: HistoryRecord): boolean {
-    const { jobs, key, calendar, twins } = this.#schedule
+    const { jobs, key, calendar, twins, stopped } = this.#schedule
     const wallMs = jobs.clock.wall()
+    if (!stopped.aborted) this.#knownCleared = record.cleared
     const own = record.registration(calendar)
     if (!this.#checkClock(own ?? record.schedules[0], wallMs)) return false
     const inherited = own || this.#wasCurrent ? undefined : inheritedTime(record, calendar, this.#createdAt, wallMs)
@@ -91,6 +94,12 @@ export class Registrar {
     const isCorrected = wasBehind && !(registration && isFromFuture(registration, wallMs))
     if (isCorrected) this.#createdAt = this.#since = this.#cursor = Math.floor(wallMs)
     return true
+  }
+
+  /** Returns whether the job has been stopped here and cleared, and no other replica has registered it again. */
+  isRetired(record: HistoryRecord): boolean {
+    const { calendar, stopped } = this.#schedule
+    return stopped.aborted && record.cleared > this.#knownCleared && !record.registration(calendar)
   }
 
   /** Returns whether the time is later than the registration, as far as this process knows. */
@@ -197,7 +206,7 @@ export class Registrar {
   needsWrite(record: HistoryRecord, upTo: number): boolean {
     const { jobs, calendar } = this.#schedule
     const own = record.registration(calendar)
-    if (!own || !this.#wasCurrent || this.#view.isStoreBehind) return true
+    if (!own || !this.#wasCurrent || this.#view.isStoreBehind) return !this.isRetired(record)
     // Where replicas differ, the one that polls most often decides which triggers are accepted.
     if (!this.#isPollPublished || (own.confirmed?.idlePollMs ?? 0) > (this.#idlePollMs ?? 0)) return true
     const wallMs = jobs.clock.wall()
@@ -228,6 +237,7 @@ export class Registrar {
     const { calendar, twins } = schedule
     const wallMs = schedule.jobs.clock.wall()
     if (this.#view.record) record.restore(this.#view.record, wallMs)
+    if (this.isRetired(record)) return
     const own = record.registration(calendar)
     if (own) twins.examine(own)
     let through = this.#throughOf(record)

@@ -118,6 +118,8 @@ export class StartLoop {
   async readControls(): Promise<void> {
     const { jobs, key, stopped } = this.#context
     if (!stopped.aborted) await jobs.controls.load(key)
+    // The notice may be that of a cleared history.
+    if (!stopped.aborted) this.#upkeep.request()
     this.#examineTriggers()
   }
 

@@ -1,11 +1,13 @@
 import assert from 'node:assert/strict'
 import { existsSync, mkdirSync, readFileSync, realpathSync, writeFileSync } from 'node:fs'
 import { userInfo } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { describe } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 import { alive, isolatedTest, ONE_LINE } from '../../support/cli/fixture.js'
 import { crontabDueNow, WAITING, waitForStatus } from '../../support/cli/jobs.js'
+import { until } from '../../support/waiting/until.js'
 
 const go = (cli, key: string) => writeFileSync(join(cli.directory, `go-${key}`), '')
 const pidOf = async (replica, key: string) => Number((await replica.waitForOutput(new RegExp(`up ${key} (\\d+)`)))[1])
@@ -94,6 +96,21 @@ describe('cron --file', { concurrency: 2 }, () => {
     await next.waitForOutput(/"moved" is in the store, but not in tab.*: holdfast history --clear moved/)
     next.process.kill('SIGTERM')
     assert.equal(await next.exited, 0)
+  })
+
+  isolatedTest('does not suggest clearing a job that another process schedules', async (cli) => {
+    mkdirSync(dirname(cli.db), { recursive: true })
+    await using leases = await connect(`sqlite:${cli.db}`)
+    const [, retired] = ['live', 'retired'].map((key) => schedule(leases, key, { cron: '0 0 29 2 *' }, () => {}))
+    const hasReplica = async (key) => (await leases.history(key, { details: true }))?.replicas?.state === 'present'
+    await until('both jobs have a replica', async () => (await hasReplica('live')) && hasReplica('retired'))
+    await retired.stop()
+    await until('one job has none', async () => !(await hasReplica('retired')))
+    writeFileSync(join(cli.directory, 'tab'), '# Nothing for now.\n')
+    const replica = cli.start(['cron', '--file=tab'])
+    await replica.waitForOutput(/--clear retired/)
+    replica.process.kill('SIGTERM')
+    assert.doesNotMatch((await replica.ended).stderr, /"live"/)
   })
 
   isolatedTest('--drain lets a run finish, starts nothing new, and ends at a second signal', async (cli) => {
