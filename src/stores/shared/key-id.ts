@@ -1,4 +1,4 @@
 import type { Key } from '../../store.js'
 
-/** Returns a string that identifies a key in an in-memory map. It is never stored. */
+/** Identifies a key in a map. Its format must stay, because a SQL table stores it in a reservation's row. */
 export const keyId = ({ namespace, name }: Key): string => `${namespace.length}:${namespace}${name}`

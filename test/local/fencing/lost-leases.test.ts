@@ -5,7 +5,7 @@ import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { checkFence, fileGuard, objectGuard, sqliteGuard } from '../../../src/fencing/index.js'
+import { checkFence, fencedFrom, fileGuard, objectGuard, sqliteGuard } from '../../../src/fencing/index.js'
 import { createLeases } from '../../../src/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { systemEnvironment } from '../../../src/runtime/environment.js'
@@ -182,6 +182,30 @@ for (const [name, enter] of Object.entries(JOBS))
       await advance(600_000)
       assert.equal(payments(), 1)
     })
+
+test('during close(), a job with retries saves its progress with its token, until the retry has written', async (t) => {
+  const { leases, other, advance, runUntil, check } = setUp(t)
+  const options = { cron: '@hourly', timeZone: 'UTC', retries: 1, onError() {}, onAlert() {} }
+  const started = Promise.withResolvers()
+  const saved = []
+  schedule(leases, 'fees', options, async (lease) => {
+    started.resolve(fencedFrom(JSON.stringify(lease)))
+    await once(lease.signal, 'abort')
+    for (const each of [lease, await started.promise])
+      saved.push(
+        await check(each).then(
+          () => 'accepted',
+          ({ name }) => name,
+        ),
+      )
+  })
+  const token = await runUntil(started.promise, 2 * 3_600_000)
+  await runUntil(leases.close({ drainMs: 1_000 }))
+  assert.deepEqual(saved, [LOST.name, 'accepted'])
+  schedule(other, 'fees', options, check)
+  await advance(600_000)
+  await assert.rejects(check(token), STALE)
+})
 
 for (const [name, write] of Object.entries({
   'write()': ({ pay }, lease) => pay(lease),
