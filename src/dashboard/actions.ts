@@ -163,11 +163,7 @@ export function addressOf(job: string, name: string, parameters: Query, time?: D
 
 /** Returns `undefined` if a parameter has no single meaning, because `authorize()` may have judged it by another. */
 export function requestedAction(key: string, query: URLSearchParams): Action | undefined {
-  const last = new Map(query)
-  // During a deploy, a page of 0.10.0 sends a variant's parameter twice.
-  const others = [...query].filter(([name]) => !VARIANTS.some(({ parameter }) => parameter === name))
-  const isClear =
-    new Map(others).size === others.length && [...query].every(([name, value]) => value === last.get(name))
+  const isClear = new Map(query).size === query.size
   const name = query.get('action')
   // Under its own name, a variant would get past `authorize()`.
   if (!isClear || query.get('job') !== key || VARIANTS.some((each) => each.name === name)) return undefined

@@ -146,7 +146,7 @@ test('a POST needs the same origin, a name from authorize, and one job within th
   const unclear = [`${PAUSE}&job=b`, 'job=b&lease=a&action=pause', 'job=a&action=constructor', 'action=pause']
   const [rerun, time] = ['job=a&action=trigger', '&planned-at=2026-03-04T01:30:00.000Z']
   unclear.push(`job=a&action=rerun${time}`, `${rerun}${time}${time.replace('01:', '02:')}`, `${rerun}&planned-at=`)
-  unclear.push(`${PAUSE}&job=a`, `${PAUSE}&action=pause`)
+  unclear.push(`${PAUSE}&job=a`, `${PAUSE}&action=pause`, `${rerun}${time}${time}`)
   for (const query of [...unclear, `${PAUSE}&reason=${'x'.repeat(300)}`]) assert.equal(await status(query), 400, query)
   for (const query of ['job=a&action=trigger', 'job=a&action=stop', 'job=a&action=resume', 'job=a2&action=pause'])
     assert.equal(await status(query), 409, query)
