@@ -61,7 +61,7 @@ async function stop(leases: Leases, request: OperatorRequest, cancelTriggers: bo
 const NOT_STOPPED: Partial<Record<string, string>> = {
   'not-running': 'the job is not running, and no retry is pending',
   ended: 'the run had already ended',
-  unsupported: 'its replica has a version of holdfast that cannot stop a run; pause the job, and then revoke its lease',
+  unsupported: 'the run has not recorded its start; try again, or pause the job and then revoke its lease',
 }
 
 const NOT_RERUN: Record<RerunObstacle, string> = {

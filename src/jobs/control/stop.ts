@@ -84,9 +84,9 @@ async function stopRun(
   const entry = record.runs.find(({ startedAt, slot, trigger }) =>
     run.startedAt ? startedAt === +run.startedAt : (trigger?.plannedAt ?? slot) === Number(run.slot),
   )
-  if (!entry?.stoppable) return { outcome: 'unsupported', run }
+  if (entry?.startedAt === undefined) return { outcome: 'unsupported', run }
 
-  const { fence = '', startedAt = 0 } = entry
+  const { fence = '', startedAt } = entry
   // Even the last attempt gets a successor if a shutdown interrupts it.
   const plannedAt = typeof entry.slot === 'number' && record.attemptsAt(entry.slot) > 0 ? entry.slot : undefined
   const stop = { by, at: Math.floor(jobs.clock.wall()), fence, startedAt }
