@@ -23,6 +23,22 @@ export interface Job extends JobStatus {
   readonly isUnverified?: true
   /** The store lacks records of the job that an earlier read had. */
   readonly loss?: Loss
+  /** Set on the job's own page. */
+  readonly horizon?: Horizon | undefined
+}
+
+/** An event within the last day, before which the store may lack failures and pauses. */
+export interface Horizon {
+  readonly cause: keyof typeof HORIZONS
+  readonly at: number
+}
+
+const HORIZONS = { start: 'started', promotion: 'was promoted', loss: 'lost records' }
+
+/** Returns the most that can be said of jobs that have no problem. */
+export function describeHorizon({ cause, at }: Horizon, jobs: readonly Job[]): string {
+  const hasFailed = jobs.some(({ lastFailure: run }) => Number(run?.endedAt ?? run?.startedAt) >= at)
+  return `${hasFailed ? 'No failure is open' : 'Nothing has failed'} since the store ${HORIZONS[cause]}`
 }
 
 export const withDoubt = (job: Job, problems: readonly StoreProblem[]): Job =>
@@ -64,6 +80,7 @@ function assessState(job: Job, wall: number): Health {
   if (job.waitsForPlace) return { group: 'problems', word: 'waiting', tone: 'warn' }
   if (detailsError !== undefined) return { group: 'problems', word: 'incomplete', tone: 'warn' }
   if (runs[0]?.outcome === 'unrecorded') return { group: 'other', word: 'unrecorded', tone: 'idle' }
+  if (state === 'ok' && job.horizon) return { group: 'other', word: describeHorizon(job.horizon, [job]), tone: 'idle' }
   return { group: 'other', word: state === 'ok' ? 'OK' : state, tone: state === 'ok' ? 'good' : 'idle' }
 }
 
@@ -91,7 +108,6 @@ function describeLoss(job: Job, { part, mark, problem }: Loss): string {
   const state = { failed: 'had failed', overdue: 'was overdue' }[problem as string]
   const trouble = state ? `; the job ${state} then` : ''
   if (part === 'history') return `the store has lost history that ${seen}${trouble}`
-  if (part === 'resume') return `the store has lost the end of this pause, which ${seen}${trouble}`
   return `the store has lost the pause by ${mark.pause?.by} that ${seen}${trouble}`
 }
 

@@ -1,4 +1,4 @@
-/** Compares each read of the jobs with the earlier ones, to notice that the store has lost records. */
+/** Compares each read of the jobs with the earlier ones, to notice a loss that the store does not report: a flush. */
 import { isScheduled } from '../display/job-reasons.js'
 import { unresolvedProblem } from '../display/undone.js'
 import type { JobStatus, LeaseError } from '../index.js'
@@ -9,7 +9,7 @@ import type { Survey } from '../jobs/survey.js'
 export const NOTICE_MS = 86_400_000
 const READS_AT_ONCE = 32
 
-type LostPart = 'history' | 'pause' | 'resume'
+type LostPart = 'history' | 'pause'
 
 interface Seen {
   readonly mark: Mark
@@ -30,16 +30,15 @@ function findLostPart(before: Mark, now: Mark, noticedAt = now.readAt): LostPart
   const { pause } = before
   // The newer pause has the earlier time if its host's clock is behind.
   const hasNewerPause = pause && (now.earlierPauses.includes(pause.id) || Number(now.pause?.from) > pause.from)
-  if (pause && !hasNewerPause) {
-    const isDue = before.isPaused && now.readAt < (pause.until ?? Number.POSITIVE_INFINITY)
-    if (isDue && now.pause?.id !== pause.id) return 'pause'
-    if (pause.resumedAt && now.isPaused && !now.pause?.resumedAt) return 'resume'
-  }
+  const isDue = before.isPaused && now.readAt < (pause?.until ?? Number.POSITIVE_INFINITY)
+  if (isDue && !hasNewerPause && now.pause?.id !== pause?.id) return 'pause'
   const isBehind = now.lastRun < before.lastRun && now.floor <= before.floor
   return isBehind || (now.isEmpty && !before.isEmpty) ? 'history' : undefined
 }
 
 export class LostRecords {
+  /** When the latest loss was noticed. It stays when a later run or pause has replaced what was lost. */
+  noticedAt = Number.NEGATIVE_INFINITY
   readonly #seen = new Map<string, Seen>()
   readonly #losses = new Map<string, Loss>()
   readonly #readMark: (key: string) => Promise<Mark>
@@ -97,6 +96,7 @@ export class LostRecords {
     const part = seen && findLostPart(seen.mark, mark, noticedAt)
     if (part && mark.readAt < noticedAt + NOTICE_MS) {
       this.#losses.set(key, { ...seen, part, noticedAt })
+      this.noticedAt = Math.max(this.noticedAt, noticedAt)
       return
     }
     this.#forget(key)

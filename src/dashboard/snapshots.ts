@@ -10,7 +10,7 @@ import { systemEnvironment } from '../runtime/environment.js'
 import type { DataLoss } from '../store.js'
 import { BoundedMap } from '../util/bounded-map.js'
 import { Steps } from '../util/steps.js'
-import { type Job, withDoubt } from './health.js'
+import { type Horizon, type Job, withDoubt } from './health.js'
 import { type Loss, LostRecords, NOTICE_MS } from './lost-records.js'
 import { listsNames, operatorApiOf } from './operator-api.js'
 import type { Settings } from './options.js'
@@ -50,8 +50,9 @@ export interface StoreEvent {
   readonly isInGracePeriod: boolean
 }
 
-export interface JobListing extends Listing<Job>, Checked {
+export interface JobListing extends Listing<Job>, Checked, Pick<Survey, 'shortfall'> {
   readonly event: StoreEvent | undefined
+  readonly horizon: Horizon | undefined
   /** The jobs that have lost records. Of those that have vanished, `items` has only the notable ones. */
   readonly lostKeys: readonly string[]
   /** The jobs beyond the limit. */
@@ -160,6 +161,8 @@ export class Snapshots {
         unchecked: unchecked.filter(({ key }) => !expect.includes(key) && !losses.get(key)?.isNotable),
         lostKeys: [...losses.keys()],
         event,
+        horizon: this.#horizon(event),
+        shortfall: survey?.shortfall,
         gap: !survey ? 'unsupported' : isTruncated ? 'truncated' : undefined,
         problems,
       }
@@ -181,7 +184,8 @@ export class Snapshots {
       ])
       const problems = await this.#narrow(general, [key], [job].filter(seemsDead))
       const doubted = withLoss(withDoubt(job, problems), await this.#lostRecords.of(job))
-      return { job: doubted, holding: doubted.isUnverified ? undefined : holding, problems, event }
+      const shown = { ...doubted, horizon: this.#horizon(event) }
+      return { job: shown, holding: doubted.isUnverified ? undefined : holding, problems, event }
     }).get()
   }
 
@@ -262,6 +266,11 @@ export class Snapshots {
     const isInGracePeriod =
       problems.some(({ restartGrace }) => restartGrace) || (cause === 'promotion' && agoMs < PROMOTION_GRACE_MS)
     return agoMs < NOTICE_MS ? { cause, at: wall - agoMs, isInGracePeriod } : undefined
+  }
+
+  #horizon(event: StoreEvent | undefined): Horizon | undefined {
+    const at = this.#lostRecords.noticedAt
+    return event ?? (systemEnvironment().clock.wall() < at + NOTICE_MS ? { cause: 'loss', at } : undefined)
   }
 
   /**

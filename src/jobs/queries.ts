@@ -45,7 +45,7 @@ export function detailLevel(method: string, options: HistoryOptions): DetailLeve
 /** A status remains useful without its details, so their errors are values. */
 const asError = (cause: unknown): Error => new Error(errorMessage(cause))
 
-const replicaListFor = (jobs: Jobs, level: DetailLevel): Promise<ReplicaList | Error> | undefined =>
+export const replicaListFor = (jobs: Jobs, level: DetailLevel): Promise<ReplicaList | Error> | undefined =>
   level === 'none' ? undefined : readReplicaList(jobs.sideRecords, jobs.clock.wall()).catch(asError)
 
 const archiveFor = (jobs: Jobs, key: string, level: DetailLevel): Promise<Archive | Error> | undefined =>
@@ -130,10 +130,10 @@ export async function* statusesOf(
   level: DetailLevel,
   needsAll?: (job: JobStatus) => boolean,
   marks?: Map<string, Mark>,
+  replicaList = wanted.length > 0 ? replicaListFor(jobs, level) : undefined,
 ): AsyncGenerator<JobStatus, void> {
   const steps = new Steps(undefined, jobs.clock)
   const keys = await steps.sort(wanted, (key) => key)
-  const replicaList = keys.length > 0 ? replicaListFor(jobs, level) : undefined
   await replicaList
   const recordsOf = async (key: string): Promise<[HistoryRecord, SlotRecord]> => {
     const values = byKey.get(key) ?? []

@@ -5,7 +5,8 @@ import { HistoryRecord } from './history/record.js'
 import { type JobStatus, statusOf } from './history/status.js'
 import type { Jobs } from './jobs.js'
 import type { Mark } from './marks.js'
-import { type Histories, listHistories, statusesOf } from './queries.js'
+import { type Histories, listHistories, replicaListFor, statusesOf } from './queries.js'
+import { findShortfall, type Shortfall } from './replicas/status.js'
 import { MAX_RETAIN_MS, SlotRecord } from './slot-record.js'
 
 /** A job of which only the history was read. `label` is the host of its last run. */
@@ -24,6 +25,8 @@ export interface Survey {
   readonly unchecked: readonly UncheckedJob[]
   /** Whether the history of one of those shows a problem or a run in progress, or suggests a pause. */
   readonly isTruncated: boolean
+  /** Never set with a prefix, because a replica counts the jobs of the whole namespace. */
+  readonly shortfall?: Shortfall | undefined
 }
 
 /** What a history shows by itself, in the order in which the jobs are checked. */
@@ -33,14 +36,18 @@ type Kind = (typeof KINDS)[number]
 /** Checks every scheduled job, and up to `limit` others. Keys that have succeeded once have their own limit too. */
 export async function surveyJobs(jobs: Jobs, prefix: string, limit: number, singlesLimit = limit): Promise<Survey> {
   const histories = await listHistories(jobs, prefix)
+  const replicaList = replicaListFor(jobs, 'all')
   const { wanted, ...rest } =
     histories.size <= Math.min(limit, singlesLimit)
       ? { wanted: [...histories.keys()], unchecked: [], isTruncated: false }
       : await choose(jobs, histories, limit, singlesLimit)
   const items: JobStatus[] = []
   const marks = new Map<string, Mark>()
-  for await (const status of statusesOf(jobs, wanted, histories, 'all', undefined, marks)) items.push(status)
-  return { readAt: jobs.clock.wall(), items, marks, ...rest }
+  for await (const status of statusesOf(jobs, wanted, histories, 'all', undefined, marks, replicaList))
+    items.push(status)
+  const replicas = await replicaList
+  const shortfall = prefix === '' && Array.isArray(replicas) ? findShortfall(replicas, items) : undefined
+  return { readAt: jobs.clock.wall(), items, marks, shortfall, ...rest }
 }
 
 async function choose({ clock }: Jobs, histories: Histories, limit: number, singlesLimit: number) {

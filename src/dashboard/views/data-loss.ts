@@ -17,6 +17,15 @@ export function storeEventNotice(event: StoreEvent | undefined, isKnown = false)
     : html`<p class="muted">${text}</p>`
 }
 
+export const shortfallNotice = ({ shortfall }: JobListing): Content =>
+  shortfall &&
+  notice(
+    'warn',
+    'Some jobs are not listed',
+    html`<p>The replica ${shortfall.replica.label} reports ${plural(shortfall.replica.jobCount, 'job')}, but the store
+      lists ${shortfall.listed} of them. A failure may be hidden. If this lasts, read that replica's log.</p>`,
+  )
+
 export function lostRecordsNotice({ lostKeys }: JobListing): Content {
   if (lostKeys.length === 0) return undefined
   const more = lostKeys.length > NAMED_KEYS && ` and ${lostKeys.length - NAMED_KEYS} more`

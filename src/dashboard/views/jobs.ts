@@ -5,11 +5,21 @@ import { formatRunDuration, formatSchedule, zoneOf } from '../../display/job-fie
 import { countWaiting, isAbandoned } from '../../display/job-reasons.js'
 import { countReplicas } from '../../display/replica-counts.js'
 import type { UncheckedJob } from '../../jobs/survey.js'
-import { assess, GROUPS, isRunning, isUnresolved, type Job, reasonsOf, undoneOf, withoutPause } from '../health.js'
+import {
+  assess,
+  describeHorizon,
+  GROUPS,
+  isRunning,
+  isUnresolved,
+  type Job,
+  reasonsOf,
+  undoneOf,
+  withoutPause,
+} from '../health.js'
 import { type Content, html, link } from '../html.js'
 import type { JobListing } from '../snapshots.js'
 import { outcomeStrip, recentOf } from './charts.js'
-import { lostRecordsNotice, storeEventNotice } from './data-loss.js'
+import { lostRecordsNotice, shortfallNotice, storeEventNotice } from './data-loss.js'
 import type { View, ViewContext } from './layout.js'
 import {
   badge,
@@ -51,7 +61,7 @@ function cause(job: Job): Content {
 
 const keyLink = (key: string): Content => html`<a class="key" href="${link({ job: key })}">${key}</a>`
 
-function row(job: Job, { wall, now }: ViewContext): Content[] {
+function row(job: Job, { wall, now }: ViewContext, { horizon }: JobListing): Content[] {
   const zone = zoneOf(job)
   const next = Number(job.nextRunAt) < now ? 'due' : relativeTime(job.nextRunAt, now, zone)
   const { tone, word, group } = assess(job, wall)
@@ -62,7 +72,7 @@ function row(job: Job, { wall, now }: ViewContext): Content[] {
   return [
     [keyLink(job.key), note(reasons.map(sentence).join(' ')), cause(job)],
     [
-      badge(tone, word),
+      badge(horizon && tone === 'good' ? 'idle' : tone, word),
       silenced && [' ', badge(silenced.tone, silenced.word)],
       note(isRunning(job) ? group !== 'running' && 'running' : job.retry && 'will retry'),
       note(countWaiting(job) > 0 && `${plural(countWaiting(job), 'trigger')} waiting`),
@@ -112,7 +122,9 @@ function list(listing: JobList, context: ViewContext): Content {
   const render = (page: (Job | UncheckedJob)[]) => {
     const rows = page.map((each) => {
       const job = isChecked(each) ? each : listing.rows.find(({ key }) => key === each.key)
-      return job && (job === each || !job.isMissing) ? row(job, context) : [keyLink(each.key), badge('idle', 'unknown')]
+      return job && (job === each || !job.isMissing)
+        ? row(job, context, listing)
+        : [keyLink(each.key), badge('idle', 'unknown')]
     })
     return html`<div class="card flush jobs">${table(HEADS, rows)}</div>`
   }
@@ -125,15 +137,17 @@ function list(listing: JobList, context: ViewContext): Content {
 }
 
 function verdict(listing: JobList, count: number, unresolved: number): Content {
-  const { items, unchecked, gap, problems, lostKeys, event } = listing
+  const { items, unchecked, gap, problems, lostKeys, event, horizon, shortfall } = listing
   const subject = plural(unresolved, count > 0 ? 'other job' : 'job')
   if (count + unresolved > 0)
     return [
       count > 0 && html`<p class="verdict bad">${plural(count, 'job')} ${count === 1 ? 'needs' : 'need'} attention</p>`,
       unresolved > 0 && html`<p class="verdict warn">Unresolved failures in ${subject}</p>`,
     ]
-  if (items.length === 0 || gap || problems.length > 0 || lostKeys.length > 0 || event?.isInGracePeriod)
+  if (items.length === 0 || gap || problems.length > 0 || lostKeys.length > 0 || shortfall || event?.isInGracePeriod)
     return undefined
+  const scope = unchecked.length > 0 && ` (${plural(items.length, 'checked job')})`
+  if (horizon) return html`<p class="verdict idle">${describeHorizon(horizon, items)}${scope}</p>`
   if (unchecked.length === 0) return html`<p class="verdict good">No problems</p>`
   return html`<p class="verdict idle">No problem in ${plural(items.length, 'checked job')}</p>`
 }
@@ -158,12 +172,13 @@ export function jobsView(listing: JobList, context: ViewContext): View {
   const advice = html`Jobs of <code>schedule()</code>, <code>once()</code> and <code>holdfast cron</code> appear here.
     If you expected some, check the store, the namespace and the prefix. A replica that cannot write to the store
     does not appear: read its log, or run <code>holdfast doctor</code> with its URL.`
-  const nothing = !gap && problems.length + lostKeys.length === 0 && empty('No jobs yet', advice)
+  const nothing = !gap && !listing.shortfall && problems.length + lostKeys.length === 0 && empty('No jobs yet', advice)
   return {
     title: count > 0 ? `Jobs (${plural(count, 'problem')})` : 'Jobs',
     content: [
       html`<div class="row heading"><h1>Jobs</h1>${verdict(listing, count, unresolved)}${replicaCount(items)}</div>`,
       lostRecordsNotice(listing),
+      shortfallNotice(listing),
       storeEventNotice(listing.event, lostKeys.length > 0),
       gapNotice(listing, 'job'),
       uncheckedNote(listing),

@@ -38,14 +38,20 @@ export class ReplicaReporter {
   #keys: Pick<Report, 'keys' | 'jobCount'> | undefined
   #place: number | undefined
   #order = 0
+  /** The order of the last report that the store has confirmed. */
+  #storedOrder = 0
+  #mayHurry = false
+  readonly #onLoss: () => void
   readonly #alarm: Alarm
   #writing: Promise<unknown> | undefined
   #changedAt = 0
   #failures = 0
   readonly #streak: FailureStreak
 
-  constructor(jobs: Jobs, closing: Cancellation) {
+  /** Calls `onLoss` if the store grants leases, but no longer has the last report. */
+  constructor(jobs: Jobs, closing: Cancellation, onLoss: () => void) {
     this.#jobs = jobs
+    this.#onLoss = onLoss
     this.#streak = new FailureStreak(jobs.host.settings, 'No scheduled job can run, because the store is failing.')
     this.#alarm = new Alarm(jobs.clock, closing, () => {
       this.#writing = Promise.resolve(this.#writing).then(() => this.#report())
@@ -82,6 +88,12 @@ export class ReplicaReporter {
     await written
   }
 
+  /** Brings the next report forward, to find out whether the store has lost the last one. */
+  hurry(): void {
+    if (this.#mayHurry) this.#plan(CHANGE_DELAY_MS)
+    this.#mayHurry = false
+  }
+
   #noteChange(): void {
     this.#keys = undefined
     this.#changedAt = this.#jobs.clock.now()
@@ -108,6 +120,7 @@ export class ReplicaReporter {
     try {
       await this.#write({ ...this.#identity, ...this.#keys, state, at, until: at + pauseMs + GRACE_MS })
       this.#failures = 0
+      this.#mayHurry = true
       this.#streak.end()
     } catch (error) {
       if (this.#members.size > 0 && isStoreFailure(error)) this.#plan(this.#streak.onRareFailure(attemptedAt, error))
@@ -164,8 +177,10 @@ export class ReplicaReporter {
     try {
       const stored = parseReplica(place, await locked.read())
       if (stored?.id !== report.id && !isFree(stored)) return false
+      if ((stored?.id === report.id ? stored.order : 0) < this.#storedOrder) this.#onLoss()
       this.#order = Math.max(this.#order + 1, (stored?.order ?? 0) + 1, report.at)
       await locked.write({ value: stringify({ replica: 1, order: this.#order, ...report }), retainMs: MAX_RETAIN_MS })
+      this.#storedOrder = this.#order
       return true
     } finally {
       sideRecords.release(locked)

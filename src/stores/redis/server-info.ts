@@ -91,7 +91,7 @@ export async function inspectServer(
     runId,
     version: describeVersion(info),
     isClusterNode,
-    isReplica: !facts.inCluster && (info.get('role') ?? 'master') !== 'master',
+    isReplica: isReplica(facts),
     monitorsEviction: monitorsEviction(info, settings),
     hiddenEviction: hiddenEvictionObstacle(info, settings),
     unsafeError,
@@ -171,6 +171,9 @@ async function updatePersistenceMarker(
   if (durable && durableSince === null) await send('SET', counter.durableSince, runId, 'NX').catch(ignoreRejection)
   if (isKnownVolatile(facts) && durableSince !== null) await send('DEL', counter.durableSince).catch(ignoreRejection)
 }
+
+const isReplica = ({ inCluster, info }: ServerFacts): boolean =>
+  !inCluster && (info.get('role') ?? 'master') !== 'master'
 
 function gracePeriodOf(facts: ServerFacts, durable: boolean, settings: Settings, firstSeen: FirstSeen): GracePeriod {
   const { runId, survived } = facts
@@ -297,7 +300,9 @@ function collectFindings(
   const { info, location, clockSkewMs, config } = facts
   const findings: Finding[] = []
   const add = (level: Finding['level'], message: string) => findings.push({ level, message: `${location}: ${message}` })
-  if (unsafeError) findings.push({ level: 'unsafe', message: unsafeError.message })
+  // The other obstacles depend on the client's options, which a viewer need not share with the application.
+  if (unsafeError)
+    findings.push({ level: 'unsafe', message: unsafeError.message, ...(isReplica(facts) && { isIncident: true }) })
   const full = describeFullMemory(info)
   if (full) findings.push({ level: 'warning', isIncident: true, message: `${location}: ${full}` })
   if (!settings.serverChecks)
