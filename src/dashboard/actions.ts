@@ -2,11 +2,11 @@
 import { countWaiting, describePause, isScheduled } from '../display/job-reasons.js'
 import { missedTimes } from '../display/missed-times.js'
 import { mayOfferRerun, timeToRerun } from '../display/undone.js'
-import type { Leases } from '../index.js'
+import type { JobRun, Leases } from '../index.js'
 import type { OperatorRequest, Repeated } from '../jobs/control/requests.js'
 import type { RerunObstacle } from '../jobs/control/rerun.js'
 import { systemEnvironment } from '../runtime/environment.js'
-import { type Endable, nameOf, shortHash } from '../util/seen.js'
+import { type Endable, nameOf, shortHash, wasSeen } from '../util/seen.js'
 import type { Job } from './health.js'
 import { link, type Query } from './html.js'
 import { operatorApiOf } from './operator-api.js'
@@ -42,10 +42,13 @@ export function seenOf({ ends }: Action, job: Job): string | undefined {
 export const runOf = ({ runs, retry }: Job): Endable | undefined =>
   runs.find(({ outcome }) => outcome === 'running') ?? (retry && { slot: retry.plannedAt })
 
-/** The records do not say which request has ended a pause or a run. For a button, it is enough that it has ended. */
+/** Returns the runs that a request which came too late was meant to prevent or to end. */
+export const seenRuns = ({ runs }: Pick<Job, 'runs'>, seen: string | undefined): JobRun[] =>
+  runs.filter((run) => run.startedAt && seen && wasSeen(seen, run))
+
+/** The records do not say which request has ended a pause or a run, so this may be the second click of two. */
 const endedAlready = ({ seen }: OperatorRequest, refusal: string): Result => (seen ? 'repeated' : { refusal })
 
-const SEEN_ENDED = 'what your page showed has ended already'
 const PAUSE_ENDED = 'this confirmation was used before, and its pause has ended; to pause the job, press Pause again'
 
 async function stop(leases: Leases, request: OperatorRequest, cancelTriggers: boolean): Promise<Result> {
@@ -53,9 +56,12 @@ async function stop(leases: Leases, request: OperatorRequest, cancelTriggers: bo
   const reason = NOT_STOPPED[outcome]
   if (!reason || (cancelTriggers && triggers?.some(({ withdrawn }) => withdrawn))) return undefined
   if (outcome === 'unsupported') return { refusal: reason }
-  if (run && outcome === 'not-running') return { refusal: `${SEEN_ENDED}, and a later run continues` }
-  if (triggers) return { refusal: `${cancelTriggers ? SEEN_ENDED : reason}; a trigger is waiting, and will still run` }
-  return endedAlready(request, reason)
+  const isLaterRun = run && outcome === 'not-running'
+  if (!isLaterRun && !triggers) return endedAlready(request, reason)
+  const hasRun = seenRuns((await leases.history(request.key)) ?? { runs: [] }, request.seen).length > 0
+  const ended = hasRun ? 'the job has run already' : 'what your page showed has ended already'
+  if (isLaterRun) return { refusal: `${ended}, and a later run continues` }
+  return { refusal: `${cancelTriggers ? ended : reason}; a trigger is waiting, and will still run` }
 }
 
 const NOT_STOPPED: Partial<Record<string, string>> = {

@@ -66,6 +66,8 @@ export class Dashboard {
     if (query.get('request') === 'new')
       return reply(303, '', { location: link({ ...Object.fromEntries(query), request: newRequestId() }) })
     const { snapshots } = this
+    // Another process may have made the change.
+    if (key && query.has('done')) snapshots.reread(key)
     const show = async <T extends Checked>(
       read: Promise<Snapshot<T>>,
       view: (value: T, context: ViewContext) => View,
@@ -108,6 +110,6 @@ export class Dashboard {
     const result = await action.perform(this.#leases, asked, query).finally(() => this.snapshots.expire(key))
     if (result && result !== 'repeated') return refuse(409, result.refusal)
     const done = result ? `already-${query.get('action')}` : 1
-    return reply(303, '', { location: link({ job: key, done }) })
+    return reply(303, '', { location: link({ job: key, done, seen: result && asked.seen }) })
   }
 }

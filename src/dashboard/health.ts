@@ -13,8 +13,9 @@ import { describeLongRun } from '../display/long-run.js'
 import { countUndone, hasRerunsLeft, unresolvedProblem } from '../display/undone.js'
 import { fullTime } from '../display/wall-time.js'
 import type { JobStatus } from '../index.js'
+import type { Control } from '../jobs/control/format.js'
 import type { StoreProblem } from '../jobs/store-problems.js'
-import type { Loss } from './lost-records.js'
+import { describeHorizon, type Horizon, type Loss } from './lost-records.js'
 
 export interface Job extends JobStatus {
   /** The job is expected, but has no history. */
@@ -23,22 +24,9 @@ export interface Job extends JobStatus {
   readonly isUnverified?: true
   /** The store lacks records of the job that an earlier read had. */
   readonly loss?: Loss
-  /** Set on the job's own page. */
+  /** These two are set on the job's own page. */
+  readonly control?: Control | undefined
   readonly horizon?: Horizon | undefined
-}
-
-/** An event within the last day, before which the store may lack failures and pauses. */
-export interface Horizon {
-  readonly cause: keyof typeof HORIZONS
-  readonly at: number
-}
-
-const HORIZONS = { start: 'started', promotion: 'was promoted', loss: 'lost records' }
-
-/** Returns the most that can be said of jobs that have no problem. */
-export function describeHorizon({ cause, at }: Horizon, jobs: readonly Job[]): string {
-  const hasFailed = jobs.some(({ lastFailure: run }) => Number(run?.endedAt ?? run?.startedAt) >= at)
-  return `${hasFailed ? 'No failure is open' : 'Nothing has failed'} since the store ${HORIZONS[cause]}`
 }
 
 export const withDoubt = (job: Job, problems: readonly StoreProblem[]): Job =>

@@ -1,4 +1,4 @@
-/** Compares each read of the jobs with the earlier ones, to notice a loss that the store does not report: a flush. */
+/** Finds the losses that a store does not report, such as a flush, by comparing each read with the earlier ones. */
 import { isScheduled } from '../display/job-reasons.js'
 import { unresolvedProblem } from '../display/undone.js'
 import type { JobStatus, LeaseError } from '../index.js'
@@ -22,6 +22,17 @@ interface Seen {
 export interface Loss extends Seen {
   readonly part: LostPart
   readonly noticedAt: number
+}
+
+/** An event within the last day, before which the store may lack failures and pauses. */
+export type Horizon = Readonly<{ cause: keyof typeof EVENTS; at: number }>
+
+export const EVENTS = { start: 'started', promotion: 'was promoted', loss: 'lost records' }
+
+/** Returns the most that can be said of jobs that have no problem. */
+export function describeHorizon({ cause, at }: Horizon, jobs: readonly JobStatus[]): string {
+  const hasFailed = jobs.some(({ lastFailure: run }) => Number(run?.endedAt ?? run?.startedAt) >= at)
+  return `${hasFailed ? 'No failure is open' : 'Nothing has failed'} since the store ${EVENTS[cause]}`
 }
 
 /** Returns what the store had at `before` and lacks `now`. A later run, pause or clearing replaces what was lost. */

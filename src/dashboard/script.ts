@@ -3,6 +3,8 @@ export const SCRIPT = `
 const byId = (id) => document.getElementById(id)
 let loadedAt = Date.now()
 let isBusy = false
+// The result of an action stays until the viewer leaves or reloads the page.
+const search = location.search.replace(/([?&])done=/, '$1shown=')
 
 // A row, form or command is known by what it acts on, so that the focus never passes to another one.
 function identify(node) {
@@ -39,7 +41,7 @@ async function refresh() {
   if (isBusy || document.hidden) return
   isBusy = true
   try {
-    const response = await fetch(location.origin + location.pathname + location.search,
+    const response = await fetch(location.origin + location.pathname + search,
       { redirect: 'error', signal: AbortSignal.timeout(10000) })
     const page = new DOMParser().parseFromString(await response.text(), 'text/html')
     // A button that moved while it is pressed would miss the click.
@@ -68,14 +70,23 @@ function showAge() {
 
 if (document.body.dataset.refresh) {
   const address = new URL(location.href)
-  address.searchParams.delete('done')
-  if (address.search !== location.search) history.replaceState(null, '', address.search)
+  for (const name of ['done', 'seen']) address.searchParams.delete(name)
+  if (search !== location.search) history.replaceState(null, '', address.search)
   setInterval(refresh, Number(document.body.dataset.refresh))
   document.addEventListener('visibilitychange', refresh)
 }
 setInterval(showAge, 1000)
 
-if (navigator.clipboard) document.documentElement.className = 'can-copy'
+// A POST has all its parameters in the address, so only this script can send a reason that was edited.
+document.documentElement.classList.add('scripted')
+document.addEventListener('submit', ({ target: form }) => {
+  if (form.method !== 'post' || !form.elements.reason) return
+  const query = new URLSearchParams(form.getAttribute('action'))
+  query.set('reason', form.elements.reason.value.trim())
+  form.action = '?' + query
+})
+
+if (navigator.clipboard) document.documentElement.classList.add('can-copy')
 document.addEventListener('click', async ({ target }) => {
   if (!target.matches('.copy')) return
   const written = navigator.clipboard.writeText(target.previousElementSibling.textContent)

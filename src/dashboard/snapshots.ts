@@ -7,12 +7,11 @@ import type { Holding, LeaseError, Leases } from '../index.js'
 import type { StoreCheck, StoreProblem } from '../jobs/store-problems.js'
 import type { Survey, UncheckedJob } from '../jobs/survey.js'
 import { systemEnvironment } from '../runtime/environment.js'
-import type { DataLoss } from '../store.js'
 import { BoundedMap } from '../util/bounded-map.js'
 import { Steps } from '../util/steps.js'
-import { type Horizon, type Job, withDoubt } from './health.js'
-import { type Loss, LostRecords, NOTICE_MS } from './lost-records.js'
-import { listsNames, operatorApiOf } from './operator-api.js'
+import { type Job, withDoubt } from './health.js'
+import { type Horizon, type Loss, LostRecords, NOTICE_MS } from './lost-records.js'
+import { listsNames, operatorApiOf, wallOf } from './operator-api.js'
 import type { Settings } from './options.js'
 import { SharedRead, type Snapshot } from './shared-read.js'
 
@@ -25,8 +24,6 @@ const MAX_CHANGED_JOBS = 50
 /** Shorter than a viewer's wait for a page's data. */
 const PROBE_PATIENCE_MS = 1_500
 const LISTING_PATIENCE_MS = 1_000
-/** As long as a store can make callers wait after a promotion. */
-const PROMOTION_GRACE_MS = 31_000
 /** Nothing is stored under this key. */
 const PROBE_KEY = 'holdfast-dashboard'
 
@@ -43,16 +40,8 @@ export interface Checked {
   readonly hasOtherClients?: boolean
 }
 
-/** A start or a promotion of the store within the last day, in which it may have lost records. */
-export interface StoreEvent {
-  readonly cause: DataLoss['cause']
-  readonly at: number
-  readonly isInGracePeriod: boolean
-}
-
 export interface JobListing extends Listing<Job>, Checked, Pick<Survey, 'shortfall'> {
-  readonly event: StoreEvent | undefined
-  readonly horizon: Horizon | undefined
+  readonly event: Horizon | undefined
   /** The jobs that have lost records. Of those that have vanished, `items` has only the notable ones. */
   readonly lostKeys: readonly string[]
   /** The jobs beyond the limit. */
@@ -61,7 +50,7 @@ export interface JobListing extends Listing<Job>, Checked, Pick<Survey, 'shortfa
 
 export interface JobDetails extends Checked {
   readonly job: Job
-  readonly event: StoreEvent | undefined
+  readonly event: Horizon | undefined
   /** `undefined` if the account may not see it. */
   readonly holding: Holding | null | undefined
 }
@@ -160,8 +149,7 @@ export class Snapshots {
         items: [...all, ...lost].map((job) => withLoss(withDoubt(job, problems), losses.get(job.key))),
         unchecked: unchecked.filter(({ key }) => !expect.includes(key) && !losses.get(key)?.isNotable),
         lostKeys: [...losses.keys()],
-        event,
-        horizon: this.#horizon(event),
+        event: this.#horizon(event),
         shortfall: survey?.shortfall,
         gap: !survey ? 'unsupported' : isTruncated ? 'truncated' : undefined,
         problems,
@@ -177,14 +165,17 @@ export class Snapshots {
 
   job(key: string): Promise<Snapshot<JobDetails>> {
     return this.#share(`job ${key}`, async () => {
-      const [job, holding, { problems: general, event }] = await Promise.all([
+      const [job, holding, control, { problems: general, event }] = await Promise.all([
         this.#readJob(key),
         this.#leases.inspect(key).catch(() => undefined),
+        operatorApiOf(this.#leases)
+          .control(key)
+          .catch(() => undefined),
         this.#check(),
       ])
       const problems = await this.#narrow(general, [key], [job].filter(seemsDead))
       const doubted = withLoss(withDoubt(job, problems), await this.#lostRecords.of(job))
-      const shown = { ...doubted, horizon: this.#horizon(event) }
+      const shown = { ...doubted, control, horizon: this.#horizon(event) }
       return { job: shown, holding: doubted.isUnverified ? undefined : holding, problems, event }
     }).get()
   }
@@ -229,10 +220,15 @@ export class Snapshots {
     }).get()
   }
 
-  /** Makes an operator's change visible. */
-  expire(key: string): void {
+  /** Makes a change of the job visible. It causes no listing, so any reader may ask for it. */
+  reread(key: string): void {
     this.#changedAt.setNewest(key, systemEnvironment().clock.now())
     this.#reads.delete(`job ${key}`)
+  }
+
+  /** Makes an operator's change visible, in the listings too. */
+  expire(key: string): void {
+    this.reread(key)
     for (const name of this.#reads.keys()) if (name.startsWith('rows ')) this.#reads.delete(name)
     for (const name of ['jobs', 'all jobs']) this.#costlyReads.get(name)?.expire()
   }
@@ -245,7 +241,7 @@ export class Snapshots {
   }
 
   /** All pages share one probe. While it is slow, they show its previous result. */
-  async #check(): Promise<Checked & { readonly event?: StoreEvent | undefined }> {
+  async #check(): Promise<Checked & { readonly event?: Horizon | undefined }> {
     const read = async () => {
       const check = await operatorApiOf(this.#leases).checkStore()
       return { problems: check.problems, event: this.#eventOf(check) }
@@ -258,19 +254,17 @@ export class Snapshots {
     return (await this.#check()).problems
   }
 
-  #eventOf({ dataLoss, problems }: StoreCheck): StoreEvent | undefined {
+  #eventOf({ dataLoss }: StoreCheck): Horizon | undefined {
     if (!dataLoss) return undefined
-    const wall = systemEnvironment().clock.wall()
+    const wall = wallOf(this.#leases)
     this.#undatedSince = dataLoss.agoMs === undefined ? (this.#undatedSince ?? wall) : undefined
     const { cause, agoMs = wall - Number(this.#undatedSince) } = dataLoss
-    const isInGracePeriod =
-      problems.some(({ restartGrace }) => restartGrace) || (cause === 'promotion' && agoMs < PROMOTION_GRACE_MS)
-    return agoMs < NOTICE_MS ? { cause, at: wall - agoMs, isInGracePeriod } : undefined
+    return agoMs < NOTICE_MS ? { cause, at: wall - agoMs } : undefined
   }
 
-  #horizon(event: StoreEvent | undefined): Horizon | undefined {
+  #horizon(event: Horizon | undefined): Horizon | undefined {
     const at = this.#lostRecords.noticedAt
-    return event ?? (systemEnvironment().clock.wall() < at + NOTICE_MS ? { cause: 'loss', at } : undefined)
+    return event ?? (wallOf(this.#leases) < at + NOTICE_MS ? { cause: 'loss', at } : undefined)
   }
 
   /**

@@ -44,6 +44,7 @@ main { padding-bottom: 24px }
 .columns { display: grid; grid-template-columns: minmax(0, 2fr) minmax(0, 1fr); gap: 16px }
 .row { display: flex; flex-wrap: wrap; align-items: center; gap: 8px }
 .heading { gap: 4px 14px }
+.heading .badge { white-space: normal }
 .replicas { margin-left: auto }
 .spread { justify-content: space-between }
 .card { padding: 16px; border: 1px solid var(--line); border-radius: 10px; background: var(--card) }
@@ -66,7 +67,8 @@ button:hover, .button:hover { border-color: var(--muted); text-decoration: none 
 .command { display: flex; align-items: start; gap: 8px; padding: 6px 8px; border-radius: 6px; background: var(--page) }
 .command code { flex: 1; align-self: center; white-space: pre-wrap; user-select: all }
 .small, .copy { height: 24px; padding: 0 8px; font-size: 0.75rem }
-.copy { display: none }
+.copy, .scripted .unscripted, :root:not(.scripted) [method=post] input { display: none }
+[method=post] input { flex: 0 1 28em }
 .can-copy .copy { display: block }
 dl, dd, ul { margin: 0; padding: 0; list-style: none }
 dd + dt, li + li, dl + small, ul + small { margin-top: 10px }

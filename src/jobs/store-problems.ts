@@ -1,12 +1,10 @@
 /** Finds out whether a store that can be read keeps jobs from running, or makes their status wrong. It only reads. */
-import type { DataLoss, ProbeOptions } from '../store.js'
+import type { DataLoss, Finding, ProbeOptions } from '../store.js'
 import { errorMessage } from '../util/error-message.js'
 import { formatDuration } from '../util/format-duration.js'
-import type { GraceFinding } from '../util/trial.js'
 import type { Jobs } from './jobs.js'
 
-export interface StoreProblem
-  extends Pick<GraceFinding, 'topic' | 'hidesLeases' | 'hiddenKeys' | 'message' | 'restartGrace'> {
+export interface StoreProblem extends Pick<Finding, 'topic' | 'hidesLeases' | 'hiddenKeys' | 'message'> {
   /** It was seen earlier, and only another write would show whether it lasts. */
   readonly isPast?: true
 }

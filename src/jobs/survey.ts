@@ -6,7 +6,7 @@ import { type JobStatus, statusOf } from './history/status.js'
 import type { Jobs } from './jobs.js'
 import type { Mark } from './marks.js'
 import { type Histories, listHistories, replicaListFor, statusesOf } from './queries.js'
-import { findShortfall, type Shortfall } from './replicas/status.js'
+import { isPresent, type Replica, type ReplicaList } from './replicas/status.js'
 import { MAX_RETAIN_MS, SlotRecord } from './slot-record.js'
 
 /** A job of which only the history was read. `label` is the host of its last run. */
@@ -25,8 +25,8 @@ export interface Survey {
   readonly unchecked: readonly UncheckedJob[]
   /** Whether the history of one of those shows a problem or a run in progress, or suggests a pause. */
   readonly isTruncated: boolean
-  /** Never set with a prefix, because a replica counts the jobs of the whole namespace. */
-  readonly shortfall?: Shortfall | undefined
+  /** A live replica with more jobs than are `listed`. It counts the whole namespace, so a prefix prevents this. */
+  readonly shortfall?: (Replica & { readonly listed: number }) | undefined
 }
 
 /** What a history shows by itself, in the order in which the jobs are checked. */
@@ -48,6 +48,17 @@ export async function surveyJobs(jobs: Jobs, prefix: string, limit: number, sing
   const replicas = await replicaList
   const shortfall = prefix === '' && Array.isArray(replicas) ? findShortfall(replicas, items) : undefined
   return { readAt: jobs.clock.wall(), items, marks, shortfall, ...rest }
+}
+
+/** A job counts for each replica that may have it, such as one with too many keys for a filter. */
+function findShortfall(all: ReplicaList, jobs: readonly JobStatus[]): Survey['shortfall'] {
+  for (const { replica, filter } of all.filter((each) => isPresent(each.replica))) {
+    const mayHave = ({ replicas, problem }: JobStatus) =>
+      replicas ? filter.length === 0 || replicas.list.includes(replica) : problem === 'unreadable'
+    const listed = jobs.filter(mayHave).length
+    if (listed < replica.jobCount) return { ...replica, listed }
+  }
+  return undefined
 }
 
 async function choose({ clock }: Jobs, histories: Histories, limit: number, singlesLimit: number) {

@@ -3,12 +3,15 @@ import { zoneOf } from '../../display/job-fields.js'
 import { countWaiting, excessBytesOf } from '../../display/job-reasons.js'
 import { listTimes, timeToRerun, undoneTimes } from '../../display/undone.js'
 import { fullTime } from '../../display/wall-time.js'
+import type { JobRun } from '../../index.js'
+import { endOf } from '../../jobs/control/format.js'
 import { wasSeen } from '../../util/seen.js'
-import { ACTIONS, addressOf, findAction, newRequestId, plannedAtOf, runOf, seenOf } from '../actions.js'
+import { ACTIONS, addressOf, findAction, newRequestId, plannedAtOf, runOf, seenOf, seenRuns } from '../actions.js'
 import { isRunning, type Job, type Tone } from '../health.js'
 import { type Content, html, link } from '../html.js'
-import type { ViewContext } from './layout.js'
-import { hiddenFields, notice, plural } from './parts.js'
+import { shownOutcome } from './charts.js'
+import { announced, type ViewContext } from './layout.js'
+import { hiddenFields, note, notice, plural } from './parts.js'
 
 const fieldsOf = ({ key }: Job, name: string, time?: Date, seen?: string): Content =>
   hiddenFields({
@@ -23,21 +26,33 @@ export const rerunButton = (job: Job, time: Date): Content =>
   html`<form>${fieldsOf(job, 'rerun', time)}
     <button class="small" aria-label="${withTime('Rerun', job, time)}">Rerun</button></form>`
 
+const reasonOf = (query: URLSearchParams): string => query.get('reason')?.trim() ?? ''
+
+const reasonField = (query: URLSearchParams): Content =>
+  html`<input name="reason" value="${query.get('reason')}" placeholder="Reason to pause" aria-label="Reason to pause">`
+
 export function buttons(job: Job, { query }: ViewContext): Content {
-  const reasonField = html`<input name="reason" value="${query.get('reason')}" placeholder="Reason to pause"
-    aria-label="Reason to pause">`
+  // The confirmation has the field then. Confirm would ignore what is typed into a second one.
+  const hidden = query.get('confirm') === 'pause' && excessBytesOf(reasonOf(query)) <= 0 && 'pause'
   const form = (name: string, label: string, time?: Date, seen?: string) =>
     html`<form class="${name === 'pause' && 'row'}">
       ${fieldsOf(job, name, time, seen)}
-      ${name === 'pause' && reasonField}
+      ${name === 'pause' && reasonField(query)}
       <button class="${time && 'primary'}">${withTime(label, job, time)}</button></form>`
   const forms = Object.entries(ACTIONS).map(
     ([name, action]) =>
+      name !== hidden &&
       action.appliesTo(job) &&
       form(name, action.label, name === 'rerun' ? timeToRerun(job) : undefined, seenOf(action, job)),
   )
   return html`<div class="row">${forms}</div>`
 }
+
+/** Says who last resumed the job, and who last withdrew its triggers. */
+export const signatures = (job: Job): Content =>
+  Object.entries({ 'Last resumed': job.control?.resume, 'Triggers last withdrawn': job.control?.withdrawal }).map(
+    ([what, by]) => by && note(`${what} by ${by.by} at ${fullTime(by.at, zoneOf(job))}.`),
+  )
 
 const withTime = (label: string, job: Job, time: Date | undefined): string =>
   time ? `${label} ${fullTime(+time, zoneOf(job))}` : label
@@ -46,27 +61,42 @@ const withTime = (label: string, job: Job, time: Date | undefined): string =>
 const prompt = (tone: Tone, title: string, body: Content): Content =>
   html`<div role="group" aria-label="${title}" tabindex="-1" autofocus>${notice(tone, title, body)}</div>`
 
-function result(done: string): Content {
-  if (done === 'already-resume') return notice('busy', 'Resumed', 'The pause has ended.')
-  if (done === 'already-stop') return notice('busy', 'Nothing is left to stop', 'No run is in progress or waiting.')
+/** A double click also leads to the `already` results, so none may suggest that the first request was refused. */
+function result(job: Job, done: string, seen: string | undefined): Content {
+  const tooLate = (text: string, [run]: readonly JobRun[]) =>
+    announced('warn', 'Nothing was changed this time', [
+      text,
+      run && ` The job has run: it started at ${fullTime(Number(run.startedAt), zoneOf(job))} (${shownOutcome(run)}).`,
+    ])
+  const ended = job.control?.pauses.find((pause) => pause.resumedAt ?? !job.pause)
+  const later = job.runs.filter(({ startedAt }) => ended && Number(startedAt) >= endOf(ended))
+  if (done === 'already-resume') return tooLate('The pause had already ended.', later)
+  if (done === 'already-stop') return tooLate('Nothing was left to stop or withdraw.', seenRuns(job, seen))
   if (!done.startsWith('already'))
-    return notice('busy', 'Request stored', 'Replicas act on it when they next read the store.')
-  // A double click also leads here, so the text must not suggest that the first request was refused.
-  return notice('warn', 'Already confirmed', [
+    return announced('busy', 'Request stored', 'Replicas act on it when they next read the store.')
+  return announced('warn', 'Already confirmed', [
     'The first confirmation was stored, so nothing was changed this time.',
     done === 'already-trigger' && ' To ask for another run, press Run now or Rerun again.',
   ])
 }
 
-export function confirmation(job: Job, { key, query }: ViewContext): Content {
-  if (query.has('done')) return result(query.get('done') ?? '')
+/** A planned time that has come during the run is waiting for the key. */
+const nextRunCaution = (job: Job, wall: number): Content =>
+  Number(job.nextRunAt) <= wall &&
+  html`<p><b>Another run will start as soon as this one ends,</b> because the next planned time has passed.
+    To prevent that, <a href="${link({ job: job.key, confirm: 'pause', request: 'new' })}">pause the job</a> first.</p>`
+
+export function confirmation(job: Job, { key, query, wall }: ViewContext): Content {
+  // The page's script asks for `shown`, which keeps the result without another read of the store.
+  const done = query.get('done') ?? query.get('shown')
+  if (done !== null) return result(job, done, query.get('seen') ?? undefined)
   const name = query.get('confirm') ?? ''
   const action = findAction(name)
   // The time comes from the address, so that a refresh cannot change what the operator confirms.
   const time = name === 'rerun' ? plannedAtOf(query) : undefined
   if (!action || (name === 'rerun' && !time)) return undefined
-  const reason = query.get('reason')?.trim()
-  const excess = excessBytesOf(reason ?? '')
+  const reason = reasonOf(query)
+  const excess = excessBytesOf(reason)
   if (excess > 0) {
     const advice = html`<p>Shorten it by ${plural(excess, 'byte')} in the field above, and press Pause again.
       A letter outside the English alphabet takes two bytes or more.</p><p>Reason: ${reason}</p>`
@@ -76,7 +106,7 @@ export function confirmation(job: Job, { key, query }: ViewContext): Content {
   const others = undone.filter(({ slot }) => +slot !== Number(time))
   const count = undone.find((each) => !others.includes(each))?.run.count ?? 1
   const [seen, run] = [query.get('seen') ?? seenOf(action, job), runOf(job)]
-  const stopsRun = name === 'withdraw' && isRunning(job) && run && wasSeen(seen, run)
+  const stopsRun = seen && isRunning(job) && run && wasSeen(seen, run)
   const caution = [
     others.length > 0 &&
       html`<p>This does not redo the ${others.length > 1 ? 'runs' : 'run'} for ${listTimes(job, others)}.
@@ -86,13 +116,14 @@ export function confirmation(job: Job, { key, query }: ViewContext): Content {
       countWaiting(job) > 0 &&
       html`<p>${plural(countWaiting(job), 'waiting trigger')} will still run.
         To prevent that, use Withdraw triggers.</p>`,
-    stopsRun && html`<p><b>A run is in progress, and will be stopped.</b></p>`,
+    stopsRun && name === 'withdraw' && html`<p><b>A run is in progress, and will be stopped.</b></p>`,
+    stopsRun && nextRunCaution(job, wall),
   ]
   const request = query.get('request') ?? newRequestId()
   const target = addressOf(key, name, seen ? { seen } : { request, reason }, time)
   // Without a plugin, Fastify refuses the default encoding of forms.
-  const body = html`<p>${action.effect}</p>${caution}${reason && html`<p>Reason: ${reason}</p>`}
-    <form class="row" method="post" enctype="text/plain" action="${target}">
+  const body = html`<p>${action.effect}</p>${caution}${reason && html`<p class="unscripted">Reason: ${reason}</p>`}
+    <form class="row" method="post" enctype="text/plain" action="${target}">${name === 'pause' && reasonField(query)}
       <button class="primary">Confirm</button><a class="button" href="${link({ job: key })}">Cancel</a></form>`
   return prompt('warn', `${withTime(action.label, job, time)}: ${key}`, body)
 }

@@ -1,30 +1,23 @@
 /** The notices that the store lacks records of jobs, or may lack some. */
 import { fullTime } from '../../display/wall-time.js'
 import { type Content, html } from '../html.js'
-import type { JobListing, StoreEvent } from '../snapshots.js'
+import { EVENTS, type Horizon } from '../lost-records.js'
+import type { JobListing } from '../snapshots.js'
 import { notice, plural } from './parts.js'
 
 const NAMED_KEYS = 3
 
-/** If a loss `isKnown`, another notice gives the warning. */
-export function storeEventNotice(event: StoreEvent | undefined, isKnown = false): Content {
-  if (!event) return undefined
-  const time = fullTime(event.at)
-  const what = event.cause === 'start' ? `started at ${time}` : `was promoted from a replica at or before ${time}`
-  const text = `The store ${what}. Earlier runs and pauses may be missing.`
-  return event.isInGracePeriod && !isKnown
-    ? notice('warn', 'Records may be lost', html`<p>${text}</p>`)
-    : html`<p class="muted">${text}</p>`
-}
+export const storeEventNotice = (event: Horizon | undefined): Content =>
+  event &&
+  html`<p class="muted">The store ${EVENTS[event.cause]} at
+    ${event.cause !== 'start' && 'or before '}${fullTime(event.at)}. Earlier runs and pauses may be missing.</p>`
 
-export const shortfallNotice = ({ shortfall }: JobListing): Content =>
-  shortfall &&
-  notice(
-    'warn',
-    'Some jobs are not listed',
-    html`<p>The replica ${shortfall.replica.label} reports ${plural(shortfall.replica.jobCount, 'job')}, but the store
-      lists ${shortfall.listed} of them. A failure may be hidden. If this lasts, read that replica's log.</p>`,
-  )
+export function shortfallNotice({ shortfall }: JobListing): Content {
+  if (!shortfall) return undefined
+  const body = html`The replica ${shortfall.label} reports ${plural(shortfall.jobCount, 'job')}, but the store lists
+    ${shortfall.listed} of them. A failure may be hidden. If this lasts, read that replica's log.`
+  return notice('warn', 'Some jobs are not listed', body)
+}
 
 export function lostRecordsNotice({ lostKeys }: JobListing): Content {
   if (lostKeys.length === 0) return undefined

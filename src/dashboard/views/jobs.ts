@@ -5,18 +5,9 @@ import { formatRunDuration, formatSchedule, zoneOf } from '../../display/job-fie
 import { countWaiting, isAbandoned } from '../../display/job-reasons.js'
 import { countReplicas } from '../../display/replica-counts.js'
 import type { UncheckedJob } from '../../jobs/survey.js'
-import {
-  assess,
-  describeHorizon,
-  GROUPS,
-  isRunning,
-  isUnresolved,
-  type Job,
-  reasonsOf,
-  undoneOf,
-  withoutPause,
-} from '../health.js'
+import { assess, GROUPS, isRunning, isUnresolved, type Job, reasonsOf, undoneOf, withoutPause } from '../health.js'
 import { type Content, html, link } from '../html.js'
+import { describeHorizon } from '../lost-records.js'
 import type { JobListing } from '../snapshots.js'
 import { outcomeStrip, recentOf } from './charts.js'
 import { lostRecordsNotice, shortfallNotice, storeEventNotice } from './data-loss.js'
@@ -61,7 +52,7 @@ function cause(job: Job): Content {
 
 const keyLink = (key: string): Content => html`<a class="key" href="${link({ job: key })}">${key}</a>`
 
-function row(job: Job, { wall, now }: ViewContext, { horizon }: JobListing): Content[] {
+function row(job: Job, { wall, now }: ViewContext, { event }: JobListing): Content[] {
   const zone = zoneOf(job)
   const next = Number(job.nextRunAt) < now ? 'due' : relativeTime(job.nextRunAt, now, zone)
   const { tone, word, group } = assess(job, wall)
@@ -72,7 +63,7 @@ function row(job: Job, { wall, now }: ViewContext, { horizon }: JobListing): Con
   return [
     [keyLink(job.key), note(reasons.map(sentence).join(' ')), cause(job)],
     [
-      badge(horizon && tone === 'good' ? 'idle' : tone, word),
+      badge(event && tone === 'good' ? 'idle' : tone, word),
       silenced && [' ', badge(silenced.tone, silenced.word)],
       note(isRunning(job) ? group !== 'running' && 'running' : job.retry && 'will retry'),
       note(countWaiting(job) > 0 && `${plural(countWaiting(job), 'trigger')} waiting`),
@@ -137,17 +128,16 @@ function list(listing: JobList, context: ViewContext): Content {
 }
 
 function verdict(listing: JobList, count: number, unresolved: number): Content {
-  const { items, unchecked, gap, problems, lostKeys, event, horizon, shortfall } = listing
+  const { items, unchecked, gap, problems, lostKeys, event, shortfall } = listing
   const subject = plural(unresolved, count > 0 ? 'other job' : 'job')
   if (count + unresolved > 0)
     return [
       count > 0 && html`<p class="verdict bad">${plural(count, 'job')} ${count === 1 ? 'needs' : 'need'} attention</p>`,
       unresolved > 0 && html`<p class="verdict warn">Unresolved failures in ${subject}</p>`,
     ]
-  if (items.length === 0 || gap || problems.length > 0 || lostKeys.length > 0 || shortfall || event?.isInGracePeriod)
-    return undefined
+  if (items.length === 0 || gap || problems.length > 0 || lostKeys.length > 0 || shortfall) return undefined
   const scope = unchecked.length > 0 && ` (${plural(items.length, 'checked job')})`
-  if (horizon) return html`<p class="verdict idle">${describeHorizon(horizon, items)}${scope}</p>`
+  if (event) return html`<p class="verdict idle">${describeHorizon(event, items)}${scope}</p>`
   if (unchecked.length === 0) return html`<p class="verdict good">No problems</p>`
   return html`<p class="verdict idle">No problem in ${plural(items.length, 'checked job')}</p>`
 }
@@ -179,7 +169,7 @@ export function jobsView(listing: JobList, context: ViewContext): View {
       html`<div class="row heading"><h1>Jobs</h1>${verdict(listing, count, unresolved)}${replicaCount(items)}</div>`,
       lostRecordsNotice(listing),
       shortfallNotice(listing),
-      storeEventNotice(listing.event, lostKeys.length > 0),
+      storeEventNotice(listing.event),
       gapNotice(listing, 'job'),
       uncheckedNote(listing),
       items.length + unchecked.length > 0 ? list(listing, context) : nothing,

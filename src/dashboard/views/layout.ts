@@ -1,6 +1,7 @@
 /** The frame of every page, which says how old its data is and whether the store answers. */
 import { fullTime } from '../../display/wall-time.js'
 import { assetLink } from '../assets.js'
+import type { Tone } from '../health.js'
 import { type Content, html, link } from '../html.js'
 import { type Reply, reply } from '../http.js'
 import type { Settings } from '../options.js'
@@ -58,10 +59,14 @@ export function snapshotPage<T extends Checked>(
   return frame(request, { title, content: view?.content, status: 503 }, snapshot, alert)
 }
 
+/** A live region is silent about what it has when the page loads, so a result also takes the focus. */
+export const announced = (tone: Tone, title: string, body: Content): Content =>
+  html`<div role="status" tabindex="-1" autofocus>${notice(tone, title, body)}</div>`
+
 export function errorPage(request: PageRequest, status: number, title: string, reason: string): Reply {
   const { query, key, section } = request
   const back = query.has('action') ? { job: key, reason: query.get('reason') ?? '' } : { view: section }
-  const content = [notice('bad', title, sentence(reason)), html`<p><a href="${link(back)}">Go back</a></p>`]
+  const content = [announced('bad', title, sentence(reason)), html`<p><a href="${link(back)}">Go back</a></p>`]
   return frame(request, { title, content, status })
 }
 

@@ -121,8 +121,8 @@ export class Controls {
     this.#restoring.add(key)
     const change: ControlChange = (stored) => {
       const known = this.known(key)
-      const { pauses } = hasLostChange(stored, known, this.#clock.wall()) ? known : stored
-      return { pauses, triggers: keepWithdrawals(stored, known) }
+      const { pauses, resume } = hasLostChange(stored, known, this.#clock.wall()) ? known : stored
+      return { pauses, resume, triggers: keepWithdrawals(stored, known) }
     }
     for (let tries = 0; !this.#closing.aborted; tries++) {
       try {

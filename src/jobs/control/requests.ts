@@ -93,12 +93,12 @@ export function pauseOnce(
 }
 
 /** Resolves with the pause that is in force if the operator has not seen it, and otherwise like `resumeJob()`. */
-export function resumeSeen(jobs: Jobs, { key, seen }: OperatorRequest): Promise<JobPause | boolean> {
+export function resumeSeen(jobs: Jobs, { key, by, seen }: OperatorRequest): Promise<JobPause | boolean> {
   const findUnseen = (control: Control) => {
     const pause = pauseIn(jobs, control)
     return pause && !wasSeen(seen, pause) ? pause : undefined
   }
-  return unless(findUnseen, (assertWanted) => resumeJob(jobs, key, { assertWanted }))
+  return unless(findUnseen, (assertWanted) => resumeJob(jobs, key, { by, assertWanted }))
 }
 
 function pauseIn(jobs: Jobs, control: Control): JobPause | undefined {

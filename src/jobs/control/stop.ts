@@ -54,7 +54,7 @@ export async function stopJob(jobs: Jobs, key: string, options: StopOptions, see
   const { cancelTriggers = false } = options
   check.boolean('cancelTriggers', cancelTriggers)
   // The triggers go first, so that none starts when the run ends, and one that has just started is stopped.
-  const withdrawn = cancelTriggers ? await withdrawTriggers(jobs, key, seen) : []
+  const withdrawn = cancelTriggers ? await withdrawTriggers(jobs, key, by, seen) : []
   const status = await pollUntil(jobs, jobs.clock.now() + (cancelTriggers ? START_WAIT_MS : 0), {
     first: await readStatus(jobs, key),
     read: (signal) => readStatus(jobs, key, 'none', signal),

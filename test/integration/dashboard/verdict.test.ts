@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
+import { fetchDashboard } from '../../../src/dashboard/index.js'
 import { createLeases } from '../../../src/index.js'
 import { redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
 import { MASTER, sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
@@ -10,6 +11,7 @@ import {
   ANY_NOTICE,
   fail,
   LOST,
+  stageFleet,
   stageHealthy,
   stageTrouble,
   succeed,
@@ -26,9 +28,12 @@ import { until } from '../../support/waiting/until.js'
 
 const DAY_MS = 86_400_000
 const OPTIONS = { ttlMs: 30_000, onWarning() {} }
+/** A replica's regular visits take two minutes to reach them all. */
+const JOB_COUNT = 20
+const restored = (count: number) => new RegExp(`All ${count} .*payroll .*Failed`)
 const cli = cliFixture()
 const trusting = (server) => `${server.url()}?trust-restart=yes`
-const PROMOTED = /^ Jobs Records may be lost The store was promoted from a replica/
+const PROMOTED = /Jobs (?:Nothing has failed since the store was promoted )?The store was promoted at or before/
 
 /** A page whose process has seen no earlier state. */
 async function showsAfresh(url, pattern: RegExp) {
@@ -58,9 +63,12 @@ describe('the verdict', { concurrency: 3 }, () => {
       /_failed\{key="backup"\} 1.*_failed\{key="report"\} 0/s.test(await get('/metrics')),
     )
     assert.equal(await get('/healthz'), 'ok\n')
-    await showsAfresh(trusting(server), /No problems The store started at .* may be missing/)
-    const text = await showsAfresh(`${server.url()}?max-ttl=5m`, /Records may be lost The store started at/)
-    assert.doesNotMatch(text, /No problems/)
+    await showsAfresh(
+      trusting(server),
+      /Nothing has failed since the store started The store started at .* may be missing/,
+    )
+    const text = await showsAfresh(`${server.url()}?max-ttl=5m`, /The store has a problem.*The store started at/)
+    assert.doesNotMatch(text, /No problems|Nothing has failed/)
     await server.kill()
     await server.start({ empty: true })
     await shows(/2 jobs need attention.*backup [^·]*Records lost/)
@@ -84,6 +92,31 @@ describe('the verdict', { concurrency: 3 }, () => {
     await server.kill()
     await server.start()
     assert.doesNotMatch(await shows(TROUBLE), /lost/)
+  })
+
+  test('Redis: after a flush, a page that is opened later soon has all the jobs of a live replica', async (t) => {
+    const server = await redisServer()
+    t.after(() => server.end())
+    await using app = await connect(trusting(server), OPTIONS)
+    await stageFleet(app, JOB_COUNT)
+    await server.send('FLUSHDB')
+    await showsAfresh(trusting(server), restored(JOB_COUNT))
+  })
+
+  test('Redis: a server that has become a replica is a problem of the store', async (t) => {
+    const [server, master] = await Promise.all([establishedRedis(), redisServer()])
+    t.after(() => Promise.all([server.end(), master.end()]))
+    await using app = await connect(server.url(), OPTIONS)
+    const shows = view(app)
+    await stageHealthy(app)
+    await shows(/No problems/)
+    // The master refuses the replica, which therefore keeps its records.
+    await master.send('CONFIG', 'SET', 'requirepass', 'secret')
+    await server.send('REPLICAOF', '127.0.0.1', String(master.port))
+    for (const query of ['', 'job=backup', 'view=leases'])
+      assert.doesNotMatch(await shows(/The store has a problem .* is a replica/, query), /No problems/)
+    await server.send('REPLICAOF', 'NO', 'ONE')
+    await shows(/^ Jobs (?!.*has a problem)/)
   })
 
   test('Redis: a durable server that restarts gets no notice', async (t) => {
@@ -130,6 +163,25 @@ describe('the verdict', { concurrency: 3 }, () => {
     await shows(/has lost records.*The store was promoted/)
   })
 
+  test('Sentinel: the jobs that a failover has lost return, and both pages name their horizon', async (t) => {
+    const set = await sentinelSet()
+    t.after(() => set.end())
+    const url = `redis+sentinel://${set.addresses.map(({ host, port }) => `${host}:${port}`).join()}/${MASTER}`
+    await using app = await connect(`${url}?trust-restart=yes`, OPTIONS)
+    await succeed(app, 'backup')
+    const master = await set.master()
+    await master.send('SET', 'marker', '1')
+    for (const server of set.servers) await until('it is replicated', async () => !!(await server.send('GET', 'marker')))
+    await set.stallReplication()
+    await fail(app, 'backup')
+    await stageFleet(app, JOB_COUNT)
+    await set.replaced(await set.killMaster())
+    await showsAfresh(`${url}?trust-restart=yes`, restored(JOB_COUNT + 1))
+    await using reader = await connect(`${url}?max-ttl=1s`, { ...OPTIONS, ttlMs: 1_000 })
+    await view(reader)(/ backup Nothing has failed since the store was promoted/, 'job=backup')
+    await view(reader, { prefix: 'backup' })(/ Jobs Nothing has failed since the store was promoted/)
+  })
+
   slowTest('Cluster: a failover is reported, with the time that a client has recorded', async (t) => {
     const cluster = await redisCluster()
     t.after(() => cluster.end())
@@ -165,9 +217,28 @@ describe('the verdict', { concurrency: 3 }, () => {
     await standby.stopFast()
     standby.stepClock(60_000)
     await standby.start()
-    await afresh(/No problems The store was promoted/)
+    await afresh(PROMOTED)
     standby.stepClock(DAY_MS)
     assert.doesNotMatch(await afresh(/No problems/), ANY_NOTICE)
+  })
+
+  test('PostgreSQL: a standby gets no all-clear, and the jobs that its promotion has lost return', async (t) => {
+    const { primary, clients, trusting, cutOff, failOver } = await postgresPair(t)
+    let store = primary
+    const current = new Proxy(primary, {
+      get: (_, name) => (typeof store[name] === 'function' ? store[name].bind(store) : store[name]),
+    })
+    await using app = createLeases(current, OPTIONS)
+    await cutOff()
+    await stageFleet(app, JOB_COUNT)
+    const handler = fetchDashboard(createLeases(clients['an ORM'], OPTIONS), { canRead: 'checked-by-server' })
+    const page = async () => (await handler(new Request('http://localhost/'))).text()
+    await until('the standby is reported', async () => /The store (?:cannot be read|has a problem)/.test(await page()))
+    await failOver()
+    store = trusting
+    const shows = view(createLeases(clients['a pool'], OPTIONS))
+    await shows(restored(JOB_COUNT + 1))
+    await shows(/ setup Nothing has failed since the store was promoted/, 'job=setup')
   })
 
   test('PostgreSQL: a restart gets no notice, and session locks report a promotion', async (t) => {
@@ -186,7 +257,7 @@ describe('the verdict', { concurrency: 3 }, () => {
     await showsAfresh(url, PROMOTED)
     await run('second')
     server.stepClock(120_000)
-    await showsAfresh(url, /No problems The store was promoted/)
+    await showsAfresh(url, PROMOTED)
   })
 
   test('MariaDB: a promotion is reported', async (t) => {
@@ -201,6 +272,6 @@ describe('the verdict', { concurrency: 3 }, () => {
     await replica.kill()
     replica.stepClock(60_000)
     await replica.start()
-    await afresh(clients['an ORM'], /No problems The store was promoted/)
+    await afresh(clients['an ORM'], PROMOTED)
   })
 })

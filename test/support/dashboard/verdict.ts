@@ -1,7 +1,9 @@
 /** Reads the verdict of a dashboard, and stages the jobs whose loss it must report. */
 import assert from 'node:assert/strict'
 import { fetchDashboard } from '../../../src/dashboard/index.js'
+import { schedule } from '../../../src/jobs/schedule/index.js'
 import { until } from '../waiting/until.js'
+import { RARELY } from './incidents.js'
 
 const textOf = (page: string) =>
   page
@@ -51,4 +53,14 @@ export async function stageTrouble(leases) {
 export const TROUBLE = /1 job needs attention.*backup .*Failed.*report .*Paused/
 export const LOST =
   /2 jobs need attention.*has lost records.*backup .*lost history .*had failed then.*report .*lost the pause by ada/
-export const ANY_NOTICE = /may be missing|lost/i
+export const ANY_NOTICE = /may be missing|lost|since the store|not listed/i
+
+/** Schedules `count` jobs. One runs every two seconds, and so soon notices a loss. `payroll` has failed. */
+export async function stageFleet(leases, count: number) {
+  schedule(leases, 'tick', { ...RARELY, cron: '*/2 * * * * *' }, () => {})
+  for (let index = 2; index < count; index++) schedule(leases, `sync:${index}`, RARELY, () => {})
+  schedule(leases, 'payroll', RARELY, () => Promise.reject(new Error('bank file rejected')))
+  await until('all are registered', async () => (await Array.fromAsync(leases.jobs())).filter((job) => job.schedule).length === count)
+  await leases.triggerJob('payroll', { waitMs: 30_000 })
+  await until('it has reported', async () => (await leases.replicas())[0]?.jobCount === count)
+}

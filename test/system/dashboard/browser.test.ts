@@ -175,14 +175,14 @@ test('an open page updates, keeps the keyboard focus, and shows when its server 
   assert.equal(await focused(), 'index')
   isUp = false
   await page.waitForSelector('text=This page is not updating')
-  assert.equal(await page.isVisible('text=No problems'), false)
+  assert.equal(await page.isVisible('text=since the store started'), false)
   isUp = true
-  await page.waitForSelector('text=No problems')
+  await page.waitForSelector('text=since the store started')
   await page.fill('[name=q]', 'typing')
   await leases.close()
   await page.waitForSelector('text=The store cannot be read')
   assert.equal(await page.inputValue('[name=q]:focus'), 'typing')
-  assert.equal(await page.isVisible('text=No problems'), false)
+  assert.equal(await page.isVisible('text=since the store started'), false)
 })
 
 const HOUR = 3_600_000
@@ -342,7 +342,7 @@ slowTest('each of four missed nights has a Rerun', async (t) => {
   const list = await open(t, job.url)
   await shows(list, /1 job needs attention.*3 planned times.*Work undone/s)
   await rerunInTurn(job, nights.toSpliced(1, 1))
-  await shows(list, /No problems/)
+  await shows(list, /since the store started/)
   assert.deepEqual(job.ran, [nights[1], ...nights.toSpliced(1, 1)])
 })
 
@@ -494,26 +494,29 @@ test('a full Redis is shown to a viewer who may only read, and a late start with
   t.after(() => Promise.all([app.close(), viewer.close()]).finally(() => server.end()))
   schedule(app, 'index', RARELY, () => {})
   const page = await open(t, await serve(t, nodeDashboard(viewer, { canRead: 'checked-by-server', refreshMs: 100 })))
-  await shows(page, /No problems.*Replicas: 1 alive/s)
+  await shows(page, /since the store started.*Replicas: 1 alive/s)
   assert.equal(await page.textContent('#store-alert'), '')
 
   const { options } = dailyAt(-75_000)
   const early = schedule(app, 'invoices', options, () => {})
-  assert.doesNotMatch(await shows(page, /1 job needs attention.*invoices.*Late/s), /No problems|store has a problem/)
+  assert.doesNotMatch(
+    await shows(page, /1 job needs attention.*invoices.*Late/s),
+    /No problems|since the store|store has a problem/,
+  )
   await early.stop()
   await server.send('CONFIG', 'SET', 'maxmemory', '1')
   shift.ms = 0
   schedule(app, 'invoices', options, () => {})
   assert.doesNotMatch(
     await shows(page, /The store has a problem.*out of memory.*No start is recorded yet/s),
-    /No problems|hunter2|Was:/,
+    /No problems|since the store|hunter2|Was:/,
   )
   await photograph(page, 'redis-full')
   const { code, stdout, stderr } = await cli.run(['jobs', '--check', '--store', server.url()])
   assert.match(`${code} ${stderr} ${stdout}`, /^0 .*out of memory.*invoices +new \(late\)/s)
 
   await server.send('CONFIG', 'SET', 'maxmemory', '0')
-  await shows(page, /No problems/)
+  await shows(page, /since the store started/)
   assert.equal(await page.textContent('#store-alert'), '')
 })
 

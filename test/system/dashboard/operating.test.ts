@@ -87,22 +87,26 @@ test('a double click on Confirm acts once and shows the result, across two repli
   await confirmTwice('Rerun', /Request stored|first confirmation was stored/)
   assert.equal(await runs(), 3)
   await confirmTwice('Pause', /Request stored|first confirmation was stored/)
-  await confirmTwice('Resume', /Resumed|Request stored/)
+  await confirmTwice('Resume', /pause had already ended|Request stored/)
   job.work = ({ signal }) => once(signal, 'abort')
   await app.triggerJob('report')
-  await confirmTwice('Stop run', /Request stored|Nothing is left to stop/)
+  await confirmTwice('Stop run', /Request stored|Nothing was left to stop/)
 })
 
-test('a confirmation takes the focus, and starts no second run after Back', async (t) => {
+test('a confirmation and its result take the focus, the result stays, and Back starts no second run', async (t) => {
   const { page, runs } = await stage(t, '?job=report')
   await press(page, 'Run now')
   assert.equal(await page.getAttribute(':focus', 'aria-label'), 'Run now: report')
   await photograph(page, 'confirmation')
   await page.keyboard.press('Tab')
-  // The first refresh removes the notice of the result, possibly before the test has seen it.
-  await Promise.all([page.waitForResponse(/done=1/), page.keyboard.press('Enter')])
-  await page.waitForSelector('button:text("Confirm")', { state: 'detached' })
+  await page.keyboard.press('Enter')
+  await page.waitForSelector('[role=status]:focus')
   assert.equal(await runs(), 1)
+  await page.waitForSelector('td .badge:text("Succeeded")')
+  await refreshed(page)
+  assert.match(await page.textContent('[role=status]:focus'), /Request stored/)
+  assert.equal(new URL(page.url()).search, '?job=report')
+  await photograph(page, 'result')
   await page.goBack()
   await refreshed(page)
   await press(page, 'Confirm')
@@ -200,11 +204,43 @@ test("a long reason is kept, and so is another operator's pause", async (t) => {
   const theirs = await app.pauseJob('report', { by: 'bob', reason: 'migration', forMs: 3_600_000 })
   await press(page, 'Confirm')
   assert.match(await page.textContent('main'), /Nothing was changed.*already paused by bob .*until \d.*\(migration\)/s)
+  await page.waitForSelector('[role=status]:focus')
   assert.deepEqual((await app.history('report')).pause, theirs)
   await photograph(page, 'paused-by-another')
   await app.resumeJob('report')
   await page.click('text=Go back')
   assert.equal(await page.inputValue('[name=reason]'), reason.slice(22))
+})
+
+test('a reason that is edited on the confirmation is stored', async (t) => {
+  const { app, page } = await stage(t, '?job=report')
+  await page.fill('[name=reason]', 'upgarde')
+  await press(page, 'Pause')
+  await page.fill('[name=reason]', 'upgrade & "more" #1')
+  await refreshed(page)
+  await photograph(page, 'edited-reason')
+  assert.doesNotMatch(await page.innerText('main'), /upgarde/)
+  await press(page, 'Confirm')
+  await page.waitForSelector('text=Paused by ada')
+  assert.equal((await app.history('report')).pause.reason, 'upgrade & "more" #1')
+})
+
+test('without the script, a confirmation shows the reason, and has no field that it would ignore', async (t) => {
+  const { page } = await stage(t, '?job=report&confirm=pause&reason=upgrade', { javaScriptEnabled: false })
+  assert.match(await page.innerText('main'), /Reason: upgrade/)
+  assert.equal(await page.locator('[name=reason]:visible').count(), 0)
+})
+
+test('the verdict of both pages is neutral on a store that has just started', async (t) => {
+  const { app, page } = await stage(t, '')
+  await app.triggerJob('report', { waitMs: 60_000 })
+  for (const name of ['horizon-list', 'horizon-job']) {
+    await page.waitForSelector('.heading .idle:text("Nothing has failed since the store started")')
+    await refreshed(page)
+    assert.equal(await page.locator(':is(.heading, .jobs) :is(.badge, .verdict).good').count(), 0)
+    await photograph(page, name)
+    if (name === 'horizon-list') await page.click('a.key')
+  }
 })
 
 test('a write that has failed is shown as past', async (t) => {

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { fetchDashboard } from '../../../src/dashboard/index.js'
 import { createLeases } from '../../../src/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
@@ -83,7 +84,8 @@ test('Resume leaves a pause that is newer than its page, or has been changed', a
   const { leases, button, confirm } = await setUp(t)
   await leases.pauseJob('a', { by: 'ada' })
   const resume = await button('resume')
-  assert.deepEqual([await confirm(resume), await confirm(resume)], [STORED, '?job=a&done=already-resume'])
+  assert.equal(await confirm(resume), STORED)
+  assert.match(await confirm(resume), /done=already-resume/)
   await leases.pauseJob('a', { by: 'bob' })
   assert.match(await confirm(resume), /^409 .*since been paused by bob/s)
   const again = await button('resume')
@@ -129,4 +131,44 @@ test('Stop run cancels the retry of a run that has failed since the button was p
   assert.equal(await button('stop'), stop)
   assert.equal(await confirm(stop), STORED)
   await reaches(({ retry }) => !retry)
+})
+
+test('the page after Confirm has the change, although another process has made it', async (t) => {
+  const { leases, button, confirm, follow } = await setUp(t)
+  const other = fetchDashboard(leases, { canRead: () => true, refreshMs: 60_000 })
+  const get = async (query: string) => (await other(new Request(`http://localhost/${query}`))).text()
+  for (const query of ['', '?job=a']) assert.doesNotMatch(await get(query), /Paused by/)
+  const next = await confirm(await follow(await button('pause')))
+  for (const query of [next, '']) assert.match(await get(query), /Paused by ada/)
+})
+
+test('a late Resume says that nothing was changed, and whether the job has run since', async (t) => {
+  const { leases, button, confirm, show } = await setUp(t)
+  await leases.triggerJob('a', { waitMs: 30_000 })
+  await sleep(5)
+  await leases.pauseJob('a')
+  const resume = await button('resume')
+  await leases.resumeJob('a')
+  const page = await show(await confirm(resume))
+  assert.match(page, /Nothing was changed.*The pause had already ended/)
+  assert.doesNotMatch(page, /has run/)
+  await leases.triggerJob('a', { waitMs: 30_000 })
+  assert.match(await show(await confirm(resume)), /already ended\. The job has run: .*\(succeeded\)/)
+})
+
+test('a late withdrawal says that nothing was changed, and whether the trigger has run', async (t) => {
+  const { leases, reaches, button, confirm, show } = await setUp(t)
+  const blocker = await leases.acquire('a')
+  await leases.triggerJob('a')
+  const withdrawn = await button('withdraw')
+  await leases.stopJob('a', { cancelTriggers: true })
+  await leases.triggerJob('a')
+  const late = await button('withdraw')
+  await blocker.release()
+  await reaches(({ runs }) => runs[0]?.outcome === 'succeeded')
+  assert.match(await show(await confirm(late)), /Nothing was changed.*The job has run: .*\(succeeded\)/)
+  assert.match(await show(await confirm(withdrawn)), /Nothing was changed(?!.*has run)/)
+  await using _again = await leases.acquire('a', { waitMs: 30_000 })
+  await leases.triggerJob('a')
+  assert.match(await confirm(late), /^409 .*Nothing was changed.*The job has run already; a trigger is waiting/s)
 })

@@ -120,7 +120,8 @@ describe('the verdict', { concurrency: true }, () => {
     await shows(/1 job needs attention.*no longer has: report\./)
     await shows(/Records lost .*lost the pause by ada/, 'job=report')
     await next.pauseJob('report')
-    assert.doesNotMatch(await shows(/No problems/), ANY_NOTICE)
+    await shows(/^ Jobs Nothing has failed since the store lost records The store lost records at .*All 2 /)
+    await shows(/^ backup Nothing has failed since the store lost records /, 'job=backup')
   })
 
   test('a schedule that registers again does not hide its lost failure, and clearing it ends the notice', async (t) => {
@@ -131,22 +132,23 @@ describe('the verdict', { concurrency: true }, () => {
     const next = await replace(async (leases) => void (await register(leases, 'invoices')))
     await shows(/1 job needs attention.*had failed then\. Records lost/)
     await next.clearHistory('invoices')
-    await shows(/^(?!.*lost)/)
+    await shows(/^(?!.*(?:has lost|Records lost))/)
   })
 
-  test('a lost resume is reported', async (t) => {
-    const { app, shows, replace, state } = setUp(t)
-    const old = state.store
-    await succeed(app, 'report')
-    await app.pauseJob('report')
-    await replace(async (leases) => {
-      await succeed(leases, 'report')
-      await leases.pauseJob('report')
-      await leases.resumeJob('report')
-    })
-    await shows(/No problems/)
-    state.store = old
-    await shows(/lost the end of this pause/)
+  test('a replica that reports more jobs than the store lists withholds the all-clear', async (t) => {
+    const { app, open, shows, state } = setUp(t)
+    const [web, other] = [open(state.store, { label: 'web' }), open(state.store)]
+    for (const key of ['a', 'b']) await register(web, key)
+    for (const key of ['c', 'd']) await register(other, key)
+    await shows(/No problems Replicas: 2 alive/)
+    await app.clearHistory('b')
+    const text = await shows(/The replica web reports 2 jobs, but the store lists 1 of them/)
+    assert.doesNotMatch(text, /No problems/)
+    assert.doesNotMatch(await view(app, { prefix: 'c' })(/No problems/), ANY_NOTICE)
+    for (const key of ['a', 'c', 'd']) await app.clearHistory(key)
+    assert.doesNotMatch(await shows(/lists 0 of them/), /No jobs yet/)
+    await Promise.all([web.close(), other.close()])
+    await shows(/^(?!.*not listed)/)
   })
 
   test('keys that were used once get no rows, and their notice ends after a day', async (t) => {
@@ -233,17 +235,22 @@ describe('the verdict', { concurrency: true }, () => {
     assert.deepEqual(await findLosses(), [])
   })
 
-  test("a store's start is mentioned for a day, and a promotion first withholds the all-clear", async (t) => {
+  test("a store's start or promotion limits the verdict of both pages for a day", async (t) => {
     const { app, shows, state } = setUp(t)
     await stageHealthy(app)
     state.probe = { dataLoss: { cause: 'start', agoMs: 23 * HOUR_MS } }
-    await shows(/No problems The store started at .* Earlier runs and pauses may be missing/)
-    await shows(/The store started at/, 'job=backup')
+    await shows(
+      /^ Jobs Nothing has failed since the store started The store started at .* Earlier runs and pauses may be missing/,
+    )
+    await shows(/^ backup Nothing has failed since the store started The store started at/, 'job=backup')
+    await fail(app, 'report')
+    await succeed(app, 'report', 'third')
+    await shows(/^ Jobs No failure is open since the store started/)
     await shows(/The store started at.*has no history/, 'job=unknown')
     state.probe = { dataLoss: { cause: 'promotion' } }
-    await shows(/^ Jobs Records may be lost The store was promoted/)
+    await shows(/^ Jobs Nothing has failed since the store was promoted/)
     state.probe = { dataLoss: { cause: 'promotion', agoMs: 60_000 } }
-    await shows(/No problems The store was promoted/)
+    await shows(/since the store was promoted The store was promoted/)
     state.probe = { dataLoss: { cause: 'promotion', agoMs: 24 * HOUR_MS } }
     await shows(/No problems All/)
   })
