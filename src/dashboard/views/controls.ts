@@ -4,7 +4,6 @@ import { countWaiting, excessBytesOf } from '../../display/job-reasons.js'
 import { listTimes, timeToRerun, undoneTimes } from '../../display/undone.js'
 import { fullTime } from '../../display/wall-time.js'
 import type { JobRun } from '../../index.js'
-import { endOf } from '../../jobs/control/format.js'
 import { wasSeen } from '../../util/seen.js'
 import { ACTIONS, addressOf, findAction, newRequestId, plannedAtOf, runOf, seenOf, seenRuns } from '../actions.js'
 import { isRunning, type Job, type Tone } from '../health.js'
@@ -69,7 +68,7 @@ function result(job: Job, done: string, seen: string | undefined): Content {
       run && ` The job has run: it started at ${fullTime(Number(run.startedAt), zoneOf(job))} (${shownOutcome(run)}).`,
     ])
   const ended = job.control?.pauses.find((pause) => pause.resumedAt ?? !job.pause)
-  const later = job.runs.filter(({ startedAt }) => ended && Number(startedAt) >= endOf(ended))
+  const later = job.runs.filter(({ startedAt }) => ended && Number(startedAt) >= Number(ended.resumedAt ?? ended.until))
   if (done === 'already-resume') return tooLate('The pause had already ended.', later)
   if (done === 'already-stop') return tooLate('Nothing was left to stop or withdraw.', seenRuns(job, seen))
   if (!done.startsWith('already'))
