@@ -60,7 +60,8 @@ export async function stageFleet(leases, count: number) {
   schedule(leases, 'tick', { ...RARELY, cron: '*/2 * * * * *' }, () => {})
   for (let index = 2; index < count; index++) schedule(leases, `sync:${index}`, RARELY, () => {})
   schedule(leases, 'payroll', RARELY, () => Promise.reject(new Error('bank file rejected')))
-  await until('all are registered', async () => (await Array.fromAsync(leases.jobs())).filter((job) => job.schedule).length === count)
+  const scheduled = async () => (await Array.fromAsync(leases.jobs())).filter((job) => job.schedule)
+  await until('all are registered', async () => (await scheduled()).length === count)
   await leases.triggerJob('payroll', { waitMs: 30_000 })
   await until('it has reported', async () => (await leases.replicas())[0]?.jobCount === count)
 }

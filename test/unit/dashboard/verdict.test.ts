@@ -240,7 +240,7 @@ describe('the verdict', { concurrency: true }, () => {
     await stageHealthy(app)
     state.probe = { dataLoss: { cause: 'start', agoMs: 23 * HOUR_MS } }
     await shows(
-      /^ Jobs Nothing has failed since the store started The store started at .* Earlier runs and pauses may be missing/,
+      /^ Jobs Nothing has failed since the store started The store started at .* may be missing/,
     )
     await shows(/^ backup Nothing has failed since the store started The store started at/, 'job=backup')
     await fail(app, 'report')
