@@ -13,8 +13,9 @@ import { describeLongRun } from '../display/long-run.js'
 import { countUndone, hasRerunsLeft, unresolvedProblem } from '../display/undone.js'
 import { fullTime } from '../display/wall-time.js'
 import type { JobStatus } from '../index.js'
+import type { Control } from '../jobs/control/format.js'
 import type { StoreProblem } from '../jobs/store-problems.js'
-import type { Loss } from './lost-records.js'
+import { describeHorizon, type Horizon, type Loss } from './lost-records.js'
 
 export interface Job extends JobStatus {
   /** The job is expected, but has no history. */
@@ -23,6 +24,9 @@ export interface Job extends JobStatus {
   readonly isUnverified?: true
   /** The store lacks records of the job that an earlier read had. */
   readonly loss?: Loss
+  /** These two are set on the job's own page. */
+  readonly control?: Control | undefined
+  readonly horizon?: Horizon | undefined
 }
 
 export const withDoubt = (job: Job, problems: readonly StoreProblem[]): Job =>
@@ -64,6 +68,7 @@ function assessState(job: Job, wall: number): Health {
   if (job.waitsForPlace) return { group: 'problems', word: 'waiting', tone: 'warn' }
   if (detailsError !== undefined) return { group: 'problems', word: 'incomplete', tone: 'warn' }
   if (runs[0]?.outcome === 'unrecorded') return { group: 'other', word: 'unrecorded', tone: 'idle' }
+  if (state === 'ok' && job.horizon) return { group: 'other', word: describeHorizon(job.horizon, [job]), tone: 'idle' }
   return { group: 'other', word: state === 'ok' ? 'OK' : state, tone: state === 'ok' ? 'good' : 'idle' }
 }
 
@@ -91,7 +96,6 @@ function describeLoss(job: Job, { part, mark, problem }: Loss): string {
   const state = { failed: 'had failed', overdue: 'was overdue' }[problem as string]
   const trouble = state ? `; the job ${state} then` : ''
   if (part === 'history') return `the store has lost history that ${seen}${trouble}`
-  if (part === 'resume') return `the store has lost the end of this pause, which ${seen}${trouble}`
   return `the store has lost the pause by ${mark.pause?.by} that ${seen}${trouble}`
 }
 

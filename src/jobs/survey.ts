@@ -5,7 +5,8 @@ import { HistoryRecord } from './history/record.js'
 import { type JobStatus, statusOf } from './history/status.js'
 import type { Jobs } from './jobs.js'
 import type { Mark } from './marks.js'
-import { type Histories, listHistories, statusesOf } from './queries.js'
+import { type Histories, listHistories, replicaListFor, statusesOf } from './queries.js'
+import { isPresent, type Replica, type ReplicaList } from './replicas/status.js'
 import { MAX_RETAIN_MS, SlotRecord } from './slot-record.js'
 
 /** A job of which only the history was read. `label` is the host of its last run. */
@@ -24,6 +25,8 @@ export interface Survey {
   readonly unchecked: readonly UncheckedJob[]
   /** Whether the history of one of those shows a problem or a run in progress, or suggests a pause. */
   readonly isTruncated: boolean
+  /** A live replica with more jobs than are `listed`. It counts the whole namespace, so a prefix prevents this. */
+  readonly shortfall?: (Replica & { readonly listed: number }) | undefined
 }
 
 /** What a history shows by itself, in the order in which the jobs are checked. */
@@ -33,14 +36,29 @@ type Kind = (typeof KINDS)[number]
 /** Checks every scheduled job, and up to `limit` others. Keys that have succeeded once have their own limit too. */
 export async function surveyJobs(jobs: Jobs, prefix: string, limit: number, singlesLimit = limit): Promise<Survey> {
   const histories = await listHistories(jobs, prefix)
+  const replicaList = replicaListFor(jobs, 'all')
   const { wanted, ...rest } =
     histories.size <= Math.min(limit, singlesLimit)
       ? { wanted: [...histories.keys()], unchecked: [], isTruncated: false }
       : await choose(jobs, histories, limit, singlesLimit)
   const items: JobStatus[] = []
   const marks = new Map<string, Mark>()
-  for await (const status of statusesOf(jobs, wanted, histories, 'all', undefined, marks)) items.push(status)
-  return { readAt: jobs.clock.wall(), items, marks, ...rest }
+  for await (const status of statusesOf(jobs, wanted, histories, 'all', undefined, marks, replicaList))
+    items.push(status)
+  const replicas = await replicaList
+  const shortfall = prefix === '' && Array.isArray(replicas) ? findShortfall(replicas, items) : undefined
+  return { readAt: jobs.clock.wall(), items, marks, shortfall, ...rest }
+}
+
+/** A job counts for each replica that may have it, such as one with too many keys for a filter. */
+function findShortfall(all: ReplicaList, jobs: readonly JobStatus[]): Survey['shortfall'] {
+  for (const { replica, filter } of all.filter((each) => isPresent(each.replica))) {
+    const mayHave = ({ replicas, problem }: JobStatus) =>
+      replicas ? filter.length === 0 || replicas.list.includes(replica) : problem === 'unreadable'
+    const listed = jobs.filter(mayHave).length
+    if (listed < replica.jobCount) return { ...replica, listed }
+  }
+  return undefined
 }
 
 async function choose({ clock }: Jobs, histories: Histories, limit: number, singlesLimit: number) {

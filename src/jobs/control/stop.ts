@@ -54,7 +54,7 @@ export async function stopJob(jobs: Jobs, key: string, options: StopOptions, see
   const { cancelTriggers = false } = options
   check.boolean('cancelTriggers', cancelTriggers)
   // The triggers go first, so that none starts when the run ends, and one that has just started is stopped.
-  const withdrawn = cancelTriggers ? await withdrawTriggers(jobs, key, seen) : []
+  const withdrawn = cancelTriggers ? await withdrawTriggers(jobs, key, by, seen) : []
   const status = await pollUntil(jobs, jobs.clock.now() + (cancelTriggers ? START_WAIT_MS : 0), {
     first: await readStatus(jobs, key),
     read: (signal) => readStatus(jobs, key, 'none', signal),
@@ -84,9 +84,9 @@ async function stopRun(
   const entry = record.runs.find(({ startedAt, slot, trigger }) =>
     run.startedAt ? startedAt === +run.startedAt : (trigger?.plannedAt ?? slot) === Number(run.slot),
   )
-  if (!entry?.stoppable) return { outcome: 'unsupported', run }
+  if (entry?.startedAt === undefined) return { outcome: 'unsupported', run }
 
-  const { fence = '', startedAt = 0 } = entry
+  const { fence = '', startedAt } = entry
   // Even the last attempt gets a successor if a shutdown interrupts it.
   const plannedAt = typeof entry.slot === 'number' && record.attemptsAt(entry.slot) > 0 ? entry.slot : undefined
   const stop = { by, at: Math.floor(jobs.clock.wall()), fence, startedAt }
