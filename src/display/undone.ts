@@ -3,7 +3,7 @@ import type { RunSummary } from '../jobs/archive/status.js'
 import { rerunObstacle } from '../jobs/control/rerun.js'
 import { gapsOf, isSurelyMissed, spansOf } from '../jobs/history/gaps.js'
 import { MAX_RUNS } from '../jobs/history/record.js'
-import type { JobRun, JobStatus } from '../jobs/history/status.js'
+import { decisiveRun, type JobRun, type JobStatus } from '../jobs/history/status.js'
 import { DAY_MS } from '../jobs/slot-record.js'
 import { zoneOf } from './job-fields.js'
 import { isScheduled } from './job-reasons.js'
@@ -74,7 +74,7 @@ export const undoneTimes = (job: JobStatus): UndoneTime[] =>
 /** A withdrawn trigger that runs after all could repeat the work of a rerun. */
 export const mayOfferRerun = ({ triggers = [] }: JobStatus): boolean => !triggers.some((each) => each.mayStillRun)
 
-export const lastEnded = ({ runs }: JobStatus): JobRun | undefined => runs.find(({ outcome }) => outcome !== 'running')
+export const lastEnded = ({ runs }: JobStatus): JobRun | undefined => decisiveRun(runs)
 
 /** Returns the time of the last run, if that was a "Run now" which has started, and may have done part of its work. */
 export function unfinishedRunNow(job: JobStatus): Date | undefined {
@@ -110,6 +110,35 @@ export function timeToRerun(job: JobStatus): Date | undefined {
   return (recent.find(({ slot }) => isPlanned(job, +slot)) ?? recent[0])?.slot
 }
 
+/** Says what a loss of the store's data leaves unknown about the job's undone times, or about the given ones. */
+export function describeDoubts(job: JobStatus, times?: readonly UndoneTime[]): string[] {
+  times ??= job.runs.some(({ dataLossAt }) => dataLossAt) ? undoneTimes(job) : []
+  const doubted = times.filter(({ slot, run }) => run.dataLossAt && (run.attempt || slot <= run.dataLossAt))
+  return [...Map.groupBy(doubted, ({ run }) => run.outcome)].map(([outcome, group]) => {
+    const [list, at] = [listTimes(job, group), fullTime(Number(group.at(-1)?.run.dataLossAt), zoneOf(job))]
+    return outcome === 'missed'
+      ? `the job may have run for ${list}, because the store may have lost records at or before ${at}; ` +
+          'check whether the work was done before you rerun it'
+      : `the job succeeded for ${list}, but a failover at or before ${at} may have lost its writes; ` +
+          'if it writes to the same server as holdfast, check its data, and rerun it if the writes are missing'
+  })
+}
+
+/** Returns what an operator must know before a run for the time is triggered. */
+export function rerunCaution(job: JobStatus, time: number): string | undefined {
+  if (time > Number(gapsOf(job)?.readAt) && nextAfter(job, time - 1) === time)
+    return 'that time is still planned, so its work would be done twice, or skipped then by guard.once()'
+  const spansTime = (run: JobRun) => spansOf(job, run).some(({ slot, first = slot }) => first <= time && time <= slot)
+  const run = entriesOf(job, time)[0] ?? job.runs.find(spansTime)
+  return run && describeDoubts(job, [{ slot: new Date(time), run }])[0]
+}
+
+/** Says which later run has succeeded for the time of a failure. */
+export function resolutionOf(job: JobStatus, run: JobRun): string | undefined {
+  const [last] = isUndone(run) && (run.count ?? 1) === 1 ? entriesOf(job, +run.slot) : []
+  return last?.outcome === 'succeeded' ? `resolved by ${last.trigger ? 'a rerun' : 'a retry'}` : undefined
+}
+
 export const listTimes = (job: JobStatus, times: readonly UndoneTime[]): string =>
   times.map(({ slot }) => exactTime(+slot, zoneOf(job))).join(', ')
 
@@ -129,11 +158,11 @@ function countEarlierMisses(job: JobStatus, entry: JobRun): number {
 function countListed(job: JobStatus): string | undefined {
   const listed = listedTimes(job)
   const count = job.runs.reduce((sum, run) => sum + countEarlierMisses(job, run), listed.length)
-  if (count > 1) return `${count} planned times failed or were missed, and have not been rerun successfully`
+  const doubt = describeDoubts(job).length > 0 ? 'may be undone' : undefined
+  const what = doubt ?? `failed or ${count > 1 ? 'were' : 'was'} missed`
+  if (count > 1) return `${count} planned times ${what}, and have not been rerun successfully`
   const isExplained = isInTrouble(job) && listed[0]?.run === lastEnded(job)
-  return count === 1 && !isExplained
-    ? '1 planned time failed or was missed, and has not been rerun successfully'
-    : undefined
+  return count === 1 && !isExplained ? `1 planned time ${what}, and has not been rerun successfully` : undefined
 }
 
 /** Returns whether newer entries may have pushed a time that still needs a rerun out of the job's last ten runs. */

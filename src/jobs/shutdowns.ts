@@ -1,5 +1,6 @@
 /** An attempt that an orderly shutdown interrupts costs no retry. See `docs/internals/jobs.md`. */
 
+import type { StoredRun } from './history/format.js'
 import { wasShutDown } from './history/job-run.js'
 import type { HistoryRecord } from './history/record.js'
 import type { SlotRecord } from './slot-record.js'
@@ -7,12 +8,16 @@ import type { SlotRecord } from './slot-record.js'
 /** Further shutdowns count as failures, so that a job which outlasts every process ends with an alert. */
 export const MAX_FREE_SHUTDOWNS = 5
 
+/** 0.11.0 does not store `interrupted`. */
+export const wasInterrupted = ({ retry, interrupted, outcome, error }: StoredRun): boolean =>
+  !!retry && (interrupted === 1 || wasShutDown(outcome, error))
+
 /** Returns how many attempts at a planned time have cost no retry. */
 export function shutdownsAt(record: HistoryRecord | undefined, time: number): number {
   let count = 0
-  for (const { shutdowns, retry, outcome, error } of record?.runsOf(time).reverse() ?? []) {
+  for (const run of record?.runsOf(time).reverse() ?? []) {
     // An entry of 0.10.0 has no count.
-    count = Math.max(count, shutdowns ?? count + Number(!!retry && wasShutDown(outcome, error)))
+    count = Math.max(count, run.shutdowns ?? count + Number(wasInterrupted(run)))
   }
   return Math.min(count, MAX_FREE_SHUTDOWNS)
 }

@@ -13,10 +13,11 @@ import {
   hasNoMessage,
   isAbandoned,
   lacksMessage,
+  nextStartOf,
 } from '../../display/job-reasons.js'
 import { describeLongRun } from '../../display/long-run.js'
 import { describeProgress } from '../../display/progress.js'
-import { countUndone, describeUndone } from '../../display/undone.js'
+import { countUndone, describeDoubts, describeUndone, resolutionOf } from '../../display/undone.js'
 import { fullTime, shortTime } from '../../display/wall-time.js'
 import type { JobRun, JobStatus } from '../../jobs/history/status.js'
 import { detailFields, replicaNotes } from './job-details.js'
@@ -92,7 +93,7 @@ export function formatJobTable(jobs: readonly JobStatus[], wall: number, width: 
           run.label ?? '-',
         ]
       : ['-', '-', '-', '-']
-    const next = isAbandoned(job, wall) ? '-' : timeCell(job, job.nextRunAt, wall)
+    const next = isAbandoned(job, wall) ? '-' : timeCell(job, nextStartOf(job), wall)
     return [
       job.key,
       formatState(job, wall),
@@ -116,6 +117,7 @@ const notesOn = (job: JobStatus, wall: number): string[] =>
     describeWaitForPlace(job),
     ...describePending(job),
     countUndone(job),
+    ...describeDoubts(job),
   ].flatMap((note) => (note ? `${job.key}: ${note}` : []))
 
 /** Formats the output of `holdfast history`. `more` are further fields. */
@@ -125,7 +127,9 @@ export function formatHistory(
   wall: number,
   width: number | null,
 ): string {
-  const { key, runs, lastSuccessAt, nextRunAt, overdueAt, confirmedAt, lastFailure } = job
+  const { key, runs, lastSuccessAt, overdueAt, confirmedAt, lastFailure } = job
+  const nextRunAt = nextStartOf(job)
+  const failure = lastFailure && [describeRun(lastFailure, zoneOf(job)), resolutionOf(job, lastFailure) ?? []]
   const why = explain(job, wall)
   const noMessage = explainNoMessage(job)
   const zone = zoneOf(job)
@@ -138,6 +142,7 @@ export function formatHistory(
     ['running', describeLongRun(job, wall)],
     ['waiting', describeWaitForPlace(job)],
     ['undone', describeUndone(job)],
+    ...describeDoubts(job).map((text) => ['caution', text] as const),
     ['dropped', describeDropped(job, wall)],
     ...describePending(job).map((text) => ['pending', text] as const),
     ['schedule', formatSchedule(job)],
@@ -146,7 +151,7 @@ export function formatHistory(
     ['overdue after', overdueAt && fullTime(+overdueAt, zone)],
     ['confirmed', confirmedAt && fullTime(+confirmedAt, zone)],
     ['asleep until', job.wakesAt && fullTime(+job.wakesAt, zone)],
-    ['last failure', lastFailure && describeRun(lastFailure, zone)],
+    ['last failure', failure?.flat().join(', ')],
     ...detailFields(job),
     ...more,
     ['failed runs', hasNoMessage(job) && runs.some(lacksMessage) && !why?.includes(noMessage) ? noMessage : undefined],

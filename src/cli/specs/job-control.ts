@@ -69,7 +69,7 @@ export const TRIGGER_FLAGS = {
   force: {
     name: 'force',
     needs: ['planned-at'],
-    help: 'with --planned-at: trigger the time even if it has succeeded, is running or is queued',
+    help: 'with --planned-at: trigger the time even if it has succeeded, may have run, is running or has yet to run',
   },
   waitMs: {
     name: 'wait',

@@ -13,7 +13,7 @@ import {
 import { nextTimes } from '../../display/next-times.js'
 import { remedies } from '../../display/remedies.js'
 import { keyCommand } from '../../display/shell.js'
-import { describeUndone, type UndoneTime, undoneTimes } from '../../display/undone.js'
+import { describeDoubts, describeUndone, resolutionOf, type UndoneTime, undoneTimes } from '../../display/undone.js'
 import type { JobRun, Replica } from '../../index.js'
 import { formatDuration } from '../../util/format-duration.js'
 import { ACTIONS, offersReruns } from '../actions.js'
@@ -36,7 +36,8 @@ const bothTimes = (job: Job, date: Date | undefined, wall: number): Content =>
   html`<div>${absoluteTime(date, wall, zoneOf(job))}
     <span class="muted">· ${relativeTime(date, wall, zoneOf(job))}</span></div>`
 
-const outcomeBadge = (run: JobRun): Content => badge(OUTCOME_TONES[shownOutcome(run)], shownOutcome(run))
+const outcomeBadge = (run: JobRun, resolution: string | undefined): Content =>
+  html`${badge(OUTCOME_TONES[shownOutcome(run)], shownOutcome(run))} ${resolution && badge('good', resolution)}`
 
 function describeRun(run: JobRun): string {
   const { count = 1, attempt = 1, trigger, stoppedBy, holder } = run
@@ -60,7 +61,7 @@ function lastFailure(job: Job, wall: number): Content {
   const frames = framesToShow(run).map((frame) => `    ${frame}`)
   const lines = message?.trimEnd().replaceAll('\t', '    ').split(/\r?\n/).concat(frames)
   return [
-    html`<div class="row spread"><p>${outcomeBadge(run)} on <b>${label}</b>
+    html`<div class="row spread"><p>${outcomeBadge(run, resolutionOf(job, run))} on <b>${label}</b>
       <span class="muted">${describeRun(run) && `· ${describeRun(run)}`}</span></p>
       ${bothTimes(job, endedAt, wall)}</div>`,
     progressBar(run),
@@ -78,7 +79,7 @@ function runTable(job: Job, { wall, settings }: ViewContext): Content {
     const times = offered.filter((each) => each.run === run)
     const isShared = Number(run.count) > 1
     return [
-      html`<div class="row">${outcomeBadge(run)}
+      html`<div class="row">${outcomeBadge(run, resolutionOf(job, run))}
         ${!isShared && times.map(({ slot }) => rerunButton(job, slot))}</div>`,
       note(describeRun(run)),
       run.outcome !== 'running' && progressBar(run),
@@ -104,6 +105,7 @@ function overview({ job, holding }: JobDetails, wall: number): Content {
     }${holding.heldForMs !== undefined && `, for ${formatDuration(holding.heldForMs)}`}`
   return fields([
     ['schedule', job.schedule && html`<code>${formatSchedule(job)}</code>`],
+    ['next retry', bothTimes(job, job.retry?.from, wall)],
     ['next times', times.length > 0 && times.map((time) => bothTimes(job, time, wall))],
     ['last success', bothTimes(job, job.lastSuccessAt, wall) ?? 'none recorded'],
     ['overdue after', bothTimes(job, job.overdueAt, wall)],
@@ -155,6 +157,7 @@ export function jobView(details: JobDetails, context: ViewContext): View {
     ...describePending(job),
     ignoredStop && `the last run was not stopped: ${ignoredStop}`,
     !job.isUnverified && describeUndone(job),
+    ...describeDoubts(job),
     describeDropped(job, wall),
   ].flatMap((text) => (text ? html`<p>${sentence(text)}</p>` : []))
   const content = html`<div class="row spread">

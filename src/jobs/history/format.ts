@@ -61,6 +61,10 @@ export interface StoredRun extends Ordered {
   readonly retryDelayMs?: number
   /** How many attempts at the planned time a shutdown has interrupted at no cost, up to and including this one. */
   readonly shutdowns?: number
+  /** Set if this attempt is one of them. */
+  readonly interrupted?: 1
+  /** When the store may have lost the starts of these missed times, or a failover has lost this run's entry. */
+  readonly dataLossAt?: number
   /** Set if the run has used up a named slot before its work: how long the store must keep it. See `storedMs`. */
   readonly keepMs?: number
   /** The request, if the slot is that of a trigger. */
@@ -235,7 +239,7 @@ export const isRun = objectOf(
     ...{ digest: isText, label: isText, fence: isText, stoppedBy: isText, error: isText, holder: isText },
     ...{ revised: isTime, startedAt: isTime, endedAt: isTime, aliveAt: isTime, twin: isTime },
     ...{ count: isNumber, keepMs: isNumber, retryDelayMs: isNumber, first: isTime, previous: isTime },
-    shutdowns: isNumber,
+    ...{ shutdowns: isNumber, dataLossAt: isTime },
     progress: tupleOf(isCount, isCount, isCount, nullable(isCount)),
     retry: tupleOf(isNumber, nullable(isTimeOrNever)),
     trigger: objectOf({ id: isText, by: isText, plannedAt: isTime }),

@@ -7,6 +7,7 @@ import type { JobTrigger } from '../control/status.js'
  * - `lost`: the lease ended before the work did.
  * - `missed`: the catch-up window of the planned time has closed or the trigger has expired, with no start on record.
  * - `unknown`: the run has no recorded end, and no longer holds the key. Its process has died or is blocked.
+ *   With `dataLossAt`, the work returned, but a failover may have lost its writes.
  * - `unrecorded`: the slot was used by a caller that keeps no history.
  */
 export type RunOutcome = 'running' | 'succeeded' | 'failed' | 'lost' | 'missed' | 'unknown' | 'unrecorded'
@@ -37,8 +38,18 @@ export interface JobRun {
   readonly count?: number
   /** With `missed`: who held the key when a scheduler last tried to start the run. */
   readonly holder?: string
+  /**
+   * When the store lost records, or may have. With `missed`, the times up to then may have run. With `unknown`, a
+   * failover has lost the record of a success, and perhaps what the run wrote to the same server.
+   */
+  readonly dataLossAt?: Date
+  /** Set if a shutdown ended the run, and its schedule allows another attempt. It is never the `lastFailure`. */
+  readonly interrupted?: true
 }
 
 /** Returns whether `close()` ended the run before its work had finished. */
 export const wasShutDown = (outcome: RunOutcome, error: string | undefined): boolean =>
   outcome === 'lost' && !!error?.endsWith('ERR_LEASE_LOST closed')
+
+export const describeDoubt = ({ outcome, dataLossAt }: JobRun): string | undefined =>
+  dataLossAt && (outcome === 'missed' ? 'may have run' : 'a failover may have lost its writes')

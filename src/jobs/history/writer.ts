@@ -1,8 +1,9 @@
 import type { ResolvedAcquireOptions } from '../../core/options.js'
 import type { Timer } from '../../runtime/environment.js'
+import { within } from '../../util/within.js'
 import type { LockedRecord, LockOptions, SideRecords } from '../side-records.js'
 import { historyRecord } from './format.js'
-import { HistoryRecord } from './record.js'
+import { HistoryRecord, type Loss } from './record.js'
 
 /** The end of a run that is shorter than this needs no second lease. */
 const LINGER_MS = 2_000
@@ -15,6 +16,7 @@ export interface WriterOptions extends Pick<LockOptions, 'isObsolete'> {
   readonly accepts?: (value: string) => boolean
   /** Set if the job is known to have no `skipWhileRunning`. */
   readonly neverSkips?: boolean | undefined
+  readonly findLoss?: () => Promise<Loss | undefined>
 }
 
 interface OpenRecord {
@@ -32,6 +34,7 @@ export class HistoryWriter {
   readonly #accepts: (value: string) => boolean
   readonly #neverSkips: boolean
   readonly #lock: LockOptions
+  readonly #findLoss: WriterOptions['findLoss']
   #changes: Change[] = []
   #open: OpenRecord | undefined
   #opening: Promise<OpenRecord> | undefined
@@ -50,6 +53,7 @@ export class HistoryWriter {
     this.#accepts = more.accepts ?? (() => true)
     this.#neverSkips = more.neverSkips ?? false
     this.#lock = { isObsolete: more.isObsolete }
+    this.#findLoss = more.findLoss
   }
 
   /** Starts to take the lease and read the record, for a change that will follow. That change reports a failure. */
@@ -122,8 +126,13 @@ export class HistoryWriter {
     await opening
     const open = await this.#openRecord()
     const record = open.written ?? new HistoryRecord(this.#key, open.values)
+    const { clock } = this.#options.environment
+    const misses = record.runs.filter(({ outcome }) => outcome === 'missed')
     for (const change of takeBatch()) change(record)
-    const value = record.encode(this.#options.namespace, this.#options.environment.clock.wall())
+    const isInDoubt = record.lost || record.runs.some((run) => run.outcome === 'missed' && !misses.includes(run))
+    if (isInDoubt && this.#findLoss)
+      record.markLoss(await within(clock, open.locked.lease.remainingMs() / 2, this.#findLoss()), clock.wall())
+    const value = record.encode(this.#options.namespace, clock.wall())
     await open.locked.write({ value, retainMs: record.storedMs })
     open.written = record
     return record

@@ -141,6 +141,20 @@ describe('pause, resume and trigger', { concurrency: 2 }, () => {
     assert.equal((await replica.ended).stdout.match(/^up 2026-03-04/gm).length, 2)
   })
 
+  isolatedTest('the next planned time and the later ones need --force', async (cli) => {
+    const replica = cli.start(['cron', '--time-zone', 'UTC', 'k', '0 0 29 2 *', '--', 'true'])
+    await waitForStatus(cli, 'k', ({ schedule }) => schedule)
+    replica.process.kill('SIGTERM')
+    await replica.ended
+    const { nextRunAt } = JSON.parse((await cli.run(['history', '--json', 'k'])).stdout)
+    const trigger = (time: string, ...flags: string[]) => cli.run(['trigger', '--planned-at', time, ...flags, 'k'])
+    for (const { code, stderr } of await Promise.all([trigger(nextRunAt), trigger('2096-02-29T00:00Z')])) {
+      assert.equal(code, 1, stderr)
+      assert.match(stderr, /is still planned.*add --force/)
+    }
+    assert.deepEqual(codes([await trigger('2096-03-01T00:00Z'), await trigger(nextRunAt, '--force')]), [0, 0])
+  })
+
   isolatedTest('--force keeps exactly the time that is named, also as it is printed for a trigger', async (cli) => {
     const replica = cli.start(['cron', '--idle-poll', '1s', 'k', '0 0 29 2 *', '-c', 'echo $HOLDFAST_PLANNED_AT'])
     await waitForStatus(cli, 'k', ({ schedule }) => schedule)

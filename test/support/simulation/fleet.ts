@@ -51,6 +51,8 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
       fleet.server = server
     },
     keepsWrites: false,
+    /** What the replicas' probes report. */
+    dataLoss: undefined as { cause: 'start' | 'promotion'; at: number } | undefined,
     /** Returns the planned times that have started, in order. */
     started: () => fleet.starts.map(({ plannedAt }) => new Date(plannedAt).toISOString().slice(0, 16)),
     /** Reads the history as an operator would, from a process that has no faults. */
@@ -91,6 +93,10 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
       name: 'link',
       traits,
       close: async () => {},
+      async probe() {
+        const { dataLoss } = fleet
+        return { findings: [], dataLoss: dataLoss && { cause: dataLoss.cause, agoMs: fleet.now() - dataLoss.at } }
+      },
       ...Object.fromEntries(CALLS.map((each) => [each, link(each)])),
     }
     const onWarning = ({ code, message }) => {

@@ -65,7 +65,9 @@ test('a pending retry is shown until it is cancelled, paused or too late', async
     await fleet.env.advance(5 * SECOND)
     const count = fleet.starts.length
     const [plannedAt, until] = [new Date('2030-01-01T00:10Z'), new Date('2030-01-01T00:19:59.999Z')]
-    assert.deepEqual((await fleet.history()).retry, { plannedAt, attempt: count + 1, maxAttempts: 10, until })
+    const { from, ...retry } = (await fleet.history()).retry
+    assert.deepEqual(retry, { plannedAt, attempt: count + 1, maxAttempts: 10, until })
+    assert.ok(fleet.starts.at(-1).at < +from && from < until)
     await end(world)
     assert.equal((await fleet.history()).retry, undefined)
     await fleet.env.advance(3 * MINUTE)
