@@ -58,6 +58,8 @@ function assessState(job: Job, wall: number): Health {
   if (job.isUnverified && problem === 'failed') return { group: 'problems', word: 'unknown', tone: 'warn' }
   const ended = runs.find(({ outcome }) => outcome !== 'running')
   if (problem === 'failed' && ended && wasStopped(ended)) return { group: 'problems', word: 'stopped', tone: 'warn' }
+  const doubt = ended?.interrupted && job.retry ? 'interrupted' : ended?.dataLossAt && 'unknown'
+  if (problem === 'failed' && doubt) return { group: 'problems', word: doubt, tone: 'warn' }
   if (job.loss && !problem) return { group: 'problems', word: 'records lost', tone: 'warn' }
   if (isMissing || problem) return { group: 'problems', word: problem ?? 'missing', tone: 'bad' }
   if (describeLongRun(job, wall)) return { group: 'problems', word: 'unusually long', tone: 'warn' }

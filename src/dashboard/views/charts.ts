@@ -8,7 +8,7 @@ import type { Tone } from '../health.js'
 import { type Content, html } from '../html.js'
 import { absoluteTime, note } from './parts.js'
 
-type ShownOutcome = RunOutcome | 'stopped'
+type ShownOutcome = RunOutcome | 'stopped' | 'interrupted'
 type Bar = Omit<RunSummary, 'outcome'> & { readonly outcome: ShownOutcome }
 
 export const OUTCOME_TONES: Record<ShownOutcome, Tone> = {
@@ -19,18 +19,20 @@ export const OUTCOME_TONES: Record<ShownOutcome, Tone> = {
   unknown: 'bad',
   missed: 'warn',
   stopped: 'warn',
+  interrupted: 'warn',
   unrecorded: 'idle',
 }
 
-export const shownOutcome = (run: JobRun): ShownOutcome => (wasStopped(run) ? 'stopped' : run.outcome)
+export const shownOutcome = (run: JobRun): ShownOutcome =>
+  wasStopped(run) ? 'stopped' : run.interrupted ? 'interrupted' : run.outcome
 
-/** The archive does not say which of the earlier failures were stopped. */
+/** The archive does not say which of the earlier failures were stopped or interrupted. */
 export function recentOf({ runs, recent }: JobStatus): Bar[] {
   if (!recent) return runs.map((run) => ({ ...run, outcome: shownOutcome(run) }))
-  const stopped = runs.filter(wasStopped).map(({ startedAt }) => Number(startedAt))
-  return recent.map((run) =>
-    run.outcome === 'failed' && stopped.includes(Number(run.at)) ? { ...run, outcome: 'stopped' } : run,
-  )
+  return recent.map((run) => {
+    const entry = runs.find(({ outcome, startedAt }) => outcome === run.outcome && Number(startedAt) === Number(run.at))
+    return entry ? { ...run, outcome: shownOutcome(entry) } : run
+  })
 }
 
 const STRIP_RUNS = 20

@@ -1,7 +1,7 @@
 /** The buttons of a job. Each leads to a confirmation, whose POST has all its parameters in the address. */
 import { zoneOf } from '../../display/job-fields.js'
 import { countWaiting, excessBytesOf } from '../../display/job-reasons.js'
-import { listTimes, timeToRerun, undoneTimes } from '../../display/undone.js'
+import { listTimes, rerunCaution, timeToRerun, undoneTimes } from '../../display/undone.js'
 import { fullTime } from '../../display/wall-time.js'
 import type { JobRun } from '../../index.js'
 import { wasSeen } from '../../util/seen.js'
@@ -10,7 +10,7 @@ import { isRunning, type Job, type Tone } from '../health.js'
 import { type Content, html, link } from '../html.js'
 import { shownOutcome } from './charts.js'
 import { announced, type ViewContext } from './layout.js'
-import { hiddenFields, note, notice, plural } from './parts.js'
+import { hiddenFields, note, notice, plural, sentence } from './parts.js'
 
 const fieldsOf = ({ key }: Job, name: string, time?: Date, seen?: string): Content =>
   hiddenFields({
@@ -106,7 +106,9 @@ export function confirmation(job: Job, { key, query, wall }: ViewContext): Conte
   const count = undone.find((each) => !others.includes(each))?.run.count ?? 1
   const [seen, run] = [query.get('seen') ?? seenOf(action, job), runOf(job)]
   const stopsRun = seen && isRunning(job) && run && wasSeen(seen, run)
+  const doubt = time && rerunCaution(job, +time)
   const caution = [
+    doubt && html`<p><b>${sentence(doubt)}</b></p>`,
     others.length > 0 &&
       html`<p>This does not redo the ${others.length > 1 ? 'runs' : 'run'} for ${listTimes(job, others)}.
         Use Rerun in the list of runs.</p>`,

@@ -21,7 +21,7 @@ import { assess, type Job, reasonsOf } from '../health.js'
 import { type Content, html, link } from '../html.js'
 import type { JobDetails } from '../snapshots.js'
 import { durationChart, OUTCOME_TONES, recentOf, shownOutcome } from './charts.js'
-import { buttons, confirmation, rerunButton } from './controls.js'
+import { buttons, confirmation, rerunButton, signatures } from './controls.js'
 import { storeEventNotice } from './data-loss.js'
 import type { View, ViewContext } from './layout.js'
 import { describeWaiters } from './leases.js'
@@ -165,7 +165,7 @@ export function jobView(details: JobDetails, context: ViewContext): View {
     </div>
     ${settings.hasButtons && confirmation(job, context)}
     ${messages.length > 0 && html`<div class="notice ${tone === 'good' ? 'idle' : tone}">${messages}</div>`}
-    ${storeEventNotice(details.event)}
+    ${storeEventNotice(details.event)}${signatures(job)}
     <div class="columns">
       <div class="stack">
         ${card('Current run', running && progressBar(running))}

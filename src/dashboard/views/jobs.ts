@@ -2,8 +2,9 @@
 
 import { causeOf } from '../../display/cause.js'
 import { formatRunDuration, formatSchedule, zoneOf } from '../../display/job-fields.js'
-import { countWaiting, isAbandoned } from '../../display/job-reasons.js'
+import { countWaiting, isAbandoned, nextStartOf } from '../../display/job-reasons.js'
 import { countReplicas } from '../../display/replica-counts.js'
+import { lastEnded } from '../../display/undone.js'
 import type { UncheckedJob } from '../../jobs/survey.js'
 import { assess, GROUPS, isRunning, isUnresolved, type Job, reasonsOf, undoneOf, withoutPause } from '../health.js'
 import { type Content, html, link } from '../html.js'
@@ -46,6 +47,8 @@ const FILTERS = new Map<string, (job: Job, wall: number) => boolean>([
 ])
 
 function cause(job: Job): Content {
+  const ended = lastEnded(job)
+  if (ended?.interrupted && Number(ended.slot) !== Number(job.lastFailure?.slot)) return undefined
   const text = (withoutPause(job) ?? job).problem === 'failed' && job.lastFailure && causeOf(job.lastFailure)
   return text && html`<code class="cause">${text}</code>`
 }
@@ -54,7 +57,7 @@ const keyLink = (key: string): Content => html`<a class="key" href="${link({ job
 
 function row(job: Job, { wall, now }: ViewContext, { event }: JobListing): Content[] {
   const zone = zoneOf(job)
-  const next = Number(job.nextRunAt) < now ? 'due' : relativeTime(job.nextRunAt, now, zone)
+  const next = Number(nextStartOf(job)) < now ? 'due' : relativeTime(nextStartOf(job), now, zone)
   const { tone, word, group } = assess(job, wall)
   const run = job.runs.find(({ startedAt }) => startedAt)
   const reasons = reasonsOf(job, wall).concat(undoneOf(job) ?? [])

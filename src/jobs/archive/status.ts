@@ -20,9 +20,9 @@ export interface JobFailure extends JobRun {
   /**
    * With `recordErrors` or `--record-output`: the error's message or the end of the output.
    *
-   * An error's message is cut to 2,000 characters, and passwords in URLs are masked. If the work throws an object
-   * without a message, holdfast stores its fields, except those with names such as `token`. The message stays in the
-   * store until another replaces it or you clear the history.
+   * An error's message is cut to about 2,000 ASCII characters, or 325 of a script such as Japanese. Passwords in URLs
+   * are masked. If the work throws an object without a message, holdfast stores its fields, except those with names
+   * such as `token`. The message stays in the store until another replaces it or you clear the history.
    */
   readonly message?: string
   /** With `recordErrors`: the first five frames of the error's stack, one on each line. */
@@ -43,7 +43,9 @@ export function earlierRuns(
 ): { recent: RunSummary[]; lastFailure?: JobFailure } {
   const earlier = archived.filter(([order]) => precedes(record, order)).map(fromArchived)
   const recent = [...runs.map(toSummary), ...earlier].slice(0, MAX_RECENT_RUNS)
-  const last = runs.find(hasFailed) ?? (failure && precedes(record, failure.order) ? toRun(failure) : undefined)
+  const last =
+    runs.find((run) => hasFailed(run) && !run.interrupted) ??
+    (failure && precedes(record, failure.order) ? toRun(failure) : undefined)
   if (!last) return { recent }
   const startedAt = Number(last.startedAt)
   const entry = record.runs.find((run) => hasFailed(run) && run.startedAt === startedAt) ?? failure

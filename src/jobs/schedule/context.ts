@@ -18,7 +18,10 @@ export interface ScheduleContext extends Schedule {
   /** Aborts after the schedule's last run, which can outlast `stopped`, or when the `Leases` closes. */
   readonly ended: LazyAbortController
   /** What the records of all its runs have in common. */
-  readonly recording: Pick<RunDetails, 'request' | 'recordErrors' | 'neverSkips' | 'unsavedEnds' | 'onSaved'>
+  readonly recording: Pick<
+    RunDetails,
+    'request' | 'recordErrors' | 'neverSkips' | 'unsavedEnds' | 'onSaved' | 'isRetired'
+  >
 }
 
 interface Listeners {
@@ -52,6 +55,7 @@ export function createContext(
     history.accept(record)
     unsavedEnds.hurry(key)
   }
-  const recording = { request, recordErrors, neverSkips: !skips.isOn, unsavedEnds, onSaved }
+  const isRetired = (record: HistoryRecord) => registrar.isRetired(record)
+  const recording = { request, recordErrors, neverSkips: !skips.isOn, unsavedEnds, onSaved, isRetired }
   return Object.assign(schedule, { history, registrar, skips, ended, recording })
 }

@@ -172,3 +172,15 @@ test('a late withdrawal says that nothing was changed, and whether the trigger h
   await leases.triggerJob('a')
   assert.match(await confirm(late), /^409 .*Nothing was changed.*The job has run already; a trigger is waiting/s)
 })
+
+test("a job's page names who has resumed it, and who has withdrawn its triggers", async (t) => {
+  const { leases, button, confirm, show } = await setUp(t)
+  await using _blocker = await leases.acquire('a')
+  await leases.pauseJob('a')
+  await leases.triggerJob('a')
+  const [resume, withdraw] = [await button('resume'), await button('withdraw')]
+  await confirm(resume, 'bob')
+  await confirm(withdraw, '<cleo>')
+  for (const late of [resume, withdraw]) await confirm(late, 'dan')
+  assert.match(await show('?job=a'), /Last resumed by bob at .*Triggers last withdrawn by &#60;cleo&#62; at /)
+})

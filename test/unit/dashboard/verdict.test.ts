@@ -239,9 +239,7 @@ describe('the verdict', { concurrency: true }, () => {
     const { app, shows, state } = setUp(t)
     await stageHealthy(app)
     state.probe = { dataLoss: { cause: 'start', agoMs: 23 * HOUR_MS } }
-    await shows(
-      /^ Jobs Nothing has failed since the store started The store started at .* may be missing/,
-    )
+    await shows(/^ Jobs Nothing has failed since the store started The store started at .* may be missing/)
     await shows(/^ backup Nothing has failed since the store started The store started at/, 'job=backup')
     await fail(app, 'report')
     await succeed(app, 'report', 'third')

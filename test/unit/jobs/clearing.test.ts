@@ -47,7 +47,7 @@ for (const retries of [0, 2])
   for (const fails of [false, true]) {
     const run = `a run that ${fails ? 'fails' : 'succeeds'} with ${retries} retries`
 
-    test(`a job that is stopped everywhere stays unscheduled after ${run}`, async () => {
+    test(`a job that is stopped everywhere stays cleared after ${run}`, async () => {
       const { env, started, replica, clear, history } = createWorld({ retries, fails })
       const jobs = [replica(), replica()]
       await env.advance(2 * MINUTE)
@@ -55,7 +55,7 @@ for (const retries of [0, 2])
       await clear()
       await env.advance(3 * HOUR)
       assert.deepEqual(started, [PLANNED])
-      assert.equal((await history())?.schedule, undefined)
+      assert.equal(await history(), null)
     })
 
     test(`a job that another replica still schedules is listed again, with ${run}`, async () => {
