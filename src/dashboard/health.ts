@@ -53,13 +53,19 @@ export function assess(job: Job, wall: number): Health {
   return rerunsLeft.get(job) ? { group: 'problems', word: 'work undone', tone: 'warn' } : health
 }
 
+/** Returns a word for a job whose `problem` is `failed`, if its work is not known to have failed. */
+function qualifyFailure({ isUnverified, runs, retry }: Job): string | undefined {
+  const ended = runs.find(({ outcome }) => outcome !== 'running')
+  if (isUnverified) return 'unknown'
+  if (ended && wasStopped(ended)) return 'stopped'
+  if (ended?.interrupted && retry) return 'interrupted'
+  return ended?.dataLossAt && 'unknown'
+}
+
 function assessState(job: Job, wall: number): Health {
   const { isMissing, problem, state, replicas, detailsError, runs } = job
-  if (job.isUnverified && problem === 'failed') return { group: 'problems', word: 'unknown', tone: 'warn' }
-  const ended = runs.find(({ outcome }) => outcome !== 'running')
-  if (problem === 'failed' && ended && wasStopped(ended)) return { group: 'problems', word: 'stopped', tone: 'warn' }
-  const doubt = ended?.interrupted && job.retry ? 'interrupted' : ended?.dataLossAt && 'unknown'
-  if (problem === 'failed' && doubt) return { group: 'problems', word: doubt, tone: 'warn' }
+  const word = problem === 'failed' && qualifyFailure(job)
+  if (word) return { group: 'problems', word, tone: 'warn' }
   if (job.loss && !problem) return { group: 'problems', word: 'records lost', tone: 'warn' }
   if (isMissing || problem) return { group: 'problems', word: problem ?? 'missing', tone: 'bad' }
   if (describeLongRun(job, wall)) return { group: 'problems', word: 'unusually long', tone: 'warn' }

@@ -85,6 +85,29 @@ const nextRunCaution = (job: Job, wall: number): Content =>
   html`<p><b>Another run will start as soon as this one ends,</b> because the next planned time has passed.
     To prevent that, <a href="${link({ job: job.key, confirm: 'pause', request: 'new' })}">pause the job</a> first.</p>`
 
+/** Says what the action does to this job that an operator may not expect. */
+function cautions(job: Job, name: string, time: Date | undefined, seen: string | undefined, wall: number): Content {
+  const undone = time || name === 'trigger' ? undoneTimes(job) : []
+  const others = undone.filter(({ slot }) => +slot !== Number(time))
+  const count = undone.find((each) => !others.includes(each))?.run.count ?? 1
+  const run = runOf(job)
+  const stopsRun = seen && isRunning(job) && run && wasSeen(seen, run)
+  const doubt = time && rerunCaution(job, +time)
+  return [
+    doubt && html`<p><b>${sentence(doubt)}</b></p>`,
+    others.length > 0 &&
+      html`<p>This does not redo the ${others.length > 1 ? 'runs' : 'run'} for ${listTimes(job, others)}.
+        Use Rerun in the list of runs.</p>`,
+    count > 1 && html`<p>This redoes only one of the ${count} missed times, but its success ends the problem.</p>`,
+    name === 'stop' &&
+      countWaiting(job) > 0 &&
+      html`<p>${plural(countWaiting(job), 'waiting trigger')} will still run.
+        To prevent that, use Withdraw triggers.</p>`,
+    stopsRun && name === 'withdraw' && html`<p><b>A run is in progress, and will be stopped.</b></p>`,
+    stopsRun && nextRunCaution(job, wall),
+  ]
+}
+
 export function confirmation(job: Job, { key, query, wall }: ViewContext): Content {
   // The page's script asks for `shown`, which keeps the result without another read of the store.
   const done = query.get('done') ?? query.get('shown')
@@ -101,25 +124,8 @@ export function confirmation(job: Job, { key, query, wall }: ViewContext): Conte
       A letter outside the English alphabet takes two bytes or more.</p><p>Reason: ${reason}</p>`
     return prompt('bad', 'The reason is too long', advice)
   }
-  const undone = time || name === 'trigger' ? undoneTimes(job) : []
-  const others = undone.filter(({ slot }) => +slot !== Number(time))
-  const count = undone.find((each) => !others.includes(each))?.run.count ?? 1
-  const [seen, run] = [query.get('seen') ?? seenOf(action, job), runOf(job)]
-  const stopsRun = seen && isRunning(job) && run && wasSeen(seen, run)
-  const doubt = time && rerunCaution(job, +time)
-  const caution = [
-    doubt && html`<p><b>${sentence(doubt)}</b></p>`,
-    others.length > 0 &&
-      html`<p>This does not redo the ${others.length > 1 ? 'runs' : 'run'} for ${listTimes(job, others)}.
-        Use Rerun in the list of runs.</p>`,
-    count > 1 && html`<p>This redoes only one of the ${count} missed times, but its success ends the problem.</p>`,
-    name === 'stop' &&
-      countWaiting(job) > 0 &&
-      html`<p>${plural(countWaiting(job), 'waiting trigger')} will still run.
-        To prevent that, use Withdraw triggers.</p>`,
-    stopsRun && name === 'withdraw' && html`<p><b>A run is in progress, and will be stopped.</b></p>`,
-    stopsRun && nextRunCaution(job, wall),
-  ]
+  const seen = query.get('seen') ?? seenOf(action, job)
+  const caution = cautions(job, name, time, seen, wall)
   const request = query.get('request') ?? newRequestId()
   const target = addressOf(key, name, seen ? { seen } : { request, reason }, time)
   // Without a plugin, Fastify refuses the default encoding of forms.
