@@ -22,6 +22,9 @@ export { type EtcdOptions, etcdTraits } from './etcd/options.js'
  * After an election or a restart, etcd starts every TTL afresh. If a holder had just died, expect its key to stay
  * blocked for one more TTL.
  *
+ * The time that etcd's disk needs for a sync limits how many locks a second the cluster can recover from after a stall.
+ * Keep the rate of all clients together below about 250 divided by that time in milliseconds.
+ *
  * Restoring a snapshot lowers the fencing tokens, because they are based on etcd's revision number. To prevent that,
  * restore with `--bump-revision N --mark-compacted`, where `N` is more than the number of writes to etcd since the
  * snapshot. etcd has these flags since 3.4.27 and 3.5.10. Alternatively, give every client a `fenceFloor` above the

@@ -36,6 +36,9 @@ export interface ZookeeperOptions {
    * For a longer timeout, raise the servers' `maxSessionTimeout`. `holdfast doctor` shows the timeout that is in
    * effect.
    *
+   * If a caller has waited for its key, the store may rely on only half of the session timeout until the first renewal.
+   * A pause of about a third of the session timeout can then lose the lease.
+   *
    * Keep the servers' `minSessionTimeout` at or above its default of twice `tickTime`. With a lower one, a session
    * could expire before its holder expects it to.
    */
