@@ -28,6 +28,7 @@
  * detect.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { formatNumber, table } from '../scripts/results/table.js'
 import { pgbouncer } from '../test/support/servers/pgbouncer.js'
 import { type PostgresServer, postgresServer } from '../test/support/servers/postgres.js'
 import {
@@ -44,7 +45,6 @@ import {
 import { type Cut, cutHolder, FAULT_MS, STOP_MS, signalHolder, WORK_MS } from './faults/accounts.js'
 import { medianOf } from './support/median.js'
 import { quickOrRounds } from './support/quick-or-rounds.js'
-import { formatNumber, table } from './support/table.js'
 
 export const summary =
   'one service on the PostgreSQL table and on advisory locks, under load and faults: [--quick] [TRIALS]'

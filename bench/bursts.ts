@@ -1,12 +1,12 @@
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
+import { launchDeployment } from '../lab/torture/deployments/launch.js'
+import { KINDS, type Kind } from '../lab/torture/names.js'
+import { formatNumber, table } from '../scripts/results/table.js'
 import { connect } from '../src/connect/index.js'
 import { DEFAULTS } from '../src/index.js'
-import { launchDeployment } from '../src/verification/torture/deployments/launch.js'
-import { KINDS, type Kind } from '../src/verification/torture/names.js'
 import type { BurstResult } from './support/burst-worker.js'
-import { formatNumber, table } from './support/table.js'
 
 export const summary = '10,000 keys at once and 10,000 waiters for one key, from a cold start: [kind…, all]'
 

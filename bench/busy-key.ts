@@ -5,12 +5,12 @@
  */
 import assert from 'node:assert/strict'
 import { parseArgs } from 'node:util'
+import { formatNumber, table } from '../scripts/results/table.js'
 import { postgresServer } from '../test/support/servers/postgres.js'
 import { ALL_CONTESTANTS, type AnyId } from './contestants/index.js'
 import { summarizeHandoffs } from './support/handoffs.js'
 import { hostNow } from './support/host-clock.js'
 import { middle, nameOf } from './support/rounds.js'
-import { formatNumber, table } from './support/table.js'
 import { Worker } from './support/workers.js'
 
 export const summary =

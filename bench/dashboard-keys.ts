@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { parseArgs } from 'node:util'
+import { formatNumber, table } from '../scripts/results/table.js'
 import { connect } from '../src/connect/index.js'
 import { fetchDashboard } from '../src/dashboard/index.js'
 import type { Leases } from '../src/index.js'
@@ -10,7 +11,6 @@ import { RARELY } from '../test/support/dashboard/incidents.js'
 import { redisServer } from '../test/support/servers/redis.js'
 import { until } from '../test/support/waiting/until.js'
 import { commandCounts, executed } from './support/redis-counters.js'
-import { formatNumber, table } from './support/table.js'
 
 export const summary =
   'a refresh of the dashboard on Redis, with many keys of once() beside a failed job: [--keys 20000]'

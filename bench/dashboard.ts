@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { parseArgs } from 'node:util'
+import { formatNumber, table } from '../scripts/results/table.js'
 import { connect } from '../src/connect/index.js'
 import { fetchDashboard } from '../src/dashboard/index.js'
 import type { Leases } from '../src/index.js'
 import { tcpProxy } from '../src/verification/faults/tcp-proxy.js'
 import { redisServer } from '../test/support/servers/redis.js'
 import { until } from '../test/support/waiting/until.js'
-import { formatNumber, table } from './support/table.js'
 
 export const summary = 'the dashboard on Redis, near and 60 ms away: [--jobs 2000] [--runs 10]'
 

@@ -1,3 +1,4 @@
+import { formatNumber, table } from '../scripts/results/table.js'
 import { createLeases } from '../src/index.js'
 import { memoryStore } from '../src/stores/memory.js'
 import { EMPTY, KINDS, migrate, openResource } from '../test/support/fencing/fenced-resources.js'
@@ -5,7 +6,6 @@ import { FencingFixture } from '../test/support/fencing/paused-holders.js'
 import { MARKERS_HEAD, measureMarkers } from './support/markers.js'
 import { medianOf } from './support/median.js'
 import { interval } from './support/rounds.js'
-import { formatNumber, table } from './support/table.js'
 
 export const summary = 'guarded writes compared with plain writes, for every guard, and the cost of once(): [ROUNDS, 9]'
 

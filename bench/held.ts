@@ -21,6 +21,7 @@
 import assert from 'node:assert/strict'
 import { loadavg } from 'node:os'
 import { parseArgs } from 'node:util'
+import { formatNumber, table } from '../scripts/results/table.js'
 import { postgresServer } from '../test/support/servers/postgres.js'
 import { redisServer } from '../test/support/servers/redis.js'
 import { ALL_CONTESTANTS, type AnyId } from './contestants/index.js'
@@ -29,7 +30,6 @@ import { installPeers } from './support/peers.js'
 import { countCpuWithChildren } from './support/process-cpu.js'
 import { serverCpuUs } from './support/redis-counters.js'
 import { inRounds, middle, nameOf, type Results, ratioToBaseline } from './support/rounds.js'
-import { formatNumber, table } from './support/table.js'
 import { Worker } from './support/workers.js'
 
 export const summary =

@@ -3,11 +3,11 @@
  * figures repeat exactly.
  */
 import assert from 'node:assert/strict'
+import { virtualEnvironment } from '../lab/simulation/index.js'
+import { table } from '../scripts/results/table.js'
 import { type Clock, createLeases, type Key, type Store, sleep } from '../src/index.js'
 import { schedule } from '../src/jobs/schedule/index.js'
 import { memoryServer } from '../src/stores/memory.js'
-import { virtualEnvironment } from '../src/verification/simulation/index.js'
-import { table } from './support/table.js'
 
 export const summary = 'store calls and bytes for one run of an every-minute job, in virtual time: [REPLICAS...]'
 

@@ -5,11 +5,11 @@
 import assert from 'node:assert/strict'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
+import { type VirtualEnvironment, virtualEnvironment } from '../lab/simulation/index.js'
+import { table } from '../scripts/results/table.js'
 import { type Clock, createLeases, type Store, sleep } from '../src/index.js'
 import { schedule } from '../src/jobs/schedule/index.js'
 import { type MemoryServer, memoryServer } from '../src/stores/memory.js'
-import { type VirtualEnvironment, virtualEnvironment } from '../src/verification/simulation/index.js'
-import { table } from './support/table.js'
 
 export const summary = 'the heap that an every-minute job takes in each replica, in virtual time: [RUNS...]'
 

@@ -21,9 +21,9 @@
 import { mkdirSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { parseArgs } from 'node:util'
+import { formatNumber, table } from '../scripts/results/table.js'
 import { installSchedulers, SCHEDULERS, type SchedulerId } from './contestants/schedulers.js'
 import { type Minute, measureMinute, REPLICAS, ROUND_TRIP_MS, type Scenario } from './support/job-minute.js'
-import { formatNumber, table } from './support/table.js'
 
 export const summary =
   'schedules beside BullMQ, Graphile Worker and pg-boss: ' +

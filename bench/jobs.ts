@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { loadavg } from 'node:os'
+import { formatNumber, table } from '../scripts/results/table.js'
 import { connect } from '../src/connect/index.js'
 import type { Leases } from '../src/index.js'
 import { tcpProxy } from '../src/verification/faults/tcp-proxy.js'
@@ -8,7 +9,6 @@ import { establishedRedis } from '../test/support/servers/redis.js'
 import { medianOf } from './support/median.js'
 import { quickOrRounds } from './support/quick-or-rounds.js'
 import { interval } from './support/rounds.js'
-import { formatNumber, table } from './support/table.js'
 
 export const summary = 'listing 1,000 jobs, and the delay that history adds to once(): [--quick] [ROUNDS, 5]'
 

@@ -1,4 +1,5 @@
 import { parseArgs } from 'node:util'
+import { formatNumber, table } from '../scripts/results/table.js'
 import { type PostgresServer, postgresServer } from '../test/support/servers/postgres.js'
 import { allowBothKinds } from '../test/support/sql-session/both-kinds.js'
 import { ALL_CONTESTANTS } from './contestants/index.js'
@@ -11,7 +12,6 @@ import {
   withWorker,
 } from './support/databases.js'
 import { inRounds, middle, nameOf, ratioToBaseline } from './support/rounds.js'
-import { formatNumber, table } from './support/table.js'
 
 export const summary =
   'PostgreSQL leases compared with plain advisory locks and a lock table: ' +

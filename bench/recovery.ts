@@ -7,12 +7,12 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import { launchDeployment } from '../src/verification/torture/deployments/launch.js'
-import { KINDS, type Kind } from '../src/verification/torture/names.js'
-import { shutDown } from '../src/verification/torture/servers/process.js'
+import { launchDeployment } from '../lab/torture/deployments/launch.js'
+import { KINDS, type Kind } from '../lab/torture/names.js'
+import { shutDown } from '../lab/torture/servers/process.js'
+import { table } from '../scripts/results/table.js'
 import { type Recovery, silentFailover } from '../test/support/checks/silent-failover.js'
 import { storeName } from './support/store-names.js'
-import { table } from './support/table.js'
 
 export const summary = 'leases kept and time to the next grant after a silent failover: [--commit HASH] [KIND...]'
 

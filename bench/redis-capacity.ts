@@ -4,6 +4,8 @@
  * disagreements between several clients, waiting, renewals, the network, TLS and persistence. Its "client cores" are
  * calculated from the CPU time.
  */
+
+import { formatNumber, table } from '../scripts/results/table.js'
 import { type RedisServer, redisServer } from '../test/support/servers/redis.js'
 import type { Id } from './contestants/index.js'
 import { medianOf } from './support/median.js'
@@ -16,7 +18,6 @@ import {
   shiftTimes,
   startRecorder,
 } from './support/redis-replay.js'
-import { formatNumber, table } from './support/table.js'
 import { Worker } from './support/workers.js'
 
 export const summary = 'the leases that Redis servers sustain, by replaying recorded requests: [ROUNDS]'

@@ -5,12 +5,12 @@
  * masters in each Cluster, and of client processes. It is a calculation: the test machine has too few cores to measure
  * such a rate.
  */
-import { type RedisServer, redisServer } from '../src/verification/torture/servers/redis.js'
-import { redisCluster } from '../src/verification/torture/servers/redis-cluster.js'
+import { type RedisServer, redisServer } from '../lab/torture/servers/redis.js'
+import { redisCluster } from '../lab/torture/servers/redis-cluster.js'
+import { formatNumber, table } from '../scripts/results/table.js'
 import { commandCounts, executed, serverCpuUs } from './support/redis-counters.js'
 import { portsOf } from './support/relay.js'
 import { middle } from './support/rounds.js'
-import { formatNumber, table } from './support/table.js'
 import { Worker } from './support/workers.js'
 
 export const summary = 'CPU time per lease in a quorum of three Clusters, and what 300,000 a second need: [ROUNDS]'

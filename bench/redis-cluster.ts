@@ -1,4 +1,4 @@
-import { redisCluster } from '../src/verification/torture/servers/redis-cluster.js'
+import { redisCluster } from '../lab/torture/servers/redis-cluster.js'
 import { loopbackOptions, onlyAmong, type RedisOptions, USAGE } from './support/redis-options.js'
 import { ThroughputBench } from './support/redis-throughput.js'
 

@@ -10,15 +10,15 @@
  * step counts the locks that are lost one TTL later.
  */
 import { parseArgs } from 'node:util'
-import { launchRedis } from '../src/verification/torture/deployments/redis.js'
-import { FAULTS, type FaultName } from '../src/verification/torture/names.js'
-import { judge, type Result } from '../src/verification/torture/result.js'
-import { type RunOptions, runTorture } from '../src/verification/torture/run.js'
-import { shutDown } from '../src/verification/torture/servers/process.js'
+import { launchRedis } from '../lab/torture/deployments/redis.js'
+import { FAULTS, type FaultName } from '../lab/torture/names.js'
+import { judge, type Result } from '../lab/torture/result.js'
+import { type RunOptions, runTorture } from '../lab/torture/run.js'
+import { shutDown } from '../lab/torture/servers/process.js'
+import { table } from '../scripts/results/table.js'
 import { PEERS } from './faults/peers.js'
 import { locksLostInStall, STALL_TTLS, STALLED_LOCKS } from './faults/stall.js'
 import { installPeers } from './support/peers.js'
-import { table } from './support/table.js'
 
 export const summary = '[--cycles 36] [--server-cycles 12] [--seed 1]: Redlock libraries under faults'
 

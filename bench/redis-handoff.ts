@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises'
+import { formatNumber, table } from '../scripts/results/table.js'
 import { type RedisServer, redisServer } from '../test/support/servers/redis.js'
 import { CONTESTANTS, type Id } from './contestants/index.js'
 import { type HandoffStats, summarizeHandoffs } from './support/handoffs.js'
@@ -7,7 +8,6 @@ import { commandCounts, executed } from './support/redis-counters.js'
 import { type RedisOptions, redisOptions, USAGE } from './support/redis-options.js'
 import { portsOf, startRelays } from './support/relay.js'
 import { inRounds, middle, nameOf, pairedRatio, type Results } from './support/rounds.js'
-import { formatNumber, table } from './support/table.js'
 import { recordTarget } from './support/targets.js'
 import { Worker } from './support/workers.js'
 

@@ -1,10 +1,10 @@
+import { formatNumber, table } from '../scripts/results/table.js'
 import { type RedisServer, redisServer } from '../test/support/servers/redis.js'
 import { CONTESTANTS, type Id } from './contestants/index.js'
 import { medianOf } from './support/median.js'
 import { commandCounts, executed, serverMemory } from './support/redis-counters.js'
 import { loopbackOptions, type RedisOptions, USAGE } from './support/redis-options.js'
 import { inRounds, middle, nameOf, pairedRatio, type Results } from './support/rounds.js'
-import { formatNumber, table } from './support/table.js'
 import { recordTarget } from './support/targets.js'
 import { Worker } from './support/workers.js'
 

@@ -1,3 +1,4 @@
+import { formatNumber, table } from '../scripts/results/table.js'
 import { redisServer } from '../test/support/servers/redis.js'
 import { CONTESTANTS, type Id } from './contestants/index.js'
 import { type HandoffStats, summarizeHandoffs } from './support/handoffs.js'
@@ -6,7 +7,6 @@ import { type RedisOptions, redisOptions, USAGE } from './support/redis-options.
 import { ThroughputBench } from './support/redis-throughput.js'
 import { portsOf, startRelays } from './support/relay.js'
 import { inRounds, middle, nameOf, pairedRatio } from './support/rounds.js'
-import { formatNumber, table } from './support/table.js'
 import { recordTarget } from './support/targets.js'
 import { Worker } from './support/workers.js'
 

@@ -1,4 +1,5 @@
 import { writeFileSync } from 'node:fs'
+import { formatNumber, table } from '../scripts/results/table.js'
 import { redisServer } from '../test/support/servers/redis.js'
 import type { Id } from './contestants/index.js'
 import { barChart, type Panel } from './support/chart.js'
@@ -7,7 +8,6 @@ import { type RedisOptions, redisOptions, USAGE } from './support/redis-options.
 import { type Throughput, ThroughputBench } from './support/redis-throughput.js'
 import { startRelays } from './support/relay.js'
 import { middle, nameOf, pairedRatio, type Results, ratioToBaseline } from './support/rounds.js'
-import { formatNumber, table } from './support/table.js'
 import { recordTarget } from './support/targets.js'
 
 export const summary = `uncontended acquire and release, on one Redis server: ${USAGE}`

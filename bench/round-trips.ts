@@ -4,14 +4,14 @@
  * since. `docs/internals/benchmarks.md` lists the conditions that change the counts.
  */
 import { availableParallelism, loadavg } from 'node:os'
+import { launchDeployment } from '../lab/torture/deployments/launch.js'
+import { KINDS, type Kind } from '../lab/torture/names.js'
+import { shutDown } from '../lab/torture/servers/process.js'
+import { WorkerProcess } from '../lab/torture/worker-process.js'
+import { table } from '../scripts/results/table.js'
 import { errorMessage } from '../src/util/error-message.js'
-import { launchDeployment } from '../src/verification/torture/deployments/launch.js'
-import { KINDS, type Kind } from '../src/verification/torture/names.js'
-import { shutDown } from '../src/verification/torture/servers/process.js'
-import { WorkerProcess } from '../src/verification/torture/worker-process.js'
 import type { Report, Timings } from './jobs/round-trips.js'
 import { storeName } from './support/store-names.js'
-import { table } from './support/table.js'
 
 export const summary = 'round trips of a lease, once() and the SQL guards: [KIND... | guards]'
 

@@ -1,9 +1,9 @@
 import { execFileSync } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { formatNumber, table } from '../scripts/results/table.js'
 import { connect } from '../src/connect/index.js'
 import { redisServer } from '../test/support/servers/redis.js'
 import { medianOf } from './support/median.js'
-import { formatNumber, table } from './support/table.js'
 
 export const summary =
   'memory and time per lease with the standby thread and the heartbeat thread, on Redis: [ROUNDS, 5]'

@@ -52,7 +52,7 @@ function subjectOf({ inputs }: Metafile['outputs'][string]): string {
   for (const [input, { bytesInOutput }] of Object.entries(inputs)) {
     total += bytesInOutput
     let path = ''
-    for (const part of input.replace(/^dist\/src\/|(?:\/index)?\.js$/g, '').split('/')) {
+    for (const part of input.replace(/^dist\/(?:src\/)?|(?:\/index)?\.js$/g, '').split('/')) {
       path = path ? `${path}-${part}` : part
       sizes.set(path, (sizes.get(path) ?? 0) + bytesInOutput)
     }

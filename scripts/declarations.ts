@@ -23,7 +23,7 @@ function reachableDeclarations(directory: string, entries: readonly string[]): S
 }
 
 export function copyDeclarations(root: string): void {
-  const source = join(root, 'dist/src')
+  const source = join(root, 'dist')
   const target = join(root, 'dist/types')
   const modules = publicModules(root).map(({ path }) => path)
   const entries = modules.map((path) => `${path}.d.ts`)

@@ -5,7 +5,7 @@ import { basename, join } from 'node:path'
 export interface PublicModule {
   /** The name of its file in each build, such as `cron`. */
   readonly name: string
-  /** Its source in `src`, without an extension, such as `jobs/schedule/index`. */
+  /** Its source, without an extension, such as `src/jobs/schedule/index`. */
   readonly path: string
 }
 

@@ -1,4 +1,4 @@
 /** Long-running tests: `npm run soak` lists them, and `npm run soak NAME [args…]` runs one. */
 import { menu } from './menu.js'
 
-await menu('soak', new URL('./soak/', import.meta.url))
+await menu('soak', new URL('../lab/soak/', import.meta.url))

@@ -3,8 +3,8 @@
  * per-server timeout that the Redlock specification asks for, and with holdfast's renewal interval.
  */
 import { Redis } from 'ioredis'
-import { delay } from '../../src/verification/torture/time.js'
-import type { Grant, Section } from '../../src/verification/torture/worker/protocol.js'
+import { delay } from '../../lab/torture/time.js'
+import type { Grant, Section } from '../../lab/torture/worker/protocol.js'
 import { load } from '../support/peers.js'
 
 /** Acquires the lock, runs the section and releases the lock. */

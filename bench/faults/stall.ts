@@ -3,10 +3,10 @@
  * cannot show this, because each lasts until the holder has lost its lock.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { launchRedis } from '../../lab/torture/deployments/redis.js'
+import type { Section } from '../../lab/torture/worker/protocol.js'
 import { connect } from '../../src/connect/index.js'
 import { tcpProxy } from '../../src/verification/faults/tcp-proxy.js'
-import { launchRedis } from '../../src/verification/torture/deployments/redis.js'
-import type { Section } from '../../src/verification/torture/worker/protocol.js'
 import { PEERS, peerClients } from './peers.js'
 
 export const STALLED_LOCKS = 30

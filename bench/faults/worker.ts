@@ -1,5 +1,5 @@
 /** A torture worker for the peer library that the first argument names. */
-import { serveWorker } from '../../src/verification/torture/worker/serve.js'
+import { serveWorker } from '../../lab/torture/worker/serve.js'
 import { PEERS, peerClients } from './peers.js'
 
 serveWorker(async ({ urls, namespace: key, ttlMs }) => {

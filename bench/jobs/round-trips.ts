@@ -1,11 +1,11 @@
 /** The client of the round-trips benchmark. It reports the shortest time of each operation. */
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { openWorkerStore } from '../../lab/torture/worker/holdfast-client.js'
+import type { Instruction, WorkerConfig } from '../../lab/torture/worker/protocol.js'
+import { redirectSockets } from '../../lab/torture/worker/redirect.js'
 import { createLeases, type Leases } from '../../src/index.js'
 import { errorMessage } from '../../src/util/error-message.js'
-import { openWorkerStore } from '../../src/verification/torture/worker/holdfast-client.js'
-import type { Instruction, WorkerConfig } from '../../src/verification/torture/worker/protocol.js'
-import { redirectSockets } from '../../src/verification/torture/worker/redirect.js'
 
 export type Timings = Partial<Record<'lease' | 'paused' | 'once' | 'historyStart' | 'history' | 'first', number>>
 export type Report = Timings | { readonly error: string }

@@ -1,4 +1,4 @@
-import { formatNumber } from './table.js'
+import { formatNumber } from '../../scripts/results/table.js'
 
 export interface Panel {
   readonly title: string

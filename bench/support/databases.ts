@@ -1,9 +1,10 @@
 /** The uncontended and handoff benchmarks on a SQL server. */
+
+import { formatNumber, table } from '../../scripts/results/table.js'
 import type { AnyId } from '../contestants/index.js'
 import { summarizeHandoffs } from './handoffs.js'
 import { hostNow } from './host-clock.js'
 import { inRounds, middle, nameOf, ratioToBaseline } from './rounds.js'
-import { formatNumber, table } from './table.js'
 import { Worker } from './workers.js'
 
 const TTL_MS = 10_000

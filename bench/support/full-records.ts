@@ -1,4 +1,6 @@
 /** Gives jobs the records that holdfast leaves after many runs, without waiting for those runs. */
+
+import { virtualEnvironment } from '../../lab/simulation/index.js'
 import { connect } from '../../src/connect/index.js'
 import { createLeases, type KeyRecord, type Leases, type Store } from '../../src/index.js'
 import { MAX_RECENT_RUNS } from '../../src/jobs/archive/format.js'
@@ -8,7 +10,6 @@ import { schedule } from '../../src/jobs/schedule/index.js'
 import { JOBS } from '../../src/jobs/shared.js'
 import { CAPACITY } from '../../src/jobs/slot-record.js'
 import { memoryStore } from '../../src/stores/memory.js'
-import { virtualEnvironment } from '../../src/verification/simulation/index.js'
 
 const MODEL = 'model-job'
 /** Every fifth run writes the archive. The jobs differ in age, so that each minute has its share of those writes. */

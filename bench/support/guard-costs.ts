@@ -1,13 +1,13 @@
 /** The round trips and the time of the SQL guards on each client, compared with the client's own transaction. */
 import { createPool } from 'mysql2/promise'
 import pg from 'pg'
-import { SeededRandom } from '../../src/verification/simulation/index.js'
+import { SeededRandom } from '../../lab/simulation/index.js'
+import { formatNumber, table } from '../../scripts/results/table.js'
 import { CALLS, type Call, countRoundTrips, openCalls } from '../../test/support/orms/costs.js'
 import { clientsOf } from '../../test/support/orms/guarded.js'
 import { mysqlServer } from '../../test/support/servers/mariadb.js'
 import { postgresServer } from '../../test/support/servers/postgres.js'
 import { medianOf } from './median.js'
-import { formatNumber, table } from './table.js'
 
 const SERVERS = { postgres: 'PostgreSQL', mariadb: 'MariaDB', mysql9: 'MySQL' } as const
 const HEAD = ['Server', 'Client']

@@ -9,13 +9,13 @@
  * changes the ratios much less than the times.
  */
 import assert from 'node:assert/strict'
+import { SeededRandom } from '../../lab/simulation/index.js'
+import { formatNumber } from '../../scripts/results/table.js'
 import { mysqlGuard, postgresGuard } from '../../src/fencing/index.js'
 import type { Lease } from '../../src/index.js'
-import { SeededRandom } from '../../src/verification/simulation/index.js'
 import { type Endpoints, mysqlSql, postgresSql } from '../../test/support/fencing/fenced-resources.js'
 import { medianOf } from './median.js'
 import { interval } from './rounds.js'
-import { formatNumber } from './table.js'
 
 const MARKERS = 1_000_000
 /** The calls of each variant in a round. */

@@ -1,4 +1,6 @@
 /** Measures and reports uncontended acquire and release on one server, a quorum or a Cluster. */
+
+import { formatNumber, table } from '../../scripts/results/table.js'
 import type { RedisServer } from '../../test/support/servers/redis.js'
 import type { Id } from '../contestants/index.js'
 import type { Cycles } from '../jobs/cycles.js'
@@ -6,7 +8,6 @@ import { serverCpuUs } from './redis-counters.js'
 import type { RedisOptions } from './redis-options.js'
 import { portsOf, type Relay } from './relay.js'
 import { inRounds, middle, nameOf, type Results, ratioToBaseline } from './rounds.js'
-import { formatNumber, table } from './table.js'
 import { Worker } from './workers.js'
 
 const TTL_MS = 10_000

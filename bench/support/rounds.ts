@@ -1,6 +1,6 @@
+import { formatNumber } from '../../scripts/results/table.js'
 import { ALL_CONTESTANTS, type AnyId } from '../contestants/index.js'
 import { type Median, medianOf } from './median.js'
-import { formatNumber } from './table.js'
 
 export type Results<T, I extends AnyId = AnyId> = ReadonlyMap<I, readonly T[]>
 

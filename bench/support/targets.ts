@@ -1,7 +1,8 @@
 /** Collects comparisons with the project's performance targets, for a summary at the end of a run. */
+
+import { table } from '../../scripts/results/table.js'
 import type { Median } from './median.js'
 import { interval } from './rounds.js'
-import { table } from './table.js'
 
 const rows: string[][] = []
 

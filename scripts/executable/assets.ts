@@ -18,7 +18,7 @@ export async function stageAssets(directory: string, node: EmbeddedNode): Promis
   cpSync(join(ROOT, 'dist/bundle/cli'), directory, { recursive: true, filter: (file) => !file.endsWith('.cache') })
   const options = { ...BUNDLE_OPTIONS, absWorkingDir: ROOT, outdir: directory }
   // The package's simulator loads the library from other files, which the executable lacks.
-  await build({ ...options, ...PROGRAM_OPTIONS, entryPoints: ['dist/src/cli/simulate-main.js'] })
+  await build({ ...options, ...PROGRAM_OPTIONS, entryPoints: ['dist/lab/cli/simulate-main.js'] })
   const { metafile } = await build({
     ...options,
     entryPoints: [

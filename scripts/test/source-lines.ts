@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { SourceMap } from 'node:module'
 
 /** A compiled file, as a path or a URL, with or without a line and a column. */
-const LOCATION = /(?:[^\s('"]*[\\/])?dist[\\/]((?:src|test|scripts)[\\/][\w\\/.-]+\.c?js)(?::(\d+):(\d+))?/g
+const LOCATION = /(?:[^\s('"]*[\\/])?dist[\\/]((?:src|lab|test|scripts)[\\/][\w\\/.-]+\.c?js)(?::(\d+):(\d+))?/g
 
 /** Replaces each location in `dist/` with the one in the TypeScript source, relative to the working directory. */
 export function toSourceLines(text: string): string {

@@ -7,11 +7,6 @@ import { executable } from '../runtime/executable.js'
 
 export const PAUSE_PROBE_PROGRAM = new URL('./pause-probe-main.js', import.meta.url)
 export const WATCHDOG_PROGRAM = new URL('./watchdog-main.js', import.meta.url)
-export const SIMULATOR_PROGRAM = new URL('./simulate-main.js', import.meta.url)
-export const TORTURE_PROGRAM = new URL('./torture-main.js', import.meta.url)
-export const TORTURE_WORKER_PROGRAM = new URL('./torture-worker-main.js', import.meta.url)
-/** The script and styles of the torture report, which exist only in the bundle. */
-export const REPORT_ASSETS = new URL('../../bundle/cli/report/', import.meta.url)
 
 const LICENSE_FILES = ['../../../LICENSE', '../../bundle/cli/THIRD-PARTY-LICENSES.txt']
 

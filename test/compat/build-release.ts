@@ -56,11 +56,14 @@ function compile(commit: string, cwd: string): void {
   }
   const run = (program: string, ...args: string[]) => execFileSync(program, args, { cwd, encoding: 'utf8' })
   const archive = join(cwd, 'source.tar')
-  run('git', '-C', ROOT, 'archive', '-o', archive, commit, 'package.json', 'tsconfig.json', 'src', 'scripts')
+  // Not every release has `lab`.
+  const wanted = ['package.json', 'tsconfig.json', 'src', 'lab', 'scripts']
+  const present = run('git', '-C', ROOT, 'ls-tree', '--name-only', commit, ...wanted)
+  run('git', '-C', ROOT, 'archive', '-o', archive, commit, ...present.trim().split('\n'))
   run('tar', '-xf', archive)
   symlinkSync(MODULES, join(cwd, 'node_modules'))
   // The release cannot be corrected if a newer compiler rejects it, so its types are not checked.
-  const include = ['src', 'scripts/finish-build.ts']
+  const include = ['src', 'lab', 'scripts/finish-build.ts']
   const config = { extends: './tsconfig.json', include, compilerOptions: { noCheck: true } }
   writeFileSync(join(cwd, 'build.json'), JSON.stringify(config))
   run(process.execPath, join(MODULES, 'typescript/bin/tsc'), '-p', 'build.json')

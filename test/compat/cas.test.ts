@@ -1,7 +1,7 @@
 /** The compare-and-swap engine, on a backend such as users write. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { virtualEnvironment } from '../../src/verification/simulation/index.js'
+import { virtualEnvironment } from '../../lab/simulation/index.js'
 import { casServer, casWorld } from '../support/cas/server.js'
 import { checkTurns, UNEQUAL } from '../support/cas/unequal.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'

@@ -1,8 +1,8 @@
 /** Released and current quorum clients compete for keys on simulated servers, in virtual time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { connect, Link, SimulatedServer, virtualEnvironment } from '../../lab/simulation/index.js'
 import { sleep } from '../../src/index.js'
-import { connect, Link, SimulatedServer, virtualEnvironment } from '../../src/verification/simulation/index.js'
 import { current, previous } from './versions.js'
 
 /** Set `RACE_SEEDS` for a longer search after changing the rules for split votes. */

@@ -56,7 +56,7 @@ interface EntryPoints {
   './postgres': typeof import('../../src/stores/postgres.js')
   './quorum': typeof import('../../src/stores/quorum.js')
   './redis': typeof import('../../src/stores/redis.js')
-  './simulation': typeof import('../../src/verification/simulation/index.js')
+  './simulation': typeof import('../../lab/simulation/index.js')
   './sqlite': typeof import('../../src/stores/sqlite.js')
   './testing': typeof import('../../src/verification/testing/index.js')
   './zookeeper': typeof import('../../src/stores/zookeeper.js')

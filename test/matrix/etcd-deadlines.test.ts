@@ -1,6 +1,7 @@
 /** The etcd tests that need a core of their own, and the faults between servers, on etcd 3.5. */
+
+import { REPLICATION_FAULTS } from '../../lab/torture/names.js'
 import { hasDeadlines } from '../../scripts/test/plan.js'
-import { REPLICATION_FAULTS } from '../../src/verification/torture/names.js'
 import { describeOnEtcd35, testIntegrationFiles } from '../support/etcd/newer-version-suite.js'
 import { testPartition } from '../support/torture/partitions.js'
 

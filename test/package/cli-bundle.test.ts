@@ -46,7 +46,9 @@ test('package.json names the file that the tests run', () => {
 })
 
 test('every program of the command is bundled, strict, and names no machine', () => {
-  const sources = readdirSync(join(root, 'src/cli')).filter((file) => /(?:^|-)main\.ts$/.test(file))
+  const sources = ['src/cli', 'lab/cli']
+    .flatMap((directory) => readdirSync(join(root, directory)))
+    .filter((file) => /(?:^|-)main\.ts$/.test(file))
   const programs = readdirSync(dirname(MAIN)).filter((file) => file.endsWith('.js'))
   assert.deepEqual(programs, ['cli-main.js', ...sources.map((file) => file.replace('.ts', '.js'))].sort())
   for (const program of programs) {

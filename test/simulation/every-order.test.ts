@@ -1,11 +1,11 @@
 /** Explores every interleaving of a few events. `npm run soak -- every-order` searches deeper. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Explored, Scope } from '../../src/verification/simulation/index.js'
+import type { Explored, Scope } from '../../lab/simulation/index.js'
 import { runInWorker } from '../support/processes/run-in-worker.js'
 import { mutate } from '../support/simulation/mutants.js'
 
-const SIMULATION = new URL('../../src/verification/simulation/index.js', import.meta.url)
+const SIMULATION = new URL('../../lab/simulation/index.js', import.meta.url)
 const TWO_ON_THREE: Scope = { processes: 2, members: 3, rounds: 1, depth: 6, mishaps: 0 }
 
 for (const [what, scope, ways] of [

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { ASSUMPTIONS, check, play, type Setting, scheduleOf } from '../../src/verification/simulation/index.js'
+import { ASSUMPTIONS, check, play, type Setting, scheduleOf } from '../../lab/simulation/index.js'
 import { simulate } from '../support/simulation/simulated-schedules.js'
 
 describe('random faults never break mutual exclusion or token order', () => {

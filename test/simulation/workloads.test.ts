@@ -1,10 +1,10 @@
 /** Runs each workload through random fault schedules. Use `holdfast simulate --workload` for longer runs. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { play, scheduleOf, WORKLOADS } from '../../src/verification/simulation/index.js'
+import { play, scheduleOf, WORKLOADS } from '../../lab/simulation/index.js'
 import { runInWorker } from '../support/processes/run-in-worker.js'
 
-const SIMULATION = new URL('../../src/verification/simulation/index.js', import.meta.url)
+const SIMULATION = new URL('../../lab/simulation/index.js', import.meta.url)
 /** This includes the seeds that catch the mutants of the patterns. */
 const SCHEDULES = 20
 

@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url'
 import { Stryker } from '@stryker-mutator/core'
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url))
-const COPIED = ['package.json', 'src', 'test/support', 'test/unit']
+const COPIED = ['package.json', 'src', 'lab', 'test/support', 'test/unit']
 /** Stryker counts a timeout as caught, so the limit must be far more than a test takes on a busy machine. */
 const TIMEOUT_MS = 20_000
 

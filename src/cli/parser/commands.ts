@@ -1,5 +1,6 @@
 /** The table of commands, built from `specs/`. It drives the parser, the help, both references and completion. */
 
+import { SIMULATE, TORTURE } from '../../../lab/cli/index.js'
 import { shellWord } from '../../display/shell.js'
 import { nearest } from '../../util/nearest.js'
 import { quoteInput } from '../../util/redact.js'
@@ -18,9 +19,7 @@ import { REVOKE } from '../specs/revoke.js'
 import { RUN } from '../specs/run.js'
 import { SCHEMA } from '../specs/schema.js'
 import { SHOW } from '../specs/show.js'
-import { SIMULATE } from '../specs/simulate.js'
 import type { CommandSpec } from '../specs/spec.js'
-import { TORTURE } from '../specs/torture.js'
 import { TUNE } from '../specs/tune.js'
 
 export type { CommandSpec, OptionSpec } from '../specs/spec.js'

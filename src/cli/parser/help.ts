@@ -1,3 +1,4 @@
+import { wrap } from '../output/wrap.js'
 import { EXIT_CODES } from '../specs/exit-codes.js'
 import { COMMAND_GROUPS, COMMANDS, type CommandSpec, type OptionSpec } from './commands.js'
 
@@ -68,14 +69,4 @@ function formatColumns(rows: readonly Row[], left = leftWidth(rows)): string[] {
       (line, index) => `  ${index === 0 ? name.padEnd(left - 2) : ' '.repeat(left - 2)}${line}`,
     ),
   )
-}
-
-export function wrap(text: string, width: number): string[] {
-  const lines: string[] = []
-  for (const word of text.split(' ')) {
-    const line = lines.at(-1)
-    if (line !== undefined && line.length + 1 + word.length <= width) lines[lines.length - 1] = `${line} ${word}`
-    else lines.push(word)
-  }
-  return lines
 }

@@ -1,9 +1,10 @@
 /** Generates the manual page, `holdfast.1`, from the command table. */
 
+import { wrap } from '../output/wrap.js'
 import { EXIT_CODES, type ExitCode } from '../specs/exit-codes.js'
 import { CHILD_VARIABLES, FILES, INPUT_VARIABLES, type Variable } from '../specs/variables.js'
 import { COMMANDS, type CommandSpec, type OptionSpec } from './commands.js'
-import { TAGLINE, wrap } from './help.js'
+import { TAGLINE } from './help.js'
 
 const LINE_WIDTH = 78
 

@@ -1,5 +1,5 @@
 /**
- * Runs the code blocks of the documentation, each in an empty directory, and the `@example` blocks in src/.
+ * Runs the code blocks of the documentation, each in an empty directory, and the `@example` blocks in the source.
  *
  * - `sh` runs under `sh -eu` with the built `holdfast` command. Other shell names are rejected, so none is missed.
  * - `ts` is type-checked and run. `js` is only run. Other languages are ignored.
@@ -42,6 +42,7 @@ import { Leases } from '../../../src/index.js'
 import { consumerTool, passedInVitest, run, writeFiles } from '../../support/host/packaging.js'
 import { IS_SAMPLE } from '../../support/host/sample.js'
 import { anchors, type CodeBlock, codeBlocks, everySecond, links } from '../../support/repository/markdown.js'
+import { readShipped } from '../../support/repository/shipped.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
 import { establishedMariadb } from '../../support/servers/mariadb.js'
 import { mongodbServer } from '../../support/servers/mongodb.js'
@@ -375,9 +376,8 @@ function withMarks(block: CodeBlock): CodeBlock {
   return { ...block, code: withTestServers(block.code), marks }
 }
 /** The `@example` blocks in the source. */
-const examples = readdirSync(join(root, 'src'), { recursive: true, encoding: 'utf8' })
-  .filter((path) => path.endsWith('.ts'))
-  .flatMap((path) => codeBlocks(`src/${path}`, readFileSync(join(root, 'src', path), 'utf8').replace(/^ *\* ?/gm, '')))
+const examples = readShipped()
+  .flatMap(({ path, text }) => codeBlocks(path, text.replace(/^ *\* ?/gm, '')))
   .filter(isProgram)
   .map(withMarks)
 

@@ -1,9 +1,9 @@
 /** Every network store goes through a silent failover, with default settings and a round trip of 60 ms. */
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
-import { launchDeployment } from '../../../src/verification/torture/deployments/launch.js'
-import { KINDS } from '../../../src/verification/torture/names.js'
-import { shutDown } from '../../../src/verification/torture/servers/process.js'
+import { launchDeployment } from '../../../lab/torture/deployments/launch.js'
+import { KINDS } from '../../../lab/torture/names.js'
+import { shutDown } from '../../../lab/torture/servers/process.js'
 import { silentFailover } from '../../support/checks/silent-failover.js'
 import { isSampledStore } from '../../support/host/sample.js'
 

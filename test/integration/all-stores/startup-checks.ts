@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
+import { freePort } from '../../../lab/torture/servers/ports.js'
 import { type ConnectOptions, connect } from '../../../src/connect/index.js'
 import { LeaseError, type Leases, type LeaseWarning } from '../../../src/index.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
 import { portOf, withPort } from '../../support/servers/loopback-url.js'
 import { until } from '../../support/waiting/until.js'
 

@@ -1,10 +1,10 @@
 /** The dashboard's verdict on servers that lose records. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { redisCluster } from '../../../lab/torture/servers/redis-cluster.js'
+import { MASTER, sentinelSet } from '../../../lab/torture/servers/redis-sentinel.js'
 import { connect } from '../../../src/connect/index.js'
 import { createLeases } from '../../../src/index.js'
-import { redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
-import { MASTER, sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
 import { cliFixture } from '../../support/cli/fixture.js'
 import {
   ANY_NOTICE,

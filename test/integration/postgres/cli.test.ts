@@ -1,7 +1,7 @@
 /** The CLI against a real PostgreSQL server. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
+import { freePort } from '../../../lab/torture/servers/ports.js'
 import {
   alive,
   cliFixture,

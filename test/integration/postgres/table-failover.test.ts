@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { after, describe, type TestContext, test } from 'node:test'
+import { runTool, unprivileged } from '../../../lab/torture/servers/process.js'
 import { postgresTableStore } from '../../../src/stores/postgres.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
-import { runTool, unprivileged } from '../../../src/verification/torture/servers/process.js'
 import { assertIgnoresReplica } from '../../support/checks/split-reads.js'
 import {
   assertBackendsBounded,

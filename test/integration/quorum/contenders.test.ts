@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { ServerFault } from '../../../src/verification/torture/deployments/deployment.js'
-import { launchRedis } from '../../../src/verification/torture/deployments/redis.js'
-import { judge } from '../../../src/verification/torture/result.js'
-import { runTorture } from '../../../src/verification/torture/run.js'
+import type { ServerFault } from '../../../lab/torture/deployments/deployment.js'
+import { launchRedis } from '../../../lab/torture/deployments/redis.js'
+import { judge } from '../../../lab/torture/result.js'
+import { runTorture } from '../../../lab/torture/run.js'
 import { establishedServers, redisQuorum } from '../../support/redis/quorum.js'
 
 describe('contenders', { concurrency: true }, () => {

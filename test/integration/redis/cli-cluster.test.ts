@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { type RedisCluster, redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
+import { type RedisCluster, redisCluster } from '../../../lab/torture/servers/redis-cluster.js'
 import { cliFixture } from '../../support/cli/fixture.js'
 import { until } from '../../support/waiting/until.js'
 

@@ -4,7 +4,7 @@ import { readFileSync, rmSync } from 'node:fs'
 import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
+import { freePort } from '../../../lab/torture/servers/ports.js'
 import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 

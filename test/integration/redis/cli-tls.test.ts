@@ -4,8 +4,8 @@ import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, type TestContext, test } from 'node:test'
 import { createServer } from 'node:tls'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
-import { MASTER, Sentinel } from '../../../src/verification/torture/servers/redis-sentinel.js'
+import { freePort } from '../../../lab/torture/servers/ports.js'
+import { MASTER, Sentinel } from '../../../lab/torture/servers/redis-sentinel.js'
 import { CODE_CACHE, cliFixture } from '../../support/cli/fixture.js'
 import {
   assertRan,

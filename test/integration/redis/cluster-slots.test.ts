@@ -1,8 +1,8 @@
 /** The mapping of leases to slots must agree with Redis and with earlier releases. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { freePort } from '../../../lab/torture/servers/ports.js'
 import { BUCKET_SLOTS, BUCKETS, bucketOf, crc16, SLOTS, TAGS } from '../../../src/stores/redis/cluster/slots.js'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
 import { redisServer } from '../../support/servers/redis.js'
 
 describe('slots', () => {

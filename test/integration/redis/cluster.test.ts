@@ -1,6 +1,6 @@
 /** The conformance suite on a Redis Cluster, divided between the drivers. */
 import { after } from 'node:test'
-import { redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
+import { redisCluster } from '../../../lab/torture/servers/redis-cluster.js'
 import { clusterHarness } from '../../support/redis/cluster-fixture.js'
 import { conformanceSharedBy } from '../../support/redis/harness.js'
 import { CLUSTER_CLIENTS } from '../../support/servers/redis-cluster-clients.js'

@@ -1,8 +1,8 @@
 /** The acquire script has a shortcut for free keys, and several branches for batches, queues and repeated requests. */
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
+import { freePort } from '../../../lab/torture/servers/ports.js'
 import type { Claim, Store } from '../../../src/store.js'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
 import {
   type Clients,
   enqueue,

@@ -1,10 +1,10 @@
 /** Restart detection, eviction and identity on servers with the restrictions of hosted services. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { freePort } from '../../../lab/torture/servers/ports.js'
 import { createLeases, type Store } from '../../../src/index.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { redisStore } from '../../../src/stores/redis.js'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
 import { hold, plainClaim } from '../../support/core/claims.js'
 import { type RedisContext, redisContext } from '../../support/redis/context.js'
 import { now } from '../../support/redis/fixture.js'

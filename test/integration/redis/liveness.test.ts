@@ -2,12 +2,12 @@
 import assert from 'node:assert/strict'
 import { after, describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { redisCluster } from '../../../lab/torture/servers/redis-cluster.js'
+import { sentinelSet } from '../../../lab/torture/servers/redis-sentinel.js'
 import { createLeases, systemEnvironment } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { type TcpProxy, tcpProxy } from '../../../src/verification/faults/index.js'
 import { routingProxy } from '../../../src/verification/faults/tcp-proxy.js'
-import { redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
-import { sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
 import {
   checkDistantLoad,
   checkThaw,

@@ -1,7 +1,7 @@
 /** The conformance suite with `plainKey`, on one server, a Cluster and a quorum. */
 import { after } from 'node:test'
+import { redisCluster } from '../../../lab/torture/servers/redis-cluster.js'
 import { redisStore } from '../../../src/stores/redis.js'
-import { redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
 import { conformanceOf, redisHarness } from '../../support/redis/harness.js'
 import { openQuorum, volatileServers, waitForAllVotes } from '../../support/redis/quorum.js'
 import { IOREDIS } from '../../support/servers/redis-clients.js'

@@ -5,8 +5,7 @@ import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Redis } from 'ioredis'
-import { connect } from '../../../src/connect/index.js'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
+import { freePort } from '../../../lab/torture/servers/ports.js'
 import {
   launch,
   remove,
@@ -14,10 +13,11 @@ import {
   Server,
   temporaryDirectory,
   waitUntilReady,
-} from '../../../src/verification/torture/servers/process.js'
-import { findRedis } from '../../../src/verification/torture/servers/redis.js'
-import { MASTER, type SentinelSet, sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
-import { type Reply, rawConnection, sendOnce } from '../../../src/verification/torture/servers/resp.js'
+} from '../../../lab/torture/servers/process.js'
+import { findRedis } from '../../../lab/torture/servers/redis.js'
+import { MASTER, type SentinelSet, sentinelSet } from '../../../lab/torture/servers/redis-sentinel.js'
+import { type Reply, rawConnection, sendOnce } from '../../../lab/torture/servers/resp.js'
+import { connect } from '../../../src/connect/index.js'
 import { edited, example, section } from '../../support/repository/manual.js'
 import { until } from '../../support/waiting/until.js'
 

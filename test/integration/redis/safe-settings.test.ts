@@ -1,9 +1,9 @@
 /** A master with two replicas and `waitReplicas: 1`, as the documentation recommends. */
 import assert from 'node:assert/strict'
 import { after, type TestContext, test } from 'node:test'
+import { sentinelSet } from '../../../lab/torture/servers/redis-sentinel.js'
 import { createLeases } from '../../../src/index.js'
 import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
-import { sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
 import { SENTINEL_CLIENTS } from '../../support/servers/redis-sentinel-clients.js'
 import { until } from '../../support/waiting/until.js'
 

@@ -1,9 +1,9 @@
 /** The conformance suite on a Sentinel deployment, divided between the drivers. */
 import { after } from 'node:test'
+import { type SentinelSet, sentinelSet } from '../../../lab/torture/servers/redis-sentinel.js'
 import type { Claim } from '../../../src/store.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
-import { type SentinelSet, sentinelSet } from '../../../src/verification/torture/servers/redis-sentinel.js'
 import { conformanceSharedBy, killedHolder, lossyLink } from '../../support/redis/harness.js'
 import { rawLease } from '../../support/redis/raw.js'
 import { SENTINEL_CLIENTS, type SentinelLibrary } from '../../support/servers/redis-sentinel-clients.js'

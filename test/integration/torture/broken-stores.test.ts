@@ -1,12 +1,12 @@
 /** The torture harness catches stores with known defects. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { violationsSoFar } from '../../../src/verification/torture/checks.js'
-import { launchDeployment } from '../../../src/verification/torture/deployments/launch.js'
-import type { CheckName } from '../../../src/verification/torture/history.js'
-import type { FaultName } from '../../../src/verification/torture/names.js'
-import { judge } from '../../../src/verification/torture/result.js'
-import { runTorture } from '../../../src/verification/torture/run.js'
+import { violationsSoFar } from '../../../lab/torture/checks.js'
+import { launchDeployment } from '../../../lab/torture/deployments/launch.js'
+import type { CheckName } from '../../../lab/torture/history.js'
+import type { FaultName } from '../../../lab/torture/names.js'
+import { judge } from '../../../lab/torture/result.js'
+import { runTorture } from '../../../lab/torture/run.js'
 import type { Defect } from '../../support/torture/broken-worker.js'
 
 const program = new URL('../../support/torture/broken-worker.js', import.meta.url)

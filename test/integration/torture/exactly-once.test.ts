@@ -1,9 +1,9 @@
 /** Short runs of the soaks `exactly-once` and `exactly-once-each`. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { KINDS, MAIN_KINDS } from '../../../scripts/soak/exactly-once/plan.js'
-import { stepTrial, stepViolations } from '../../../scripts/soak/exactly-once/step-trial.js'
-import { trial, violations } from '../../../scripts/soak/exactly-once/trial.js'
+import { KINDS, MAIN_KINDS } from '../../../lab/soak/exactly-once/plan.js'
+import { stepTrial, stepViolations } from '../../../lab/soak/exactly-once/step-trial.js'
+import { trial, violations } from '../../../lab/soak/exactly-once/trial.js'
 import { previous } from '../../compat/versions.js'
 
 test('under faults around the commit, once() has one effect for each planned time, and write() repeats', async () => {

@@ -1,9 +1,9 @@
 /** `npm run soak -- torture-features` covers every kind, and the checks that depend on time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { launchDeployment } from '../../../src/verification/torture/deployments/launch.js'
-import { judge } from '../../../src/verification/torture/result.js'
-import { runTorture } from '../../../src/verification/torture/run.js'
+import { launchDeployment } from '../../../lab/torture/deployments/launch.js'
+import { judge } from '../../../lab/torture/result.js'
+import { runTorture } from '../../../lab/torture/run.js'
 
 test('a schedule and a read-write lease on the heartbeat thread stay safe in a partition', async (t) => {
   const deployment = await launchDeployment('redis', 2_500)

@@ -1,6 +1,6 @@
 /** Every fault between servers, on each deployment that promises one holder, and some on the others. */
 import { describe } from 'node:test'
-import { REPLICATION_FAULTS } from '../../../src/verification/torture/names.js'
+import { REPLICATION_FAULTS } from '../../../lab/torture/names.js'
 import { testPartition } from '../../support/torture/partitions.js'
 
 describe('faults between servers', { concurrency: 2 }, () => {

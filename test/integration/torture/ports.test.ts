@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { test } from 'node:test'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
+import { freePort } from '../../../lab/torture/servers/ports.js'
 
-const MODULE = new URL('../../../src/verification/torture/servers/ports.js', import.meta.url)
+const MODULE = new URL('../../../lab/torture/servers/ports.js', import.meta.url)
 /** Two independent random choices of this many ports would have about 12 in common. */
 const COUNT = 500
 

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { remove, temporaryDirectory } from '../../../src/verification/torture/servers/process.js'
+import { remove, temporaryDirectory } from '../../../lab/torture/servers/process.js'
 import { ROOT, sample } from '../../support/torture/swarm.js'
 
 test('control: a library whose processes do not exclude each other fails', async (t) => {

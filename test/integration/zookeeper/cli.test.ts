@@ -1,7 +1,7 @@
 /** The CLI against a real ZooKeeper server. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
+import { freePort } from '../../../lab/torture/servers/ports.js'
 import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
 import { assertKillStopsCommand, exerciseCommands } from '../../support/cli/store-scenarios.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'

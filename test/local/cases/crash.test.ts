@@ -1,11 +1,9 @@
 import assert from 'node:assert/strict'
-import { readdirSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import test from 'node:test'
-import { fileURLToPath } from 'node:url'
 import { LeaseLostError } from '../../../src/index.js'
 import { fixture, onFixture, settling } from '../../support/core/fixture.js'
 import { runChild } from '../../support/processes/child.js'
+import { readShipped } from '../../support/repository/shipped.js'
 
 const DROPPED = new URL('../../support/children/dropped.js', import.meta.url)
 
@@ -24,18 +22,18 @@ test('B024: the only unhandled rejections are those of promises that the caller 
 })
 
 test('B029: library code never exits the process or writes to the console', () => {
-  const src = fileURLToPath(new URL('../../../../src/', import.meta.url))
-  const library = readdirSync(src, { recursive: true, encoding: 'utf8' }).filter(
-    (file) => file.endsWith('.ts') && !/^(?:cli|verification.torture)/.test(file),
-  )
+  const library = readShipped().filter(({ path }) => !/^(?:src\/cli|lab\/cli|lab\/torture)\//.test(path))
   assert.ok(library.length > 20)
   // Examples in doc comments may use the console.
-  const readCode = (file: string) => readFileSync(join(src, file), 'utf8').replace(/^ *\/\*\*.*?\*\//gms, '')
+  const codeOf = (text: string) => text.replace(/^ *\/\*\*.*?\*\//gms, '')
   // In a worker, process.exit() ends only that thread.
-  const offenders = library.filter((file) =>
-    /(?<!&& !isMainThread\) )process\.(exit\b|abort\b|kill\(process\.pid)|console\./.test(readCode(file)),
+  const offenders = library.filter(({ text }) =>
+    /(?<!&& !isMainThread\) )process\.(exit\b|abort\b|kill\(process\.pid)|console\./.test(codeOf(text)),
   )
-  assert.deepEqual(offenders, [])
+  assert.deepEqual(
+    offenders.map(({ path }) => path),
+    [],
+  )
 })
 
 onFixture('B029: a lease survives an outage that ends before its deadline', async (here) => {

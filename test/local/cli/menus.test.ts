@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { ROOT, run } from '../../support/host/packaging.js'
 
-for (const [command, directory] of Object.entries({ bench: 'bench', soak: 'scripts/soak' })) {
+for (const [command, directory] of Object.entries({ bench: 'bench', soak: 'lab/soak' })) {
   test(`every ${command} is built, loads and is listed`, async () => {
     const sources = readdirSync(join(ROOT, directory), { recursive: true }).filter((file) =>
       /^(?!peers).*\.ts$/.test(file),

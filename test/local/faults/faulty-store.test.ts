@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { type VirtualEnvironment, virtualEnvironment } from '../../../lab/simulation/index.js'
 import { type Claim, type Store, StoreError } from '../../../src/index.js'
 import { type MemoryServer, memoryServer } from '../../../src/stores/memory.js'
 import {
@@ -16,7 +17,6 @@ import {
   pass,
   refuse,
 } from '../../../src/verification/faults/index.js'
-import { type VirtualEnvironment, virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { settling } from '../../support/core/fixture.js'
 

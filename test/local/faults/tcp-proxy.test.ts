@@ -3,8 +3,8 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
 import test, { afterEach, beforeEach } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { type TcpProxy, tcpProxy } from '../../../src/verification/faults/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { settle } from '../../support/waiting/settle.js'
 
 /** A server that records its input and echoes it in upper case. */

@@ -24,6 +24,7 @@ writeFiles(project, {
   'build.cjs': BUILD,
   'bench/none.ts': '',
   'examples/none.ts': '',
+  'lab/none.ts': '',
   'test/unit/half.test.ts': `${IMPORTS}import { half } from '../../src/half.js'
     describe('half', () => {
       test('of four (even)', () => assert.equal(half(4), 2))

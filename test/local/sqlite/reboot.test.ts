@@ -1,9 +1,9 @@
 /** The first call after a reboot cannot prove the age of a lease. Here, a reboot gives the clock a new identity. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases } from '../../../src/index.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { claim, withSandbox } from '../../support/sqlite/actors.js'
 import { hold } from '../../support/sqlite/holds.js'
 

@@ -1,8 +1,8 @@
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases } from '../../../src/index.js'
 import { type Environment, sleep } from '../../../src/runtime/environment.js'
 import type { Key } from '../../../src/store.js'
 import { type CasBackend, type CasEntry, casStore, keyHash } from '../../../src/stores/cas.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 /** An in-memory server for the compare-and-swap engine. */
 export function casServer({ clock }: Environment, clockResolutionMs = 0, reportsWrites = true) {

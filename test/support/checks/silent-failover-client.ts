@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { createRequire } from 'node:module'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
-import { redirectSockets } from '../../../src/verification/torture/worker/redirect.js'
+import { redirectSockets } from '../../../lab/torture/worker/redirect.js'
 
 const RENEW_EVERY_MS = 3_333
 const WAIT = { waitMs: 90_000 }

@@ -2,8 +2,8 @@
 import { randomUUID } from 'node:crypto'
 import { EventEmitter, once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { WorkerProcess } from '../../../lab/torture/worker-process.js'
 import type { TcpProxy } from '../../../src/verification/faults/index.js'
-import { WorkerProcess } from '../../../src/verification/torture/worker-process.js'
 import { ROOT } from '../host/packaging.js'
 
 /** Begins the outage, and returns the function that ends it. */

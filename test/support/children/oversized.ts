@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
 import { setImmediate as tick } from 'node:timers/promises'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { decodeError, encodeError } from '../../../src/connect/thread/errors.js'
 import { encodeToken } from '../../../src/core/detach-token.js'
 import { createLeases } from '../../../src/index.js'
@@ -11,7 +12,6 @@ import { shortenMessage } from '../../../src/jobs/archive/format.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { redactedMessage } from '../../../src/stores/redis/errors.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const MINUTE = 60_000
 const MINUTELY = { cron: '* * * * *' }

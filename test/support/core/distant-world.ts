@@ -1,10 +1,10 @@
 /** Clients of one memory server at chosen round trips, in virtual time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, type LeaseEvent, type LeasesOptions, sleep } from '../../../src/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { faultyStore } from '../../../src/verification/faults/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 export const RTT = 60
 export const times = <T>(length: number, each: (index: number) => T) => Array.from({ length }, (_, n) => each(n))

@@ -1,10 +1,10 @@
 /** The fixture for core tests: a memory server, a client with fault injection, and virtual time. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { type VirtualEnvironment, virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, type LeaseEvent, type Leases, type LeasesOptions } from '../../../src/index.js'
 import { type MemoryServer, memoryServer } from '../../../src/stores/memory.js'
 import { type FaultyStore, faultyStore } from '../../../src/verification/faults/index.js'
-import { type VirtualEnvironment, virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 export interface Fixture {
   readonly env: VirtualEnvironment

@@ -4,8 +4,8 @@ import { mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import type { EtcdMember } from '../../../src/verification/torture/servers/etcd.js'
-import { findProgram } from '../../../src/verification/torture/servers/programs.js'
+import type { EtcdMember } from '../../../lab/torture/servers/etcd.js'
+import { findProgram } from '../../../lab/torture/servers/programs.js'
 
 const SOURCE = fileURLToPath(new URL('../../../../test/support/etcd/slow-disk.c', import.meta.url))
 

@@ -1,5 +1,5 @@
 import { createRequire } from 'node:module'
-import { findProgram } from '../../../src/verification/torture/servers/programs.js'
+import { findProgram } from '../../../lab/torture/servers/programs.js'
 import { consumerTool } from './packaging.js'
 
 export const launchBrowser = () =>

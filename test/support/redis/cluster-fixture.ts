@@ -1,12 +1,12 @@
 /** Fixtures and slot helpers for Redis Cluster tests. */
 import { after } from 'node:test'
+import type { RedisCluster } from '../../../lab/torture/servers/redis-cluster.js'
 import { createLeases, type Leases, type LeasesOptions } from '../../../src/index.js'
 import type { Key, Store } from '../../../src/store.js'
 import { BUCKET_SLOTS, bucketOf, TAGS } from '../../../src/stores/redis/cluster/slots.js'
 import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
 import type { Harness } from '../../../src/verification/conformance/index.js'
 import { tcpProxy } from '../../../src/verification/faults/index.js'
-import type { RedisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
 import { withLongTimeout } from '../core/long-timeout.js'
 import type { RedisServer } from '../servers/redis.js'
 import type { ClusterClientOptions, ClusterLibrary } from '../servers/redis-cluster-clients.js'

@@ -1,7 +1,8 @@
 /** A quorum whose members are Redis Clusters without replicas. */
+
+import { type RedisClusterOptions, redisCluster } from '../../../lab/torture/servers/redis-cluster.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
-import { type RedisClusterOptions, redisCluster } from '../../../src/verification/torture/servers/redis-cluster.js'
 import { CLUSTER_CLIENTS, type ClusterClientOptions } from '../servers/redis-cluster-clients.js'
 
 export const startClusters = (options: RedisClusterOptions = {}) =>

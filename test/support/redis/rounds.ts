@@ -3,10 +3,10 @@
  * and round number determine the faults, but timing is real, so runs are not exactly reproducible.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { SeededRandom } from '../../../lab/simulation/index.js'
 import { createLeases, type Lease, type LeaseLostError, type Leases } from '../../../src/index.js'
 import type { Store } from '../../../src/store.js'
 import type { TcpProxy } from '../../../src/verification/faults/index.js'
-import { SeededRandom } from '../../../src/verification/simulation/index.js'
 import { findViolations, type ValidityPeriod, type Violations } from '../checks/validity-periods.js'
 import { type RedisServer, redisServer } from '../servers/redis.js'
 import { CLIENTS, type ClientLibrary } from '../servers/redis-clients.js'

@@ -1,5 +1,6 @@
 /** Repository rules. Each maps the files to a list of violations. `test/unit/repository/tidy.test.ts` runs them. */
 import { posix } from 'node:path'
+import { isShipped } from './shipped.js'
 import { type Import, importsOf, lineAt, readSource } from './source-text.js'
 
 /** Paths relative to the repository, with `/`, and their text. */
@@ -8,15 +9,20 @@ export type Rule = (files: Files) => string[]
 
 const sourcesIn = (files: Files, directory: string) =>
   [...files].filter(([path]) => path.startsWith(directory) && path.endsWith('.ts'))
+const shippedSources = (files: Files) => sourcesIn(files, '').filter(([path]) => isShipped(path))
+const isCli = (path: string): boolean => /^(?:src|lab)\/cli\//.test(path)
 
 // ---------------------------------------------------------------------------------------------- import directions
 
 /** The public class, and the layers that it joins. */
 const LEASES = ['core', 'patterns', 'jobs', 'leases']
-const BELOW_CLI = [
+const LIBRARY = [
   ...LEASES,
-  ...'base stores connect thread cron faults simulation conformance fencing metrics torture'.split(' '),
+  ...'base stores connect thread cron faults simulation conformance fencing metrics'.split(' '),
 ]
+const CLI = [...LIBRARY, 'display', 'dashboard', 'cli']
+/** The only file in `lab/` that `src/` may import. */
+const LAB_ENTRY = 'lab/cli/index.ts'
 
 /** The layers that each layer may import, and those from which it may import only types. */
 const DIRECTIONS: Record<string, { readonly values: readonly string[]; readonly types?: readonly string[] }> = {
@@ -43,8 +49,11 @@ const DIRECTIONS: Record<string, { readonly values: readonly string[]; readonly 
   // It reaches the store only through the public methods of `Leases`.
   dashboard: { values: ['base', 'display', 'dashboard'], types: LEASES },
   nestjs: { values: ['base', ...LEASES, 'connect', 'cron', 'nestjs'] },
-  torture: { values: BELOW_CLI },
-  cli: { values: [...BELOW_CLI, 'display', 'dashboard', 'cli'] },
+  cli: { values: [...CLI, LAB_ENTRY] },
+  'lab/simulation': { values: ['base', ...LEASES, 'stores', 'simulation', 'lab/simulation'] },
+  'lab/torture': { values: [...LIBRARY, 'lab/simulation', 'lab/torture'] },
+  'lab/cli': { values: [...CLI, 'lab/simulation', 'lab/torture', 'lab/cli'] },
+  [LAB_ENTRY]: { values: ['lab/cli'] },
 }
 
 /** Each directory inside these is a layer of its own. */
@@ -52,7 +61,8 @@ const GROUPS = ['integrations', 'verification']
 
 /** Returns the layer of a source file. The base layer is the public contract, `util/` and `runtime/`. */
 function layerOf(path: string): string {
-  const [, name = '', inner = ''] = path.split('/')
+  const [top, name = '', inner = ''] = path.split('/')
+  if (top !== 'src') return path === LAB_ENTRY ? path : `${top}/${name}`
   if (['store.ts', 'errors.ts', 'util', 'runtime'].includes(name)) return 'base'
   if (GROUPS.includes(name)) return inner
   if (path.startsWith('src/jobs/schedule/')) return 'cron'
@@ -61,7 +71,7 @@ function layerOf(path: string): string {
 }
 
 export const importDirections: Rule = (files) =>
-  sourcesIn(files, 'src/').flatMap(([path, text]) => {
+  shippedSources(files).flatMap(([path, text]) => {
     const part = layerOf(path)
     const rule = DIRECTIONS[part]
     if (!rule) return [`${path}: no rule says what ${part} may import`]
@@ -84,7 +94,7 @@ function foreignImport(part: string, { specifier, kind }: Import): string | null
   if (part === 'cli' && specifier === 'string-width') return null // Bundled into the CLI.
   if (part === 'cron' && specifier === 'croner') return null
   if (part === 'nestjs' && specifier?.startsWith('@nestjs/')) return null
-  if (kind === 'dynamic' && ['stores', 'cli', 'torture'].includes(part)) return null
+  if (kind === 'dynamic' && ['stores', 'cli', 'lab/cli', 'lab/torture'].includes(part)) return null
   return `imports ${specifier ?? 'a module whose name is computed'}; allowed: node's own modules and our files`
 }
 
@@ -120,7 +130,7 @@ const CLOCK_WORDS = [
 const SQLITE_CLOCK = /\b(?:unixepoch|julianday|strftime)\(|\bCURRENT_(?:TIMESTAMP|TIME|DATE)\b/i
 
 export const timeOnlyInEnvironment: Rule = (files) =>
-  sourcesIn(files, 'src/').flatMap(([path, text]) => {
+  shippedSources(files).flatMap(([path, text]) => {
     if (TIME_FILES.includes(path)) return []
     const { code, withStrings } = readSource(text)
     const found: { what: string; line: number }[] = []
@@ -152,8 +162,8 @@ export const maxLineLength: Rule = (files) =>
   linesMatching(sourcesIn(files, ''), /^(?!.*https?:\/\/).{121}/u, 'longer than 120 columns')
 
 export const noConsole: Rule = (files) => {
-  const code = sourcesIn(files, 'src/')
-    .filter(([path]) => !path.startsWith('src/cli/'))
+  const code = shippedSources(files)
+    .filter(([path]) => !isCli(path))
     .map(([path, text]) => [path, readSource(text).code] as const)
   return linesMatching(code, /\bconsole\./, 'a library does not print')
 }
@@ -174,12 +184,12 @@ function storeNames(files: Files): Set<string> {
 
 /** These name SQL dialects, torture kinds, simulator settings, or SQLite as the default file. */
 const MAY_NAME_STORES =
-  /^src\/cli\/(?:(?:commands|specs)\/(?:fence|simulate)\.ts|simulate\/|torture\/options|stores\/target|parser\/)/
+  /^src\/cli\/(?:(?:commands|specs)\/fence\.ts|stores\/target|parser\/)|^lab\/cli\/(?:simulate\/|torture\/options)/
 
 /** A store describes itself through `Store` and `StoreAdapter`. */
 export const noStoreBranches: Rule = (files) => {
   const names = [...new Set(['redis', ...storeNames(files)])].join('|')
-  const code = [...sourcesIn(files, 'src/core/'), ...sourcesIn(files, 'src/cli/')]
+  const code = [...sourcesIn(files, 'src/core/'), ...shippedSources(files).filter(([path]) => isCli(path))]
     .filter(([path]) => !MAY_NAME_STORES.test(path))
     .map(([path, text]) => [path, text.replace(/^ *(?:\/?\*|\/\/).*/gm, '')] as const)
   const mention = new RegExp(

@@ -8,7 +8,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSyn
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import type { TestContext } from 'node:test'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
+import { freePort } from '../../../lab/torture/servers/ports.js'
 import { manifest, ROOT, run } from '../host/packaging.js'
 import { until } from '../waiting/until.js'
 import { codeBlocks } from './markdown.js'

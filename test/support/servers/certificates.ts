@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Certificates } from '../../../src/verification/torture/servers/tls.js'
+import type { Certificates } from '../../../lab/torture/servers/tls.js'
 
 export type { Certificates }
 

@@ -1,5 +1,5 @@
-import { DynamodbServer } from '../../../src/verification/torture/servers/dynamodb.js'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
+import { DynamodbServer } from '../../../lab/torture/servers/dynamodb.js'
+import { freePort } from '../../../lab/torture/servers/ports.js'
 
 export { DynamodbServer }
 

@@ -7,10 +7,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
+import { type EtcdMember, etcdMembers } from '../../../lab/torture/servers/etcd.js'
+import type { Network } from '../../../lab/torture/servers/network.js'
+import { removeDataDirectory } from '../../../lab/torture/servers/process.js'
 import type { EtcdOptions } from '../../../src/stores/etcd.js'
-import { type EtcdMember, etcdMembers } from '../../../src/verification/torture/servers/etcd.js'
-import type { Network } from '../../../src/verification/torture/servers/network.js'
-import { removeDataDirectory } from '../../../src/verification/torture/servers/process.js'
 import { type Certificates, makeCertificates } from './certificates.js'
 
 const STARTED_WITHIN_MS = 30_000

@@ -1,7 +1,7 @@
 /** Two Galera nodes that both take writes. */
 import { createConnection } from 'mysql2/promise'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
-import { type Command, runTool, unprivileged } from '../../../src/verification/torture/servers/process.js'
+import { freePort } from '../../../lab/torture/servers/ports.js'
+import { type Command, runTool, unprivileged } from '../../../lab/torture/servers/process.js'
 import { until } from '../waiting/until.js'
 import { MariadbServer } from './mariadb.js'
 

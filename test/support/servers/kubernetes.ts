@@ -1,9 +1,9 @@
 /** Starts a real kube-apiserver over one etcd member, on loopback ports. */
-import { etcdMembers } from '../../../src/verification/torture/servers/etcd.js'
-import { ApiServer } from '../../../src/verification/torture/servers/kubernetes.js'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
-import { removeDataDirectory, temporaryDirectory } from '../../../src/verification/torture/servers/process.js'
-import { until } from '../../../src/verification/torture/time.js'
+import { etcdMembers } from '../../../lab/torture/servers/etcd.js'
+import { ApiServer } from '../../../lab/torture/servers/kubernetes.js'
+import { freePort } from '../../../lab/torture/servers/ports.js'
+import { removeDataDirectory, temporaryDirectory } from '../../../lab/torture/servers/process.js'
+import { until } from '../../../lab/torture/time.js'
 
 export type KubernetesServer = Awaited<ReturnType<typeof kubernetesServer>>
 

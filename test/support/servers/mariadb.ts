@@ -1,9 +1,9 @@
 /** Adds data templates, the clock shim and other server versions to the MySQL launcher. */
 import { join } from 'node:path'
 import { createPool, type Pool, type PoolOptions } from 'mysql2/promise'
-import { findMysql, MysqlServer } from '../../../src/verification/torture/servers/mysql.js'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
-import type { Command } from '../../../src/verification/torture/servers/process.js'
+import { findMysql, MysqlServer } from '../../../lab/torture/servers/mysql.js'
+import { freePort } from '../../../lab/torture/servers/ports.js'
+import type { Command } from '../../../lab/torture/servers/process.js'
 import { toolchainBin } from '../host/toolchains.js'
 import { copyTemplate } from './data-template.js'
 import { steppedClock } from './stepped-clock.js'

@@ -10,9 +10,9 @@ import {
   primaryOf,
   replicaSetMembers,
   startReplicaSet,
-} from '../../../src/verification/torture/servers/mongodb.js'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
-import { launch, removeDataDirectory, temporaryDirectory } from '../../../src/verification/torture/servers/process.js'
+} from '../../../lab/torture/servers/mongodb.js'
+import { freePort } from '../../../lab/torture/servers/ports.js'
+import { launch, removeDataDirectory, temporaryDirectory } from '../../../lab/torture/servers/process.js'
 import { until } from '../waiting/until.js'
 
 async function started<T extends { kill(): Promise<void> }>(home: string, members: T[], start: () => Promise<void>) {

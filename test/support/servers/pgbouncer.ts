@@ -1,8 +1,8 @@
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
-import { type Launched, launch, unprivileged } from '../../../src/verification/torture/servers/process.js'
+import { freePort } from '../../../lab/torture/servers/ports.js'
+import { type Launched, launch, unprivileged } from '../../../lab/torture/servers/process.js'
 import { type PostgresServer, postgresDirectory } from './postgres.js'
 
 const PROGRAM = '/usr/sbin/pgbouncer'

@@ -2,13 +2,9 @@
 import { appendFileSync, chmodSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import pg from 'pg'
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
-import {
-  findPostgres,
-  INITDB_ARGS,
-  PostgresServer as Launcher,
-} from '../../../src/verification/torture/servers/postgres.js'
-import { chownToServer, temporaryDirectory, unprivileged } from '../../../src/verification/torture/servers/process.js'
+import { freePort } from '../../../lab/torture/servers/ports.js'
+import { findPostgres, INITDB_ARGS, PostgresServer as Launcher } from '../../../lab/torture/servers/postgres.js'
+import { chownToServer, temporaryDirectory, unprivileged } from '../../../lab/torture/servers/process.js'
 import { toolchainBin } from '../host/toolchains.js'
 import { makeCertificates } from './certificates.js'
 import { copyTemplate } from './data-template.js'

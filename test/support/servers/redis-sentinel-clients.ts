@@ -1,8 +1,8 @@
 /** Creates Sentinel clients for each supported driver. */
 import { createRequire } from 'node:module'
+import { MASTER } from '../../../lab/torture/servers/redis-sentinel.js'
 import { redisSentinel } from '../../../src/stores/redis.js'
 import type { Address } from '../../../src/util/address.js'
-import { MASTER } from '../../../src/verification/torture/servers/redis-sentinel.js'
 import { given, type TestClient } from './redis-clients.js'
 
 const require = createRequire(import.meta.url)

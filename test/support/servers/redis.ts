@@ -5,7 +5,7 @@ import {
   type RedisServerOptions as LaunchOptions,
   redisServer as launchRedis,
   RedisServer,
-} from '../../../src/verification/torture/servers/redis.js'
+} from '../../../lab/torture/servers/redis.js'
 import { TOOLCHAINS, toolchainBin } from '../host/toolchains.js'
 import { makeCertificates } from './certificates.js'
 import { steppedClock } from './stepped-clock.js'

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { closeSync, openSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import type { SteppedClock } from '../../../src/verification/torture/servers/clock.js'
+import type { SteppedClock } from '../../../lab/torture/servers/clock.js'
 
 const SOURCE = fileURLToPath(new URL('../../../../test/support/servers/clock-shim.c', import.meta.url))
 

@@ -1,7 +1,7 @@
 import {
   zookeeperEnsemble as launchEnsemble,
   ZookeeperEnsemble,
-} from '../../../src/verification/torture/servers/zookeeper-ensemble.js'
+} from '../../../lab/torture/servers/zookeeper-ensemble.js'
 import { makeCertificates } from './certificates.js'
 import type { ZookeeperOptions } from './zookeeper.js'
 

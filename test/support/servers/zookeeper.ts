@@ -1,8 +1,5 @@
-import { freePort } from '../../../src/verification/torture/servers/ports.js'
-import {
-  type ZookeeperOptions as LaunchOptions,
-  ZookeeperServer,
-} from '../../../src/verification/torture/servers/zookeeper.js'
+import { freePort } from '../../../lab/torture/servers/ports.js'
+import { type ZookeeperOptions as LaunchOptions, ZookeeperServer } from '../../../lab/torture/servers/zookeeper.js'
 import { makeCertificates } from './certificates.js'
 
 export { ZookeeperServer }

@@ -2,10 +2,11 @@
  * Runs the core on the compare-and-swap engine, against three servers whose clocks differ and report whole seconds.
  * Reads can be stale, and writes can be lost, late or repeated. Clients pause, crash, and lose the network.
  */
+
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
+import { withoutStacks } from '../../../lab/simulation/without-stacks.js'
 import { createLeases, sleep } from '../../../src/index.js'
 import { type CasBackend, casStore, keyHash } from '../../../src/stores/cas.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
-import { withoutStacks } from '../../../src/verification/simulation/without-stacks.js'
 
 const [TTL_MS, SKEW_MS, RESOLUTION_MS, FAULTS_MS, CLIENTS] = [2_000, 1_000, 1_000, 30_000, 4]
 

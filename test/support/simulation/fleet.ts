@@ -1,9 +1,9 @@
 /** Replicas that run `schedule()` in virtual time, each with its own clock and its own link to one memory server. */
 
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import * as core from '../../../src/index.js'
 import * as cron from '../../../src/jobs/schedule/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../core/claims.js'
 
 // A schedule without a zone warns on a host that is not on UTC.

@@ -3,10 +3,10 @@
  * one tick, and each starts after a random number of microtasks.
  */
 
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, type Lease, type Leases, type Store } from '../../../src/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { delayReply, type FaultPlan, faultyStore, pass } from '../../../src/verification/faults/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const WAITERS = 4
 const TIME_SLOTS = 5

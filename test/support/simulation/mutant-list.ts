@@ -1,6 +1,6 @@
 /** The mutants for `test/simulation/mutants.test.ts`, each with the check that must detect it. */
-import type { CheckName, Incident, Schedule, Setting } from '../../../src/verification/simulation/index.js'
-import { TTL_MS } from '../../../src/verification/simulation/setting.js'
+import type { CheckName, Incident, Schedule, Setting } from '../../../lab/simulation/index.js'
+import { TTL_MS } from '../../../lab/simulation/setting.js'
 import { type Edit, mutate } from './mutants.js'
 import { PATTERN_MUTANTS } from './pattern-mutants.js'
 
@@ -39,7 +39,7 @@ const IMPATIENT = edit('stores/quorum/votes.js', 'pending === 0 || replies >= ma
  */
 const LATE_ATTEMPTS: readonly Edit[] = [
   edit('stores/quorum/context.js', 'ttlMs / TIMEOUTS_PER_TTL', '400'),
-  edit('verification/simulation/world.js', 'delayMs: [1, 400]', 'delayMs: [1, 5]'),
+  edit('../lab/simulation/world.js', 'delayMs: [1, 400]', 'delayMs: [1, 5]'),
   edit('core/renewer.js', 'onHint() {', 'onHint() { return;'),
 ]
 
@@ -48,7 +48,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: 'a server that lost its data skips the restart grace period',
     check: 'exclusion',
-    edits: [edit('verification/simulation/world.js', "schedule.breaks === 'restart' ? 0", 'true ? 0')],
+    edits: [edit('../lab/simulation/world.js', "schedule.breaks === 'restart' ? 0", 'true ? 0')],
   },
   {
     name: 'validity is counted from the reply instead of the request',
@@ -196,8 +196,8 @@ export const MUTANTS: readonly Mutant[] = [
     name: 'the resource ignores fencing tokens',
     check: 'resource',
     edits: [
-      edit('verification/simulation/resource.js', 'const isStale = fence < this.#fence', 'const isStale = false'),
-      edit('verification/simulation/resource.js', 'if (fence < this.#fence)', 'if (false)'),
+      edit('../lab/simulation/resource.js', 'const isStale = fence < this.#fence', 'const isStale = false'),
+      edit('../lab/simulation/resource.js', 'if (fence < this.#fence)', 'if (false)'),
     ],
   },
   {

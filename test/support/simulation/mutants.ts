@@ -6,7 +6,7 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
-import type * as Simulation from '../../../src/verification/simulation/index.js'
+import type * as Simulation from '../../../lab/simulation/index.js'
 
 export const BUILT = fileURLToPath(new URL('../../../src', import.meta.url))
 
@@ -34,13 +34,14 @@ export async function mutate(edits: readonly Edit[]): Promise<{
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-mutant-'))
   const end = () => rmSync(directory, { recursive: true, force: true })
   try {
-    cpSync(BUILT, join(directory, 'src'), {
-      recursive: true,
-      filter: (path) => !/\.(?:d\.ts|map)$|[\\/]cli$/.test(path),
-    })
+    for (const part of ['src', 'lab/simulation'])
+      cpSync(join(BUILT, '..', part), join(directory, part), {
+        recursive: true,
+        filter: (path) => !/\.(?:d\.ts|map)$|[\\/]cli$/.test(path),
+      })
     writeFileSync(join(directory, 'package.json'), '{"type":"module"}')
     for (const edit of edits) writeFileSync(join(directory, 'src', edit.file), editedText(join(directory, 'src'), edit))
-    const module = pathToFileURL(join(directory, 'src/verification/simulation/index.js'))
+    const module = pathToFileURL(join(directory, 'lab/simulation/index.js'))
     return { module, simulation: await import(module.href), end }
   } catch (error) {
     end()

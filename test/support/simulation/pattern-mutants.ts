@@ -1,5 +1,5 @@
 /** Mutants of the patterns, jobs and reentrancy in `src/core`. */
-import type { Workload } from '../../../src/verification/simulation/index.js'
+import type { Workload } from '../../../lab/simulation/index.js'
 
 const mutant = (workload: Workload, name: string, file: string, from: string, to: string) => ({
   name,

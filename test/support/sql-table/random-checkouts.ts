@@ -1,7 +1,8 @@
 /** Drives `Checkouts` through a seeded list of events in virtual time, on a pool that the application also uses. */
+
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { Checkouts } from '../../../src/stores/sql-table/pool/checkouts.js'
 import { ConnectionLimit } from '../../../src/stores/sql-table/pool/connection-limit.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { modelPool } from './model-pool.js'
 
 /** Longer than the two minutes for which a login may stay open, once for each batch of waiting work. */

@@ -1,5 +1,5 @@
 /** What a seed can draw. The names of the options come from the product, and their values from here. */
-import type { SeededRandom } from '../../../src/verification/simulation/index.js'
+import type { SeededRandom } from '../../../lab/simulation/index.js'
 import type { OPTION_NAMES } from '../core/option-names.js'
 
 export const STORES = ['server', 'cas', 'quorum-3', 'quorum-5'] as const

@@ -1,7 +1,8 @@
 /** One simulated process: its `Leases`, what that sends to the store, and its shutdown. */
+
+import type { VirtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, DEFAULTS, type Leases } from '../../../src/index.js'
 import type { Claim, Store } from '../../../src/store.js'
-import type { VirtualEnvironment } from '../../../src/verification/simulation/index.js'
 import type { Deployment } from './deployment.js'
 import type { ClientPlan, Options, Plan } from './plan.js'
 

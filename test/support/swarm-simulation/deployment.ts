@@ -1,9 +1,5 @@
 /** The simulated servers of a plan, the links to them, and the faults of both. */
-import { StoreError } from '../../../src/errors.js'
-import type { Store } from '../../../src/store.js'
-import { type CasBackend, type CasEntry, casStore } from '../../../src/stores/cas.js'
-import { quorumStore } from '../../../src/stores/quorum.js'
-import { unlessAborted } from '../../../src/util/cancellation.js'
+
 import {
   connect,
   Link,
@@ -12,7 +8,12 @@ import {
   SimulatedServer,
   type VirtualEnvironment,
   type Weather,
-} from '../../../src/verification/simulation/index.js'
+} from '../../../lab/simulation/index.js'
+import { StoreError } from '../../../src/errors.js'
+import type { Store } from '../../../src/store.js'
+import { type CasBackend, type CasEntry, casStore } from '../../../src/stores/cas.js'
+import { quorumStore } from '../../../src/stores/quorum.js'
+import { unlessAborted } from '../../../src/util/cancellation.js'
 import type { Fault, Plan } from './plan.js'
 
 /** Half a second before a multiple of five seconds, at which every schedule is due. */

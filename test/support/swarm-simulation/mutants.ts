@@ -1,5 +1,5 @@
 /** Defects that the checks must find: each option ignored by each pattern, and a broken store or method per promise. */
-import { withoutStacks } from '../../../src/verification/simulation/without-stacks.js'
+import { withoutStacks } from '../../../lab/simulation/without-stacks.js'
 import { OPTION_NAMES } from '../core/option-names.js'
 import { EXCLUDED, type OptionList, PATTERNS } from './choices.js'
 import type { Defect } from './client.js'

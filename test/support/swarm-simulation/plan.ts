@@ -1,5 +1,5 @@
 /** Draws the configuration of a seed. Each seed uses only some of the patterns, options and faults. */
-import { SeededRandom } from '../../../src/verification/simulation/index.js'
+import { SeededRandom } from '../../../lab/simulation/index.js'
 import { OPTION_NAMES } from '../core/option-names.js'
 import { DAY_MS, DRAWS, FAULTS, type OptionList, PATTERNS, type Pattern, STORES } from './choices.js'
 

@@ -1,5 +1,5 @@
 /** Runs seeds, and counts what they covered. */
-import { withoutStacks } from '../../../src/verification/simulation/without-stacks.js'
+import { withoutStacks } from '../../../lab/simulation/without-stacks.js'
 import { start } from './calls.js'
 import { checkCalls } from './check-calls.js'
 import { checkHolds } from './check-holds.js'

@@ -1,6 +1,7 @@
 /** Plays a plan: the calls and faults, the shutdown of every client, and an audit by a new one. */
+
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import type { Holding, JobStatus, Leases } from '../../../src/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { Client, type Defect, type Trace } from './client.js'
 import { Deployment, WALL_START_MS } from './deployment.js'
 import { type Action, allActions, type Fault, type Options, type Plan } from './plan.js'

@@ -1,10 +1,10 @@
 /** A torture worker on Redis with the defect that its argument names. */
 
+import { rawConnection } from '../../../lab/torture/servers/resp.js'
+import { holdfastClient, openWorkerStore } from '../../../lab/torture/worker/holdfast-client.js'
+import { serveWorker } from '../../../lab/torture/worker/serve.js'
 import type { Store } from '../../../src/store.js'
 import { KeySpace } from '../../../src/stores/redis/keys.js'
-import { rawConnection } from '../../../src/verification/torture/servers/resp.js'
-import { holdfastClient, openWorkerStore } from '../../../src/verification/torture/worker/holdfast-client.js'
-import { serveWorker } from '../../../src/verification/torture/worker/serve.js'
 
 export type Defect = 'unconditional release' | 'no grace period' | 'repeated fence'
 

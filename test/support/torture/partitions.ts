@@ -1,10 +1,10 @@
 /** The short form of `npm run soak -- partitions`. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { launchDeployment } from '../../../src/verification/torture/deployments/launch.js'
-import type { FaultName, Kind, ReplicationMode } from '../../../src/verification/torture/names.js'
-import { judge } from '../../../src/verification/torture/result.js'
-import { runTorture } from '../../../src/verification/torture/run.js'
+import { launchDeployment } from '../../../lab/torture/deployments/launch.js'
+import type { FaultName, Kind, ReplicationMode } from '../../../lab/torture/names.js'
+import { judge } from '../../../lab/torture/result.js'
+import { runTorture } from '../../../lab/torture/run.js'
 
 const TTL_MS = 3_000
 const LATENCY_MS = 60

@@ -1,12 +1,12 @@
 /** The short form of `npm run soak -- service`: one lasting fault on one store, at a round trip of 60 ms. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { workChart } from '../../../src/cli/torture/service-summary.js'
+import { workChart } from '../../../lab/cli/torture/service-summary.js'
+import { launchDeployment } from '../../../lab/torture/deployments/launch.js'
+import type { FaultName, LaunchKind } from '../../../lab/torture/names.js'
+import { judge } from '../../../lab/torture/result.js'
+import { runTorture } from '../../../lab/torture/run.js'
 import { DEFAULTS } from '../../../src/index.js'
-import { launchDeployment } from '../../../src/verification/torture/deployments/launch.js'
-import type { FaultName, LaunchKind } from '../../../src/verification/torture/names.js'
-import { judge } from '../../../src/verification/torture/result.js'
-import { runTorture } from '../../../src/verification/torture/run.js'
 
 const LATENCY_MS = 60
 

@@ -1,11 +1,11 @@
 /** Runs the first round of a seed of `npm run soak -- swarm`. */
 import type { TestContext } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { drawPlan, drawSite } from '../../../scripts/soak/swarm/draw.js'
-import { describeRound } from '../../../scripts/soak/swarm/report.js'
-import { runRound, untilConclusive } from '../../../scripts/soak/swarm/round.js'
-import { launchDeployment } from '../../../src/verification/torture/deployments/launch.js'
-import type { LaunchKind } from '../../../src/verification/torture/names.js'
+import { drawPlan, drawSite } from '../../../lab/soak/swarm/draw.js'
+import { describeRound } from '../../../lab/soak/swarm/report.js'
+import { runRound, untilConclusive } from '../../../lab/soak/swarm/round.js'
+import { launchDeployment } from '../../../lab/torture/deployments/launch.js'
+import type { LaunchKind } from '../../../lab/torture/names.js'
 
 export const ROOT = new URL('../../../../', import.meta.url)
 

@@ -1,7 +1,7 @@
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { casStore } from '../../../src/stores/cas.js'
 import { conformance } from '../../../src/verification/conformance/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { casServer } from '../../support/cas/server.js'
 
 for (const [name, resolutionMs, reportsWrites, timing] of [

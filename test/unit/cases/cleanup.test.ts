@@ -1,9 +1,9 @@
 /** A discarded owner token is released if the store may have a record of it (invariants I8 and I11). */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { type AcquireOutcome, createLeases, type Store, StoreError, sleep } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const key = { namespace: 'default', name: 'k' }
 const inspect = (store: Store) => store.inspect(key, { signal: new AbortController().signal })

@@ -1,7 +1,7 @@
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import type { Store } from '../../../src/store.js'
 import { type MemoryServer, memoryServer } from '../../../src/stores/memory.js'
 import { conformance, type Harness, type Registered } from '../../../src/verification/conformance/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 /** Returns a client factory. It is called once per backend, so that clients can share state. */
 export type Clients = (server: MemoryServer) => () => Store

@@ -1,9 +1,9 @@
 /** Tests the suite's wait queue checks against correct and faulty queues. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import type { Store } from '../../../src/store.js'
 import { type MemoryServer, memoryServer } from '../../../src/stores/memory.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { collect } from './collect.js'
 
 interface Faults {

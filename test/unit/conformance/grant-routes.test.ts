@@ -1,10 +1,10 @@
 /** The routes to a grant in the stores that need no server. Each round has servers of its own. */
 import { describe } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import type { Store } from '../../../src/store.js'
 import { casStore } from '../../../src/stores/cas.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { casServer } from '../../support/cas/server.js'
 import { type Clients, grantRouteTests, HANDOVER, newClaim, newKey, ROUTES } from '../../support/checks/grant-routes.js'
 import { hold } from '../../support/core/claims.js'

@@ -1,12 +1,12 @@
 /** Tests the suite against stores that mishandle a lost reply or a cancelled request. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { StoreError } from '../../../src/errors.js'
 import type { CallOptions, Store } from '../../../src/store.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { awaitResponse } from '../../../src/util/cancellation.js'
 import type { LossyLink } from '../../../src/verification/conformance/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { collect } from './collect.js'
 import { releasesWhenCancelled } from './wrong-stores.js'
 

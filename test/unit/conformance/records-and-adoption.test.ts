@@ -1,10 +1,10 @@
 /** Shows that the checks of records and adoption detect faulty stores. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import type { HeldRef, Store } from '../../../src/store.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { conformance } from '../../../src/verification/conformance/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 /** `asHolder` replaces the owner token and fence with the stored ones, which defeats the ownership check. */
 type Change = (right: Required<Store>, asHolder: <T extends HeldRef>(held: T) => T) => Partial<Store>

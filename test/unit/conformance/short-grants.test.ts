@@ -1,9 +1,9 @@
 /** A store may grant less than the requested TTL, as ZooKeeper does. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { conformance } from '../../../src/verification/conformance/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const GRANTED_MS = 5_000
 

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { StoreError } from '../../../src/errors.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { checkNames, conformance } from '../../../src/verification/conformance/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { type Clients, collect } from './collect.js'
 
 /** Runs each check on a correct store whose nth call is delayed by `delayMs(n)`. Returns the failures. */

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
+import { KINDS } from '../../../lab/torture/names.js'
 import { ADAPTERS, parameterFor } from '../../../src/connect/store-url.js'
 import { redactText } from '../../../src/util/redact.js'
-import { KINDS } from '../../../src/verification/torture/names.js'
 import { CAS_SERVERS } from '../../support/servers/cas.js'
 
 const root = new URL('../../../../', import.meta.url)
@@ -23,8 +23,8 @@ test('every entry point in src/stores has an adapter, unless no URL can select i
 for (const [name, adapter] of stores) {
   test(`${name} is exported, launched by torture, and in the tests of all stores`, () => {
     assert.equal(manifest.exports[`./${name}`]?.module, `./dist/bundle/lib/${name}.js`)
-    assert.equal(manifest.exports[`./${name}`].types.default, `./dist/types/stores/${name}.d.ts`)
-    assert.ok(KINDS.includes(name), 'missing from src/verification/torture/names.ts')
+    assert.equal(manifest.exports[`./${name}`].types.default, `./dist/types/src/stores/${name}.d.ts`)
+    assert.ok(KINDS.includes(name), 'missing from lab/torture/names.ts')
     const assertUses = (file: string, text: string) =>
       assert.ok(read(`test/integration/all-stores/${file}.ts`).includes(text), `${file}.ts lacks ${text}`)
     assertUses('in-application.test', `${name}Store(`)

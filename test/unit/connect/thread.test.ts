@@ -1,6 +1,7 @@
 /** The parts of the heartbeat thread, on one thread and in virtual time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { decodeError, encodeError } from '../../../src/connect/thread/errors.js'
 import { Calls } from '../../../src/connect/thread/worker/calls.js'
 import { Keeper } from '../../../src/connect/thread/worker/keeper.js'
@@ -9,7 +10,6 @@ import { StoreError, StoreUnsafeError } from '../../../src/index.js'
 import { sleep } from '../../../src/runtime/environment.js'
 import { isPermanent, markPermanent } from '../../../src/util/permanent-error.js'
 import { hadStaleConnection, markStaleConnection } from '../../../src/util/stale-connection.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { fixture, settling } from '../../support/core/fixture.js'
 

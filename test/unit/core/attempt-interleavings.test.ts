@@ -1,10 +1,10 @@
 /** Runs an attempt through every order of its events. `attempt.test.ts` states the rules one by one. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { Attempt, type AttemptResult, Owner } from '../../../src/core/attempt.js'
 import { Dispatcher } from '../../../src/core/dispatcher.js'
 import { type AcquireOutcome, type Store, StoreError, StoreUnsafeError } from '../../../src/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 
 const KEY = { namespace: 'default', name: 'k' }

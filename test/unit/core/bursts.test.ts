@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, type Store, StoreError, type StoreTuning, sleep } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { settling } from '../../support/core/fixture.js'
 
 const times = <T>(length: number, each: (index: number) => T) => Array.from({ length }, (_, index) => each(index))

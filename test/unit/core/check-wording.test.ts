@@ -1,6 +1,7 @@
 /** `leases.check()` must act alike however the built-in stores word their messages. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { decodeError, encodeError } from '../../../src/connect/thread/errors.js'
 import { createLeases } from '../../../src/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
@@ -8,7 +9,6 @@ import { postgresStore, postgresTableStore } from '../../../src/stores/postgres.
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { scriptCommandError, toStoreError } from '../../../src/stores/redis/errors.js'
 import { restartGrace, restartGraceFindings } from '../../../src/stores/sql-session/server-info.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const ORIGIN = { location: 'redis', prefix: '' }
 const recovering = () =>

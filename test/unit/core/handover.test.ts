@@ -1,10 +1,10 @@
 /** A release is sent together with the attempt of the next local waiter. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, StoreError, sleep } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { Handovers } from '../../../src/stores/shared/handovers.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { settling } from '../../support/core/fixture.js'
 

@@ -1,10 +1,10 @@
 /** A store that releases the owner token on its own, in a request that the core has already retried. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, type Store, StoreError } from '../../../src/index.js'
 import { sleep } from '../../../src/runtime/environment.js'
 import { memoryServer } from '../../../src/stores/memory.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const background = { signal: new AbortController().signal }
 

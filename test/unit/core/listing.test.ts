@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { table } from '../../../src/cli/output/layout.js'
 import { createLeases, sleep } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { Steps } from '../../../src/util/steps.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const holding = (key: string) => ({ namespace: 'default', key, fence: 1n, state: 'held' })
 

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import {
   createLeases,
   type LeasesOptions,
@@ -10,7 +11,6 @@ import {
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { commonTtlLimits, MAX_TTL_ADVICE, ttlLimits } from '../../../src/stores/shared/options.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const HOUR = 3_600_000
 

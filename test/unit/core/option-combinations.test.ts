@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { type AcquireOptions, createLeases, DEFAULTS, type LeasesOptions, type Store } from '../../../src/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const environment = virtualEnvironment(1)
 const store = memoryServer({ environment }).connect()

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { TRY_OPTIONS } from '../../../src/core/options.js'
 import { OptionsResolver, resolveSettings } from '../../../src/core/resolve-options.js'
 import { type AcquireOptions, createLeases, type LeasesOptions } from '../../../src/index.js'
 import { SCHEDULE_OPTIONS } from '../../../src/jobs/schedule/options.js'
 import { ELECT_OPTIONS } from '../../../src/patterns/election/election.js'
 import { memoryServer } from '../../../src/stores/memory.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const environment = virtualEnvironment(1)
 const store = memoryServer({ environment }).connect()

@@ -1,10 +1,10 @@
 /** A store that pauses as a precaution makes every kind of call wait, and fails none. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases } from '../../../src/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { settling } from '../../support/core/fixture.js'
 
 const PAUSE_MS = 11_000

@@ -1,10 +1,10 @@
 /** `HOLDFAST_SHORT_TTL`, with the TTL warnings that the test runner turns off. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases } from '../../../src/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 process.env.HOLDFAST_TTL_WARNINGS = '1'
 

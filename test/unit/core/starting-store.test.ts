@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { StoreError, StoreUnsafeError } from '../../../src/errors.js'
 import { createLeases, type LeasesOptions, type Store } from '../../../src/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 /** Creates a store on which `starting` handles acquisitions for the first 30 s. */
 function setup(starting: Store['acquire'], options: LeasesOptions = {}) {

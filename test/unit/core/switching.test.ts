@@ -2,12 +2,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, sleep } from '../../../src/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { faultyStore } from '../../../src/verification/faults/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { testLeases } from '../../../src/verification/testing/index.js'
 import { OPTION_NAMES } from '../../support/core/option-names.js'
 

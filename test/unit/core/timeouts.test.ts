@@ -1,10 +1,10 @@
 /** What happens to requests that the store does not answer. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, type LeasesOptions, type Store } from '../../../src/index.js'
 import { sleep } from '../../../src/runtime/environment.js'
 import { memoryStore } from '../../../src/stores/memory.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 /** A store that keeps the next `stalls` acquisitions and renewals in a queue, as a pool without connections does. */
 function stallingStore(options: LeasesOptions = {}) {

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { beforeEach, test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, type LeaseLostError, type LeasesOptions, type StoreTraits } from '../../../src/index.js'
 import { PAUSE_RESOLUTION_MS, PauseLog } from '../../../src/runtime/pause-log.js'
 import { memoryServer, memoryStore } from '../../../src/stores/memory.js'
 import { TTL_ADVICE } from '../../../src/stores/zookeeper/options.js'
 import { faultyStore } from '../../../src/verification/faults/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 beforeEach(() => void delete process.env.HOLDFAST_TTL_WARNINGS)
 

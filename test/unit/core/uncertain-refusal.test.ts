@@ -1,9 +1,9 @@
 /** A store can ask its caller to confirm a refusal. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 /** A store whose first `refusals` answers are uncertain. */
 function unsureStore(refusals: number) {

@@ -1,10 +1,10 @@
 /** An explicit connection timeout covers the first call, and the first after a long pause. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, StoreError, sleep } from '../../../src/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { silenceError } from '../../../src/util/timeout-error.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const EXPLICIT = { option: 'connectTimeoutMs', ms: 30_000 }
 

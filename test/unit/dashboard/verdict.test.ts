@@ -1,12 +1,12 @@
 /** When the list may say "No problems". */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { LostRecords } from '../../../src/dashboard/lost-records.js'
 import { createLeases } from '../../../src/index.js'
 import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryServer, memoryStore } from '../../../src/stores/memory.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { PLANNED, RARELY } from '../../support/dashboard/incidents.js'
 import { shiftedEnvironment } from '../../support/dashboard/shifted.js'
 import {

@@ -1,12 +1,12 @@
 /** Each etcd lease that ends blocks the server for two disk syncs, so a pool must not let many end together. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { sleep } from '../../../src/runtime/environment.js'
 import { int, message, ProtoMessage } from '../../../src/stores/etcd/client/protobuf.js'
 import { KeepAlive } from '../../../src/stores/etcd/keep-alive.js'
 import { LeasePool } from '../../../src/stores/etcd/lease-pool.js'
 import { NEVER_CANCELLED } from '../../../src/util/cancellation.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const TTL_SECONDS = 10
 const SYNC_MS = 20

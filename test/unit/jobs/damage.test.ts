@@ -1,10 +1,10 @@
 /** Damages each kind of job record, whole and field by field, and checks what readers and schedulers make of it. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { formatHistory } from '../../../src/cli/output/jobs.js'
 import { coreOf } from '../../../src/core/lease.js'
 import { createLeases } from '../../../src/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { createFleet, DAY, MINUTE } from '../../support/simulation/fleet.js'
 
 const SEED = 'damage'

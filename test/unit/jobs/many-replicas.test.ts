@@ -1,10 +1,10 @@
 /** Replicas that start together have the same things to write. They must not each wait for a turn to do so. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, type Store, sleep } from '../../../src/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const METHODS = ['acquire', 'release', 'readRecord', 'writeRecord', 'peekRecord'] as const
 

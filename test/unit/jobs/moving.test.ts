@@ -1,10 +1,10 @@
 /** Follows "Moving a job" of docs/guides/operating-jobs.md in virtual time, and keeps a separate record of the runs. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, sleep } from '../../../src/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { section } from '../../support/repository/manual.js'
 import { createFleet, DAY, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import type { Claim } from '../../../src/store.js'
 import { memoryServer, memoryStore } from '../../../src/stores/memory.js'
 import { conformance } from '../../../src/verification/conformance/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 
 const environment = virtualEnvironment(1)

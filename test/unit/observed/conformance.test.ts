@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { StoreError } from '../../../src/errors.js'
 import type { Claim, Store } from '../../../src/store.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { observedStore, type StoreCall } from '../../../src/stores/observed.js'
 import { conformance } from '../../../src/verification/conformance/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 
 const environment = virtualEnvironment(1)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { Harness, TTL_MS } from '../../../src/verification/simulation/scenarios/harness.js'
+import { Harness, TTL_MS } from '../../../lab/simulation/scenarios/harness.js'
 
 test('a member with a skewed clock has no vote in renewals, since a correction would expire the lease', async () => {
   const harness = new Harness()

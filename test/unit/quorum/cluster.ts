@@ -1,6 +1,6 @@
+import { connect, Link, SimulatedServer, type VirtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, type LeasesOptions, type Store } from '../../../src/index.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
-import { connect, Link, SimulatedServer, type VirtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 /** Enough keys for every member to be an arbiter. */
 export const KEYS = Array.from({ length: 9 }, (_, number) => `key ${number}`)

@@ -1,11 +1,11 @@
 /** Runs the conformance suite on quorums of three to five memory stores, and on a nested quorum. */
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import type { Key, Store } from '../../../src/store.js'
 import { type MemoryServer, memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { conformance } from '../../../src/verification/conformance/index.js'
 import { faultyStore } from '../../../src/verification/faults/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const environment = virtualEnvironment(1)
 const servers = (count: number, name: string) =>

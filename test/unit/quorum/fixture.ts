@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
+import type { VirtualEnvironment } from '../../../lab/simulation/index.js'
 import type { HeldRef, Store } from '../../../src/store.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { type FaultyStore, faultyStore } from '../../../src/verification/faults/index.js'
-import type { VirtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 
 export const call = { signal: new AbortController().signal }

@@ -1,9 +1,9 @@
 /** How a busy key passes from one holder to the next, on members that serve their waiters in order. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import type { VirtualEnvironment } from '../../../lab/simulation/index.js'
 import { type AcquireOptions, type Leases, type Store, sleep } from '../../../src/index.js'
 import { Contention } from '../../../src/stores/quorum/contention.js'
-import type { VirtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { cluster } from './cluster.js'
 import { virtualTest } from './virtual-test.js'
 

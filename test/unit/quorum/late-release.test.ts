@@ -1,10 +1,10 @@
 /** A release that reaches one member late must not leave the key blocked there. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { delayReply, delayRequest, faultyStore, pass } from '../../../src/verification/faults/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 
 const call = { signal: new AbortController().signal }

@@ -1,7 +1,7 @@
 /** Timeouts and clock comparisons follow the members' distances. */
 import assert from 'node:assert/strict'
+import type { VirtualEnvironment } from '../../../lab/simulation/index.js'
 import { type Store, sleep } from '../../../src/index.js'
-import type { VirtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { cluster, KEYS } from './cluster.js'
 import { call } from './fixture.js'
 import { virtualTest } from './virtual-test.js'

@@ -1,9 +1,9 @@
 /** Runs the conformance suite on a quorum with simulated network delays. */
 import { after, test } from 'node:test'
+import { connect, Link, SimulatedServer, virtualEnvironment } from '../../../lab/simulation/index.js'
 import { sleep } from '../../../src/index.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { conformance } from '../../../src/verification/conformance/index.js'
-import { connect, Link, SimulatedServer, virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const world = virtualEnvironment('network')
 const options = { memory: 'kept', silenceMs: 0 } as const

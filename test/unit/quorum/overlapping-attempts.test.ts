@@ -1,11 +1,11 @@
 /** Two attempts with one owner token, of which one sends a release (invariant I22). */
 import assert from 'node:assert/strict'
+import type { VirtualEnvironment } from '../../../lab/simulation/index.js'
 import { StoreError } from '../../../src/errors.js'
 import { sleep } from '../../../src/runtime/environment.js'
 import type { AcquireOutcome, Store } from '../../../src/store.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { type QuorumOptions, quorumStore } from '../../../src/stores/quorum.js'
-import type { VirtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { call, hold, key, unevenServers } from './fixture.js'
 import { virtualTest } from './virtual-test.js'

@@ -1,8 +1,8 @@
 /** Seeded races for a free key, in which a minority of the members is of no use to some or all of the callers. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { sleep } from '../../../src/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { cluster } from './cluster.js'
 import { call } from './fixture.js'

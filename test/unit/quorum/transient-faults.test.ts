@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { stat } from 'node:fs/promises'
 import { test } from 'node:test'
+import type { VirtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, type Store, StoreUnsafeError, sleep } from '../../../src/index.js'
 import { memoryServer, memoryStore } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
@@ -16,7 +17,6 @@ import {
   pass,
   refuse,
 } from '../../../src/verification/faults/index.js'
-import type { VirtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { virtualTest } from './virtual-test.js'
 

@@ -1,10 +1,10 @@
 /** Waiters queue at the arbiter. The members in these tests only pretend to keep a queue. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import type { AcquireOutcome, Store } from '../../../src/store.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 
 const call = { signal: new AbortController().signal }

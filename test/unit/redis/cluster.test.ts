@@ -1,12 +1,12 @@
 /** Probing a Cluster and confirming its masters, in virtual time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { sleep } from '../../../src/index.js'
 import type { ClusterSource } from '../../../src/stores/redis/cluster/drivers.js'
 import { probeCluster } from '../../../src/stores/redis/cluster/probe.js'
 import { ClusterStore } from '../../../src/stores/redis/cluster/store.js'
 import { validateOptions } from '../../../src/stores/redis/options.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { ScriptedServer } from '../../support/redis/scripted-server.js'
 

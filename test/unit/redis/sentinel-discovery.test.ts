@@ -1,6 +1,7 @@
 /** Selecting the master from the reports of several sentinels, and confirming it while it is in use. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { Connection } from '../../../src/stores/redis/connection.js'
 import { sentinelClient } from '../../../src/stores/redis/sentinel/connection.js'
 import { DEPARTED_MS, judgeContact, parsePeers, requiredReports } from '../../../src/stores/redis/sentinel/contact.js'
@@ -13,7 +14,6 @@ import {
 import type { SentinelSource } from '../../../src/stores/redis/sentinel/drivers.js'
 import { parseMasterReport } from '../../../src/stores/redis/sentinel/report.js'
 import { StoreWarnings } from '../../../src/util/warnings.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { ScriptedServer } from '../../support/redis/scripted-server.js'
 
 const sentinels = [1, 2, 3].map((port) => ({ host: 's', port }))

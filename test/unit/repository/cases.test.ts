@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url'
 
 const root = fileURLToPath(new URL('../../../..', import.meta.url))
 /** The directories that cite cases. This file is excluded, because its control cites invented ones. */
-const DIRECTORIES = ['test', 'src']
+const DIRECTORIES = ['test', 'src', 'lab']
 const SELF = 'test/unit/repository/cases.test.ts'
 
 type Files = ReadonlyMap<string, string>
@@ -18,7 +18,7 @@ function problems(page: string, files: Files): string[] {
   for (const [, number = '', where = ''] of page.matchAll(/^\| (B\d{3}) \|[^|]*\|[^|]*\|([^|]*)\|$/gm)) {
     if (listed.has(number)) found.push(`${number} is listed twice`)
     listed.add(number)
-    for (const [, path = ''] of where.matchAll(/`((?:test|src)\/[^`]+)`/g)) {
+    for (const [, path = ''] of where.matchAll(/`((?:test|src|lab)\/[^`]+)`/g)) {
       const text = files.get(path)
       if (text === undefined) found.push(`${number}: there is no ${path}`)
       // The number must be in a string, such as a test title. A comment does not count.

@@ -23,7 +23,7 @@ function namedPaths(text: string, directory: string): string[] {
     const inColumn = (column: number) => /^ In `(.+)` $/.exec(heading[column] ?? '')?.[1] ?? ''
     const resolve = (cell: string, base: string) =>
       [...cell.matchAll(/`([\w./-]+(?:\.ts|\/))`/g)].map(([, path = '']) =>
-        /^(?:src|test)\//.test(path) ? path : join(directory, base, path),
+        /^(?:src|lab|test)\//.test(path) ? path : join(directory, base, path),
       )
     return [
       ...heading.flatMap((cell) => resolve(cell, '')),

@@ -14,7 +14,7 @@ const MAY_DOWNLOAD = /\b(?:npx|npm (?:exec|x)|pnpx|bunx|(?:pnpm|yarn) dlx) +(?!-
 test('no page, example or message suggests a command that can download a package named holdfast', () => {
   const below = (directory: string) =>
     readdirSync(join(root, directory), { recursive: true, encoding: 'utf8' }).map((path) => join(directory, path))
-  const found = [...readdirSync(root), ...['docs', 'examples', 'src'].flatMap(below)]
+  const found = [...readdirSync(root), ...['docs', 'examples', 'src', 'lab'].flatMap(below)]
     .filter((path) => statSync(join(root, path)).isFile())
     .filter((path) => MAY_DOWNLOAD.test(readFileSync(join(root, path), 'utf8')))
   assert.deepEqual(found, [], `write "npx --no-install holdfast" in ${found.join(', ')}`)

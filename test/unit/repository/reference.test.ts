@@ -7,6 +7,7 @@ import { fileURLToPath } from 'node:url'
 import type ts from 'typescript-5'
 import { readEntryPoints } from '../../../scripts/api-docs/entry-points.js'
 import { anchors } from '../../support/repository/markdown.js'
+import { readShipped } from '../../support/repository/shipped.js'
 
 const root = fileURLToPath(new URL('../../../..', import.meta.url))
 const readAll = (directory: string) =>
@@ -15,6 +16,9 @@ const readAll = (directory: string) =>
     .map((path) => readFileSync(join(root, directory, path), 'utf8'))
     .join('\n')
 
+const source = readShipped(/\.(?:md|ts)$/)
+  .map(({ text }) => text)
+  .join('\n')
 const cliReference = readFileSync(join(root, 'docs/api/cli.md'), 'utf8')
 const manual = [...['docs/reference', 'docs/stores', 'docs/guides'].map(readAll), cliReference].join('\n')
 const documented = new Set((manual.match(/```.*?```|`[^`]+`/gs) ?? []).join(' ').match(/\w+/g))
@@ -114,13 +118,12 @@ test('examples lead neither to the memory store nor to session locks, and a guar
 })
 
 test('every error code, warning code and environment variable is documented', () => {
-  const names = readAll('src').match(/(?<=')(?:ERR_LEASE|HOLDFAST)_\w+(?=')/g) ?? []
+  const names = source.match(/(?<=')(?:ERR_LEASE|HOLDFAST)_\w+(?=')/g) ?? []
   assert.ok(names.length > 15)
   assert.deepEqual(undocumented(names), [])
 })
 
 test('every error code and warning code has a heading in the reference', () => {
-  const source = readAll('src')
   const variables = new Set([
     ...(readAll('docs/reference') + cliReference).match(/(?<=^\| `)HOLDFAST_\w+/gm),
     'HOLDFAST_TUNE_DIRECTORY',
@@ -148,7 +151,7 @@ test('every page and heading that a message or a comment names exists', () => {
     if (!existsSync(join(root, page))) return false
     return anchor === undefined || anchors(readFileSync(join(root, page), 'utf8')).has(anchor)
   }
-  const links = readAll('src').match(/\bdocs\/[\w/-]+\.md(?:#[\w-]+)?/g) ?? []
+  const links = source.match(/\bdocs\/[\w/-]+\.md(?:#[\w-]+)?/g) ?? []
   assert.ok(links.includes('docs/stores/redis.md') && !exists('docs/stores/redis.md#no-such-heading'))
   assert.deepEqual(
     [...links, ...IN_RELEASED_MESSAGES].filter((link) => !exists(link)),

@@ -32,7 +32,7 @@ test('no published result has progress lines', () => {
 })
 
 test('a soak leaves its progress out of its result', () => {
-  const soak = JSON.stringify(new URL('../../../scripts/soak/job-health.js', import.meta.url))
+  const soak = JSON.stringify(new URL('../../../lab/soak/job-health.js', import.meta.url))
   assert.match(record(`await (await import(${soak})).run(['1', '250'])`), /Exit code: 0\n\n\{"histories":1,.*\n$/)
 })
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { SeededRandom } from '../../../lab/simulation/index.js'
 import { SuspendMeter } from '../../../src/runtime/system-clock.js'
-import { SeededRandom } from '../../../src/verification/simulation/index.js'
 
 const HOUR_MS = 3_600_000
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 
 test('a clock and its timers follow the configured rate and offset', async () => {
   const env = virtualEnvironment(1)

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, LeaseError, type LeaseEvent, sleep } from '../../../src/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import {
@@ -12,7 +13,6 @@ import {
   loseRequest,
   pass,
 } from '../../../src/verification/faults/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 /** Runs three clients with faulty connections and drifting clocks, and returns their timestamped events. */
 async function trace(seed: number): Promise<string[]> {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { connect, Link, SimulatedServer, virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases } from '../../../src/index.js'
-import { connect, Link, SimulatedServer, virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 
 test('a request whose connection was refused is not duplicated', async () => {

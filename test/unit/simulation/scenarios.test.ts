@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
+import { SCENARIOS, type Tampering } from '../../../lab/simulation/index.js'
+import { REDLOCK_SCENARIOS } from '../../../lab/simulation/scenarios/index.js'
 import type { Store } from '../../../src/index.js'
-import { SCENARIOS, type Tampering } from '../../../src/verification/simulation/index.js'
-import { REDLOCK_SCENARIOS } from '../../../src/verification/simulation/scenarios/index.js'
 
 const readPage = (path: string) => readFileSync(new URL(`../../../../docs/${path}`, import.meta.url), 'utf8')
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { Scheduler, SeededRandom, virtualEnvironment } from '../../../lab/simulation/index.js'
 import { sleep } from '../../../src/index.js'
-import { Scheduler, SeededRandom, virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 test('events run in time order, with ties in scheduling order', async () => {
   const scheduler = new Scheduler()

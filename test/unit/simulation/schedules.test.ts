@@ -1,7 +1,7 @@
 /** A short simulation. The simulation tier runs many more schedules. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { play, scheduleOf } from '../../../src/verification/simulation/index.js'
+import { play, scheduleOf } from '../../../lab/simulation/index.js'
 import { simulate } from '../../support/simulation/simulated-schedules.js'
 
 test('300 random fault schedules never have two holders at once', async () => {

@@ -1,8 +1,8 @@
 /** The special cases of `Checkouts`, one by one. Logins are lost unless a test says otherwise. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { Checkouts, isLoginTimeout } from '../../../src/stores/sql-table/pool/checkouts.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { modelPool } from '../../support/sql-table/model-pool.js'
 
 const NEVER = Number.NEGATIVE_INFINITY

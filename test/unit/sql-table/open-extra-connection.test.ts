@@ -1,8 +1,8 @@
 /** Attempts to open the extra connection on a server that never answers. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { ExtraConnection } from '../../../src/stores/sql-table/pool/extra-connection.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const never = () => new Promise(() => {})
 

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { sleep } from '../../../src/index.js'
 import { Poller } from '../../../src/stores/sql-table/waiting/poller.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 for (const closes of [false, true])
   test(`a poll in flight ${closes ? 'wakes nobody after close()' : 'wakes a waiter'}`, async () => {

@@ -1,13 +1,13 @@
 /** The shared layer of the table stores in virtual time, on a dialect backed by the memory store. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, StoreError } from '../../../src/index.js'
 import { sleep } from '../../../src/runtime/environment.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import type { TableClaim, TableDialect, TableGrant } from '../../../src/stores/sql-table/dialect.js'
 import { resolveTableOptions } from '../../../src/stores/sql-table/options.js'
 import { TableStore } from '../../../src/stores/sql-table/store.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { Reservations } from './reservations.js'
 
 const unexpected = () => assert.fail('unexpected statement')

@@ -1,11 +1,11 @@
 /** When a read-only refusal closes the idle connections of a pool. Virtual time stands still throughout. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { StoreUnsafeError } from '../../../src/errors.js'
 import { markWrongServer } from '../../../src/stores/sql-table/dialect.js'
 import { Connections } from '../../../src/stores/sql-table/pool/connections.js'
 import { hadStaleConnection } from '../../../src/util/stale-connection.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 const connectionsOf = (pool?: object) => new Connections({ client: { pool }, dialect() {} }, virtualEnvironment(1))
 const REFUSED = { run: () => Promise.reject(markWrongServer(new StoreUnsafeError('read-only'))) }

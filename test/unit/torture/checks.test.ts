@@ -1,13 +1,13 @@
 /** The verdicts of `holdfast torture` on constructed histories. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { renderReport } from '../../../src/cli/torture/report/html.js'
-import { formatSummary } from '../../../src/cli/torture/summary.js'
-import { History, type Hold } from '../../../src/verification/torture/history.js'
-import { FAULTS, WORKLOADS } from '../../../src/verification/torture/names.js'
-import { Resources } from '../../../src/verification/torture/resources.js'
-import { judge } from '../../../src/verification/torture/result.js'
-import { schedule } from '../../../src/verification/torture/schedule.js'
+import { renderReport } from '../../../lab/cli/torture/report/html.js'
+import { formatSummary } from '../../../lab/cli/torture/summary.js'
+import { History, type Hold } from '../../../lab/torture/history.js'
+import { FAULTS, WORKLOADS } from '../../../lab/torture/names.js'
+import { Resources } from '../../../lab/torture/resources.js'
+import { judge } from '../../../lab/torture/result.js'
+import { schedule } from '../../../lab/torture/schedule.js'
 
 const BASE = { worker: 0, workload: 'lease', key: 'k', slot: undefined, state: 'released' } as const
 const hold = (fence: bigint, from: number, until: number, more: Partial<Hold> = {}): Hold => ({

@@ -1,14 +1,14 @@
 /** Each check of the schedule and read-write workloads and of the heartbeat thread can fail. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { renderReport } from '../../../src/cli/torture/report/html.js'
-import type { Coordinator, Holder, Trap } from '../../../src/verification/torture/coordinator.js'
-import type { Deployment } from '../../../src/verification/torture/deployments/deployment.js'
-import { History, type Hold, type JobRecord } from '../../../src/verification/torture/history.js'
-import { probeReadWrite } from '../../../src/verification/torture/read-write.js'
-import { judge } from '../../../src/verification/torture/result.js'
-import { now, until } from '../../../src/verification/torture/time.js'
-import type { Side } from '../../../src/verification/torture/worker/protocol.js'
+import { renderReport } from '../../../lab/cli/torture/report/html.js'
+import type { Coordinator, Holder, Trap } from '../../../lab/torture/coordinator.js'
+import type { Deployment } from '../../../lab/torture/deployments/deployment.js'
+import { History, type Hold, type JobRecord } from '../../../lab/torture/history.js'
+import { probeReadWrite } from '../../../lab/torture/read-write.js'
+import { judge } from '../../../lab/torture/result.js'
+import { now, until } from '../../../lab/torture/time.js'
+import type { Side } from '../../../lab/torture/worker/protocol.js'
 
 const BASE = { worker: 0, workload: 'read-write', key: 'k', fence: null, slot: undefined, state: 'released' } as const
 const hold = (from: number, until: number, more: Partial<Hold> = {}): Hold => ({

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Operations } from '../../../src/verification/torture/operations.js'
+import { Operations } from '../../../lab/torture/operations.js'
 
 test('an exported failed renewal has the number of its lease, and that of an internal lease is left out', () => {
   const operations = new Operations(1_000)

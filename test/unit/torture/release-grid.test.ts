@@ -1,18 +1,11 @@
 /** How the soak `release-grid` chooses cells and judges them. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import {
-  drawCells,
-  everyCell,
-  nameOf,
-  narrow,
-  PAST_REGRESSIONS,
-  PLAIN,
-} from '../../../scripts/soak/release-grid/cells.js'
-import { findWorsenings } from '../../../scripts/soak/release-grid/judge.js'
-import { emptyOutcome, FIGURE_NAMES } from '../../../scripts/soak/release-grid/outcome.js'
-import { report } from '../../../scripts/soak/release-grid/report.js'
-import { findExcuse } from '../../../scripts/soak/release-grid/trade-offs.js'
+import { drawCells, everyCell, nameOf, narrow, PAST_REGRESSIONS, PLAIN } from '../../../lab/soak/release-grid/cells.js'
+import { findWorsenings } from '../../../lab/soak/release-grid/judge.js'
+import { emptyOutcome, FIGURE_NAMES } from '../../../lab/soak/release-grid/outcome.js'
+import { report } from '../../../lab/soak/release-grid/report.js'
+import { findExcuse } from '../../../lab/soak/release-grid/trade-offs.js'
 
 const FIXED = Object.values(PAST_REGRESSIONS).flat()
 const trials = (count, older, newer) =>

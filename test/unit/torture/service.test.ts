@@ -1,13 +1,13 @@
 /** The checks of the service workload on constructed histories. Each breaks one thing in a healthy run. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { renderReport } from '../../../src/cli/torture/report/html.js'
-import { formatSummary } from '../../../src/cli/torture/summary.js'
-import { violationsSoFar } from '../../../src/verification/torture/checks.js'
-import { defaultFaults } from '../../../src/verification/torture/faults.js'
-import { type Call, History, type Hold, type Period } from '../../../src/verification/torture/history.js'
-import { FAULTS } from '../../../src/verification/torture/names.js'
-import { judge } from '../../../src/verification/torture/result.js'
+import { renderReport } from '../../../lab/cli/torture/report/html.js'
+import { formatSummary } from '../../../lab/cli/torture/summary.js'
+import { violationsSoFar } from '../../../lab/torture/checks.js'
+import { defaultFaults } from '../../../lab/torture/faults.js'
+import { type Call, History, type Hold, type Period } from '../../../lab/torture/history.js'
+import { FAULTS } from '../../../lab/torture/names.js'
+import { judge } from '../../../lab/torture/result.js'
 
 const range = (length: number) => Array.from({ length }, (_, index) => index)
 const hold = (

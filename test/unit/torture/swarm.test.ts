@@ -2,20 +2,20 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import * as choices from '../../../scripts/soak/swarm/choices.js'
-import { drawSite } from '../../../scripts/soak/swarm/draw.js'
-import { type Plan, ROUNDS_PER_SITE } from '../../../scripts/soak/swarm/plan.js'
-import { Progress } from '../../../scripts/soak/swarm/progress.js'
-import { judgeRound, untilConclusive } from '../../../scripts/soak/swarm/round.js'
-import { missedTimeout } from '../../../scripts/soak/swarm/stalls.js'
-import { missingTurns } from '../../../scripts/soak/swarm/turns.js'
-import { brokenLimits, unexplainedWarnings } from '../../../scripts/soak/swarm/undisturbed.js'
+import * as choices from '../../../lab/soak/swarm/choices.js'
+import { drawSite } from '../../../lab/soak/swarm/draw.js'
+import { type Plan, ROUNDS_PER_SITE } from '../../../lab/soak/swarm/plan.js'
+import { Progress } from '../../../lab/soak/swarm/progress.js'
+import { judgeRound, untilConclusive } from '../../../lab/soak/swarm/round.js'
+import { missedTimeout } from '../../../lab/soak/swarm/stalls.js'
+import { missingTurns } from '../../../lab/soak/swarm/turns.js'
+import { brokenLimits, unexplainedWarnings } from '../../../lab/soak/swarm/undisturbed.js'
+import { History } from '../../../lab/torture/history.js'
+import { LAUNCH_KINDS } from '../../../lab/torture/names.js'
 import { ADAPTERS } from '../../../src/connect/store-url.js'
 import { ACQUIRE_OPTIONS } from '../../../src/core/options.js'
 import { createLeases } from '../../../src/leases.js'
 import { memoryStore } from '../../../src/stores/memory.js'
-import { History } from '../../../src/verification/torture/history.js'
-import { LAUNCH_KINDS } from '../../../src/verification/torture/names.js'
 import { storeFactories, UNKNOWN, validOptions } from '../../support/core/store-factories.js'
 
 /** These are only parsed. */
@@ -37,7 +37,7 @@ const assertCovers = (table: object, names: readonly string[]) =>
   assert.deepEqual(
     Object.keys(table).sort(),
     [...new Set(names)].sort(),
-    'draw each name, or give a reason, in scripts/soak/swarm/choices.ts',
+    'draw each name, or give a reason, in lab/soak/swarm/choices.ts',
   )
 
 test('every URL parameter is drawn or excluded with a reason', () => {

@@ -1,8 +1,8 @@
 /** Choosing a server, in virtual time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { resumeSession, startSession } from '../../../src/stores/zookeeper/client/dial.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 
 /** Says how a server treats a handshake that starts at `now`. */
 type Server = (now: number) => { afterMs: number; refuses?: boolean }
