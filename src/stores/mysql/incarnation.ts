@@ -1,4 +1,10 @@
-/** Tells a server's incarnations apart by their start times, which MySQL reports only as an uptime. */
+/** Identifies a server, and tells its incarnations apart by their start times, which it reports only as an uptime. */
+import type { Facts } from './classify.js'
+
+export const idOf = (facts: Facts): string => {
+  const fallback = ['hostname', 'port', 'datadir', 'server_id'].map((name) => facts.get(name)).join(' ')
+  return `mysql ${facts.get('server_uuid') ?? `${facts.get('server_uid') ?? ''} ${fallback}`}`
+}
 
 /** The server read its uptime between these times of its own clock, which a blocked event loop puts far apart. */
 export interface UptimeReading {

@@ -91,3 +91,7 @@ export function describeError(error: unknown): string {
   if (/does not support SSL/.test(message)) return `${message}; enable TLS on the server, or remove ssl (sslmode)`
   return describeCertificateError(error, TLS) ?? message
 }
+
+/** The driver prepares each statement once per connection, so these errors show that the backend is shared. */
+export const isPreparedStatementError = (error: unknown): boolean =>
+  [SQLSTATE.duplicatePreparedStatement, SQLSTATE.unknownPreparedStatement].includes(sqlStateOf(error) ?? '')

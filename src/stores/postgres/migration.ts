@@ -1,7 +1,7 @@
 /** The tables and grants of the PostgreSQL stores, as statements that can be applied more than once. */
 import type { MigrationOptions } from '../shared/migration.js'
-import { createFenceTable, FENCE_PRIVILEGES, fenceTable } from './fences.js'
 import { DEFAULT_SCHEMA, quoteIdentifier, quoteSchema, SCHEMA_RULE } from './schema.js'
+import { createFenceTable, FENCE_PRIVILEGES, fenceTable } from './session/fences.js'
 import { LEASE_TABLES, READ_WRITE, RECORD_TABLES } from './table/tables.js'
 
 export function postgresMigration({ locks, roles }: MigrationOptions, schemaName = DEFAULT_SCHEMA): string[] {

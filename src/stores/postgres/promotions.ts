@@ -7,6 +7,10 @@ import { MAX_SKIPS, SKIPPED_TOKENS } from '../sql-table/promotions.js'
 
 const MAX_BIGINT = 2n ** 63n - 1n
 
+/** Unlike the timeline of `pg_control_checkpoint()`, this changes at the moment of a promotion. */
+export const TIMELINE = `case when not pg_is_in_recovery()
+  then ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int end`
+
 /**
  * A nonzero integer that marks a row as written by transaction `xid` on this timeline. Timeline numbers recur after a
  * migration, but a restored row has another `xmin`, and an upgraded server has another major version.

@@ -9,15 +9,10 @@ import type {
   RecordTable,
   RecordWrite,
 } from '../shared/record-table.js'
-import { TABLE_STALL_MS } from '../sql-session/backend.js'
-import type { Executor } from '../sql-session/operations.js'
-import { lockOf } from './keys.js'
-import { onPrimary } from './poolers.js'
-import { OWN_LOCKS } from './queries.js'
 import { quoteSchema } from './schema.js'
 import { fromBase64, rowId, toBase64, toColumns, toHex, VALUE_AS_BASE64, type Values } from './table/encoding.js'
 import { DURABLE, fromNow, ID_LIST, NOW, requests, XID } from './table/statements.js'
-import { isTableMissing, RECORD_TABLES, type StatementRunner, Tables } from './table/tables.js'
+import { isTableMissing, type Tables } from './table/tables.js'
 
 /** How a statement proves that its lease is held. */
 export interface Ownership {
@@ -117,27 +112,4 @@ export class PostgresRecords implements RecordTable {
       returning 'true'::text as result`
     return (await this.#tables.run(text, [limit])).length
   }
-}
-
-/** A statement that a pooler routes to another backend finds nothing, even if that backend has the lock. */
-const heldBySession = (from: string): string =>
-  `select * from ${from} where pid::int = pg_backend_pid() and (lock_id::bigint in (${OWN_LOCKS})) is true`
-
-const SESSION_OWNERSHIP: Ownership = {
-  columns: ['lock_id', 'pid'],
-  valuesOf: ({ key, sessionId = 0 }) => [lockOf(key).id, sessionId],
-  filter: heldBySession,
-  lock: heldBySession,
-}
-
-export const sessionRunner = (session: Executor): StatementRunner => ({
-  async run(text, values = []) {
-    const { rows } = await session.query({ text: onPrimary(text), values: values.map(String) }, TABLE_STALL_MS)
-    return rows.map(([json = '']) => JSON.parse(json))
-  },
-})
-
-export function sessionRecords(session: Executor, schema: string): RecordTable {
-  const tables = new Tables(sessionRunner(session), schema, RECORD_TABLES)
-  return new PostgresRecords(tables, SESSION_OWNERSHIP)
 }

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { after, describe, type TestContext, test } from 'node:test'
 import pg from 'pg'
-import { describePooler } from '../../../src/stores/postgres/poolers.js'
+import { describePooler } from '../../../src/stores/postgres/session/poolers.js'
 import { type PostgresOptions, postgresStore } from '../../../src/stores/postgres.js'
 import { conformance } from '../../../src/verification/conformance/index.js'
 import { plainClaim } from '../../support/core/claims.js'

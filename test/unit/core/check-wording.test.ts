@@ -8,7 +8,7 @@ import { memoryServer } from '../../../src/stores/memory.js'
 import { postgresStore, postgresTableStore } from '../../../src/stores/postgres.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { scriptCommandError, toStoreError } from '../../../src/stores/redis/errors.js'
-import { restartGrace, restartGraceFindings } from '../../../src/stores/sql-session/server-info.js'
+import { restartGrace, restartGraceFindings } from '../../../src/stores/shared/restart-grace.js'
 
 const ORIGIN = { location: 'redis', prefix: '' }
 const recovering = () =>

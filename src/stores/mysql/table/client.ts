@@ -14,8 +14,8 @@ import {
   hasOriginalQuery,
   type TableClient,
 } from '../../sql-table/client.js'
-import { formatLocation } from '../driver.js'
 import { serverErrno } from '../errors.js'
+import { type AddressConfig, formatLocation } from '../location.js'
 import { MARIADB_PREFIX } from './lock-waits.js'
 import { type CoreConnection, MysqlLogin } from './login.js'
 
@@ -43,7 +43,7 @@ export interface TableReply {
   readonly insertId?: bigint
 }
 
-type Config = NonNullable<Parameters<typeof formatLocation>[0]['config']> & { readonly stream?: unknown }
+type Config = AddressConfig & { readonly stream?: unknown }
 
 /** The members that the supported clients may have. */
 interface Client {

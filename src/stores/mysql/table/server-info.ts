@@ -6,7 +6,7 @@ import type { Finding } from '../../../store.js'
 import { markWrongServer, type TableServer } from '../../sql-table/dialect.js'
 import { type Classification, classify, distributedProduct, isOn, perconaWarning, VARIABLES } from '../classify.js'
 import { ERRNO, serverErrno } from '../errors.js'
-import { incarnationOf } from '../incarnation.js'
+import { idOf, incarnationOf } from '../incarnation.js'
 import { TABLE as TOKEN_TABLE } from '../keys.js'
 import { seesTable } from '../lock-kinds.js'
 import {
@@ -16,7 +16,6 @@ import {
   REPLICATION_STATUS,
   REPLICATION_VARIABLES,
 } from '../replication.js'
-import { idOf } from '../server-info.js'
 import type { TableReply } from './client.js'
 import type { DatabaseBinding } from './database.js'
 import { type TableExecutor, UNSUPPORTED } from './executor.js'

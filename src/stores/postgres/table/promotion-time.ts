@@ -5,8 +5,7 @@
  */
 
 import { LONGEST_WAIT_MS } from '../../shared/promotion-wait.js'
-import { TIMELINE } from '../facts.js'
-import { stamp } from '../promotions.js'
+import { stamp, TIMELINE } from '../promotions.js'
 
 const STAMP_BITS = 21
 const lowBits = (value: string) => `(${value} & ${2 ** STAMP_BITS - 1})`

@@ -1,6 +1,6 @@
-import type { Environment } from '../../runtime/environment.js'
-import { backoff } from '../../util/backoff.js'
-import type { Session } from '../sql-session/session.js'
+import type { Environment } from '../../../runtime/environment.js'
+import { backoff } from '../../../util/backoff.js'
+import type { Session } from '../../sql-session/session.js'
 
 const RETRY = { baseMs: 200, capMs: 5_000 }
 

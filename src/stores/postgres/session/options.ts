@@ -1,14 +1,14 @@
-import type { StoreTraits } from '../../store.js'
-import type { AllowUndefined } from '../../util/allow-undefined.js'
-import { only } from '../../util/option-table.js'
+import type { StoreTraits } from '../../../store.js'
+import type { AllowUndefined } from '../../../util/allow-undefined.js'
+import { only } from '../../../util/option-table.js'
 import {
   DEFAULTS,
   resolveSessionOptions,
   type SessionSettings,
   type SessionStoreOptions,
   sessionTraits,
-} from '../sql-session/options.js'
-import { SCHEMA_RULE } from './schema.js'
+} from '../../sql-session/options.js'
+import { SCHEMA_RULE } from '../schema.js'
 
 /** The options of `postgresStore()`, which uses session locks. */
 export interface PostgresOptions extends SessionStoreOptions {

@@ -1,12 +1,11 @@
 /** Detects connection poolers that would share a session, and therefore its locks, between clients. */
-import { StoreUnsafeError } from '../../errors.js'
-import { storeOption } from '../../util/message-style.js'
-import type { DriverConnection } from '../sql-session/driver.js'
-import type { Executor } from '../sql-session/operations.js'
-import { useTableStore } from '../sql-session/remedies.js'
-import { SQLSTATE, sqlStateOf } from './errors.js'
+import { StoreUnsafeError } from '../../../errors.js'
+import { storeOption } from '../../../util/message-style.js'
+import type { DriverConnection } from '../../sql-session/driver.js'
+import type { Executor } from '../../sql-session/operations.js'
+import { useTableStore } from '../../sql-session/remedies.js'
+import { SESSIONS } from '../keys.js'
 import type { Facts } from './facts.js'
-import { SESSIONS } from './keys.js'
 
 /** The address that the client connected to, and the backend process ID announced during the handshake. */
 export type Endpoint = Pick<DriverConnection, 'host' | 'port' | 'pid'>
@@ -50,10 +49,6 @@ export const describeSharedSession = (evidence: string): string =>
 export const sharedSessionError = (location: string, evidence: string): StoreUnsafeError =>
   new StoreUnsafeError(`${location}: ${describeSharedSession(evidence)}`)
 
-/** The driver prepares each statement once per connection, so these errors show that the backend is shared. */
-export const isPreparedStatementError = (error: unknown): boolean =>
-  [SQLSTATE.duplicatePreparedStatement, SQLSTATE.unknownPreparedStatement].includes(sqlStateOf(error) ?? '')
-
 /** Takes the `SESSIONS` lock on backend `pid`. Returns an error if another client already did, or it is not reached. */
 export async function claimBackend(session: Executor, pid: number): Promise<StoreUnsafeError | null> {
   // The lock makes the session visible to `list`, so it must be listening too.
@@ -65,10 +60,3 @@ export async function claimBackend(session: Executor, pid: number): Promise<Stor
   })
   return claimed === '' ? sharedSessionError(session.location, 'another client uses the same backend') : null
 }
-
-/**
- * Makes a proxy that splits reads send a `select` to the primary. A locking clause does not apply to `with` queries, so
- * it locks nothing and needs no privilege. Other statements are returned unchanged.
- */
-export const onPrimary = (statement: string): string =>
-  statement.startsWith('select ') ? `with latest as (${statement}) select * from latest for update` : statement

@@ -1,14 +1,14 @@
 /** Adapts the `pg` driver. */
 
-import { StoreUnsafeError } from '../../errors.js'
-import { type SocketLike, socketDescriptor } from '../../runtime/socket-descriptor.js'
-import { untraced } from '../../runtime/untraced.js'
-import { markPermanent } from '../../util/permanent-error.js'
-import { type ConnectionEvents, type DriverConnection, type QueryResult, rowsAsText } from '../sql-session/driver.js'
-import { useTableStore } from '../sql-session/remedies.js'
-import { hasOriginalQuery } from '../sql-table/client.js'
+import { StoreUnsafeError } from '../../../errors.js'
+import { type SocketLike, socketDescriptor } from '../../../runtime/socket-descriptor.js'
+import { untraced } from '../../../runtime/untraced.js'
+import { markPermanent } from '../../../util/permanent-error.js'
+import { type ConnectionEvents, type DriverConnection, type QueryResult, rowsAsText } from '../../sql-session/driver.js'
+import { useTableStore } from '../../sql-session/remedies.js'
+import { hasOriginalQuery } from '../../sql-table/client.js'
+import { unconfirmedCommit } from '../replication.js'
 import { LOCK_WAIT_MS } from './fences.js'
-import { unconfirmedCommit } from './replication.js'
 
 /** An unconnected `Client` from `pg` 8 or later. */
 export interface PgClientLike {

@@ -1,6 +1,7 @@
 /** The statement with which a queued waiter takes a key, either when it is free or from a lease of the same session. */
-import { FenceTableLockedError } from '../sql-session/backend.js'
-import type { Executor, Operation, TurnRequest, TurnResult } from '../sql-session/operations.js'
+import { FenceTableLockedError } from '../../sql-session/backend.js'
+import type { Executor, Operation, TurnRequest, TurnResult } from '../../sql-session/operations.js'
+import { AWAIT_STANDBY } from '../replication.js'
 import { describeLocked, fenceTable, isFenceTableUnavailable, isLockTimeout } from './fences.js'
 import type { Settings } from './options.js'
 import {
@@ -18,7 +19,6 @@ import {
   raiseTokens,
   TICKET,
 } from './queries.js'
-import { AWAIT_STANDBY } from './replication.js'
 import type { PostgresServerInfo } from './server-info.js'
 import { encodeName, setName } from './session-name.js'
 

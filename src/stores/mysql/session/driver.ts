@@ -1,12 +1,12 @@
 /** Adapts the `mysql2` driver. */
 
-import { StoreUnsafeError } from '../../errors.js'
-import { type SocketLike, socketDescriptor } from '../../runtime/socket-descriptor.js'
-import { untraced } from '../../runtime/untraced.js'
-import { formatAddress } from '../../util/address.js'
-import { markPermanent } from '../../util/permanent-error.js'
-import { type ConnectionEvents, type DriverConnection, type QueryResult, rowsAsText } from '../sql-session/driver.js'
-import { useTableStore } from '../sql-session/remedies.js'
+import { StoreUnsafeError } from '../../../errors.js'
+import { type SocketLike, socketDescriptor } from '../../../runtime/socket-descriptor.js'
+import { untraced } from '../../../runtime/untraced.js'
+import { markPermanent } from '../../../util/permanent-error.js'
+import { type ConnectionEvents, type DriverConnection, type QueryResult, rowsAsText } from '../../sql-session/driver.js'
+import { useTableStore } from '../../sql-session/remedies.js'
+import { type AddressConfig, formatLocation } from '../location.js'
 
 /** A connection from `mysql2` or `mysql2/promise`, version 3 or later. */
 export interface MysqlConnectionLike {
@@ -34,13 +34,7 @@ interface Stream extends SocketLike {
 interface Connection {
   readonly threadId: number | null
   readonly stream?: Stream
-  readonly config?: {
-    readonly host?: string
-    readonly port?: number
-    readonly socketPath?: string
-    readonly database?: string
-    readonly clientFlags?: number
-  }
+  readonly config?: AddressConfig & { readonly clientFlags?: number }
   connect(done: (error: unknown) => void): void
   query(request: object, done: (error: unknown, result: unknown) => void): void
   end(): void
@@ -114,12 +108,6 @@ function requireUnused(given: unknown): Connection {
   if (used.has(connection)) throw refuse('returned the same connection twice')
   used.add(connection)
   return connection
-}
-
-export function formatLocation({ config = {} }: Pick<Connection, 'config'>): string {
-  const { host = 'localhost', port = 3_306, socketPath, database } = config
-  const at = socketPath ?? formatAddress({ host, port })
-  return `mysql at ${at}${database ? `, database ${database}` : ''}`
 }
 
 function toQueryResult(result: unknown): QueryResult {

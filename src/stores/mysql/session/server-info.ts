@@ -1,13 +1,14 @@
 /** The server checks that run on every new connection. */
 
-import { StoreUnsafeError } from '../../errors.js'
-import type { Finding } from '../../store.js'
-import { optionName, storeOption } from '../../util/message-style.js'
-import type { Executor } from '../sql-session/operations.js'
-import type { SessionSettings } from '../sql-session/options.js'
-import { useTableStore } from '../sql-session/remedies.js'
-import { restartGrace, restartGraceFindings, type ServerInfo } from '../sql-session/server-info.js'
-import type { Session } from '../sql-session/session.js'
+import { StoreUnsafeError } from '../../../errors.js'
+import type { Finding } from '../../../store.js'
+import { optionName, storeOption } from '../../../util/message-style.js'
+import { restartGrace, restartGraceFindings } from '../../shared/restart-grace.js'
+import type { Executor } from '../../sql-session/operations.js'
+import type { SessionSettings } from '../../sql-session/options.js'
+import { useTableStore } from '../../sql-session/remedies.js'
+import type { ServerInfo } from '../../sql-session/server-info.js'
+import type { Session } from '../../sql-session/session.js'
 import {
   classify,
   distributedProduct,
@@ -16,11 +17,10 @@ import {
   isOn,
   perconaWarning,
   VARIABLES,
-} from './classify.js'
-import { ERRNO, errnoOf } from './errors.js'
-import { LOCK_WAIT_S } from './fences.js'
-import { incarnationOf } from './incarnation.js'
-import { DATABASE_LOCK, SESSION_LOCK } from './keys.js'
+} from '../classify.js'
+import { ERRNO, errnoOf } from '../errors.js'
+import { idOf, incarnationOf } from '../incarnation.js'
+import { DATABASE_LOCK, SESSION_LOCK } from '../keys.js'
 import {
   failoverFindings,
   hasWaitingCommits,
@@ -28,7 +28,8 @@ import {
   REPLICA_ADVICE,
   REPLICATION_STATUS,
   REPLICATION_VARIABLES,
-} from './replication.js'
+} from '../replication.js'
+import { LOCK_WAIT_S } from './fences.js'
 
 /** A statement timeout would interrupt a blocking `GET_LOCK`. MariaDB has the first variable, and MySQL the second. */
 const STATEMENT_TIMEOUTS = ['max_statement_time', 'max_execution_time']
@@ -159,11 +160,6 @@ export async function inspectServer(
 async function readFacts(session: Executor, text: string): Promise<Facts> {
   const { rows } = await session.query({ text })
   return new Map(rows.map(([name = '', value = '']) => [name.toLowerCase(), value.toLowerCase()]))
-}
-
-export const idOf = (facts: Facts): string => {
-  const fallback = ['hostname', 'port', 'datadir', 'server_id'].map((name) => facts.get(name)).join(' ')
-  return `mysql ${facts.get('server_uuid') ?? `${facts.get('server_uid') ?? ''} ${fallback}`}`
 }
 
 /** Returns `null` if the user lacks the privilege to check. */

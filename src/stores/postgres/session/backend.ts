@@ -1,20 +1,28 @@
-import type { Backend } from '../sql-session/backend.js'
+import type { Backend } from '../../sql-session/backend.js'
+import {
+  codeOf,
+  describeError,
+  isPreparedStatementError,
+  isServerLimit,
+  markIfStarting,
+  SQLSTATE,
+  sqlStateOf,
+} from '../errors.js'
+import { failoverFindings, findPromotion } from '../failover.js'
+import { SESSIONS } from '../keys.js'
+import { HAS_COUNTER_OR_LEASE_TABLE, HAS_TOKEN_TABLE } from '../lock-kinds.js'
+import { findSessionMismatches } from '../other-clients.js'
+import { MARK_APPLY_SESSION, STANDBY_WATCH } from '../replication.js'
+import { watchTables } from '../table-watch.js'
 import { type Connect, open } from './driver.js'
-import { codeOf, describeError, isServerLimit, markIfStarting, SQLSTATE, sqlStateOf } from './errors.js'
 import { STATEMENT_TIMEOUT } from './facts.js'
-import { failoverFindings, findPromotion } from './failover.js'
 import { isFenceTableUnavailable, isLockTimeout, LOCK_WAIT_MS, timelineSeenAt } from './fences.js'
-import { SESSIONS } from './keys.js'
-import { HAS_COUNTER_OR_LEASE_TABLE, HAS_TOKEN_TABLE } from './lock-kinds.js'
 import type { Settings } from './options.js'
-import { findSessionMismatches } from './other-clients.js'
-import { describeSharedSession, isPreparedStatementError } from './poolers.js'
+import { describeSharedSession } from './poolers.js'
 import { combine, inspectLock, lockOperations, MAX_CHECKS } from './queries.js'
 import { sessionRecords, sessionRunner } from './records.js'
-import { MARK_APPLY_SESSION, STANDBY_WATCH } from './replication.js'
 import { inspectServer, type PostgresServerInfo, prepareToGrant, SERVER_TIME } from './server-info.js'
 import { encodeName, setName } from './session-name.js'
-import { watchTables } from './table-watch.js'
 import { turnOperation } from './turns.js'
 
 export const postgresBackend = (connect: Connect, settings: Settings): Backend => ({

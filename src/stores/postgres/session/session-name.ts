@@ -1,6 +1,6 @@
 /** The session's `application_name`, which other clients show as the label of a holder or waiter. */
 
-import { redactText } from '../../util/redact.js'
+import { redactText } from '../../../util/redact.js'
 
 /** The server keeps 63 printable ASCII characters. The prefix is there because an array element cannot be empty. */
 export function encodeName(label: string): string {

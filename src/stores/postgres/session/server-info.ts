@@ -1,20 +1,21 @@
 /** The server checks that run on every new connection. */
 
-import { StoreUnsafeError } from '../../errors.js'
-import type { Finding } from '../../store.js'
-import type { Statement } from '../sql-session/driver.js'
-import type { Executor } from '../sql-session/operations.js'
-import { useTableStore } from '../sql-session/remedies.js'
-import { restartGrace, restartGraceFindings, type ServerInfo } from '../sql-session/server-info.js'
-import type { Session } from '../sql-session/session.js'
-import { assertCommitsFinish, isSuspect } from '../sql-session/stuck-commits.js'
-import { classifyDurability } from './classify.js'
+import { StoreUnsafeError } from '../../../errors.js'
+import type { Finding } from '../../../store.js'
+import { restartGrace, restartGraceFindings } from '../../shared/restart-grace.js'
+import type { Statement } from '../../sql-session/driver.js'
+import type { Executor } from '../../sql-session/operations.js'
+import { useTableStore } from '../../sql-session/remedies.js'
+import type { ServerInfo } from '../../sql-session/server-info.js'
+import type { Session } from '../../sql-session/session.js'
+import { assertCommitsFinish, isSuspect } from '../../sql-session/stuck-commits.js'
+import { classifyDurability } from '../classify.js'
+import { CANNOT_AWAIT_STANDBY, STANDBY_WATCH } from '../replication.js'
+import { readOnlyError } from '../table/executor.js'
 import { type Facts, IS_PGLITE, readFacts, STATEMENT_TIMEOUT } from './facts.js'
 import { prepareFenceTable } from './fences.js'
 import type { Settings } from './options.js'
 import { claimBackend, describePooler, describeUnchecked, type Endpoint } from './poolers.js'
-import { CANNOT_AWAIT_STANDBY, STANDBY_WATCH } from './replication.js'
-import { readOnlyError } from './table/executor.js'
 
 export interface PostgresServerInfo extends ServerInfo {
   /** The WAL timeline, which increases with each promotion. `null` if the server does not reveal it. */

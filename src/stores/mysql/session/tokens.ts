@@ -1,7 +1,7 @@
 /** Issues fencing tokens from the rows of the fence table. */
-import type { Executor, FenceRequest } from '../sql-session/operations.js'
+import type { Executor, FenceRequest } from '../../sql-session/operations.js'
+import { bucketOf, TABLE } from '../keys.js'
 import { BY_BUCKET, MAX_BIGINT, queryTable } from './fences.js'
-import { bucketOf, TABLE } from './keys.js'
 
 /** The server's time in µs since the Unix epoch. It is constant within a statement. */
 const CLOCK = 'CAST(UNIX_TIMESTAMP(NOW(6)) * 1000000 AS SIGNED)'

@@ -1,9 +1,11 @@
 /** Reads a server's identity and state, doing without the functions that hosted services withhold. */
-import { StoreError, StoreUnsafeError } from '../../errors.js'
-import type { Executor } from '../sql-session/operations.js'
-import { DISK_SETTINGS, type DurabilityFacts, distributedProduct, MIN_VERSION } from './classify.js'
-import { SQLSTATE, sqlStateOf } from './errors.js'
-import { CAN_AWAIT_STANDBY, HAS_SYNCHRONOUS_STANDBY, LONGEST_STANDBY_WAIT } from './replication.js'
+
+import { StoreError, StoreUnsafeError } from '../../../errors.js'
+import type { Executor } from '../../sql-session/operations.js'
+import { DISK_SETTINGS, type DurabilityFacts, distributedProduct, MIN_VERSION } from '../classify.js'
+import { SQLSTATE, sqlStateOf } from '../errors.js'
+import { TIMELINE } from '../promotions.js'
+import { CAN_AWAIT_STANDBY, HAS_SYNCHRONOUS_STANDBY, LONGEST_STANDBY_WAIT } from '../replication.js'
 
 export interface Facts extends DurabilityFacts {
   readonly pid: number
@@ -33,9 +35,6 @@ export const STATEMENT_TIMEOUT = 'statement_timeout = 1600'
 
 export const IS_PGLITE = "(version() like '%PGlite%')"
 
-/** Unlike the timeline of `pg_control_checkpoint()`, this changes at the moment of a promotion. */
-export const TIMELINE = `case when not pg_is_in_recovery()
-  then ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int end`
 const REPLAYED = 'ceil(extract(epoch from pg_last_xact_replay_timestamp()) * 1000)'
 
 /**

@@ -1,7 +1,7 @@
-import type { Clock, Timer } from '../../runtime/environment.js'
-import type { Cancellation } from '../../store.js'
-import type { Lock } from '../sql-session/operations.js'
-import type { Session } from '../sql-session/session.js'
+import type { Clock, Timer } from '../../../runtime/environment.js'
+import type { Cancellation } from '../../../store.js'
+import type { Lock } from '../../sql-session/operations.js'
+import type { Session } from '../../sql-session/session.js'
 import { joinQueue } from './queries.js'
 
 /** A request is held back for one round trip, within these limits. */

@@ -3,7 +3,7 @@
  * good. A connection therefore holds a second lock, its mark, around each lock that it holds for a passing reader.
  * These are SQL expressions. A missing or leftover mark affects only fairness.
  */
-import { PASSING_READER } from '../../util/reserved-names.js'
+import { PASSING_READER } from '../../../util/reserved-names.js'
 
 /** A lock, and the label of the lease that it is for. */
 export interface LabelledLock {

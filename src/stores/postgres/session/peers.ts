@@ -1,6 +1,6 @@
-import type { Clock, Timer } from '../../runtime/environment.js'
-import type { Operation } from '../sql-session/operations.js'
-import type { Session } from '../sql-session/session.js'
+import type { Clock, Timer } from '../../../runtime/environment.js'
+import type { Operation } from '../../sql-session/operations.js'
+import type { Session } from '../../sql-session/session.js'
 import { ASYNC_COMMIT } from './queries.js'
 
 const REQUEST_KINDS = ['show', 'revoke', 'free', 'free-grant', 'list'] as const

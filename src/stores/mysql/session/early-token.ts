@@ -1,7 +1,7 @@
-import type { Claim } from '../../store.js'
-import type { QueueTurn, ReleasedLease } from '../sql-session/backend.js'
-import type { SessionSettings } from '../sql-session/options.js'
-import type { Session } from '../sql-session/session.js'
+import type { Claim } from '../../../store.js'
+import type { QueueTurn, ReleasedLease } from '../../sql-session/backend.js'
+import type { SessionSettings } from '../../sql-session/options.js'
+import type { Session } from '../../sql-session/session.js'
 
 /** Half of the time by which a session's idle timeout exceeds its TTLs. */
 const MAX_AGE_MS = 500

@@ -6,10 +6,10 @@
  * that neither write to a table nor wait for a lock are expressions, which share a statement.
  */
 
-import { StoreError } from '../../errors.js'
-import { quoteInput } from '../../util/redact.js'
-import { FenceTableLockedError } from '../sql-session/backend.js'
-import type { Expression, Statement } from '../sql-session/driver.js'
+import { StoreError } from '../../../errors.js'
+import { quoteInput } from '../../../util/redact.js'
+import { FenceTableLockedError } from '../../sql-session/backend.js'
+import type { Expression, Statement } from '../../sql-session/driver.js'
 import {
   type AcquireRequest,
   type AcquireResult,
@@ -21,12 +21,12 @@ import {
   type Operation,
   operation,
   type ReleaseRequest,
-} from '../sql-session/operations.js'
-import { isServerLimit } from './errors.js'
+} from '../../sql-session/operations.js'
+import { isPreparedStatementError, isServerLimit } from '../errors.js'
+import { AWAIT_STANDBY } from '../replication.js'
 import { describeLocked, fenceTable, isLockTimeout, LOCK_WAIT_MS } from './fences.js'
 import type { Settings } from './options.js'
-import { describeSharedSession, isPreparedStatementError, sharedSessionError } from './poolers.js'
-import { AWAIT_STANDBY } from './replication.js'
+import { describeSharedSession, sharedSessionError } from './poolers.js'
 import type { PostgresServerInfo } from './server-info.js'
 import { encodeName, setName } from './session-name.js'
 

@@ -1,16 +1,16 @@
 /** Creates and diagnoses the fence table. It is created by the first acquisition, never by inspection. */
 
-import { StoreError, StoreUnsafeError } from '../../errors.js'
-import { storeOption } from '../../util/message-style.js'
-import { FenceTableLockedError, TABLE_STALL_MS } from '../sql-session/backend.js'
-import type { QueryResult } from '../sql-session/driver.js'
-import { type Executor, type FenceRowOperations, operation } from '../sql-session/operations.js'
-import { brief } from './brief.js'
-import { ERRNO, errnoOf, isReadOnlyError } from './errors.js'
-import { BUCKETS, bucketOf, TABLE } from './keys.js'
-import { quote, SELECT_GRANTEE } from './privileges.js'
-import { isLockConflict } from './records.js'
-import { describeSetup } from './setup.js'
+import { StoreError, StoreUnsafeError } from '../../../errors.js'
+import { storeOption } from '../../../util/message-style.js'
+import { FenceTableLockedError, TABLE_STALL_MS } from '../../sql-session/backend.js'
+import type { QueryResult } from '../../sql-session/driver.js'
+import { type Executor, type FenceRowOperations, operation } from '../../sql-session/operations.js'
+import { brief } from '../brief.js'
+import { ERRNO, errnoOf, isReadOnlyError } from '../errors.js'
+import { BUCKETS, bucketOf, TABLE } from '../keys.js'
+import { quote, SELECT_GRANTEE } from '../privileges.js'
+import { isLockConflict } from '../records.js'
+import { describeSetup } from '../setup.js'
 
 const COLUMNS = 'bucket SMALLINT NOT NULL PRIMARY KEY, fence BIGINT NOT NULL'
 const CREATE = `CREATE TABLE IF NOT EXISTS ${TABLE} (${COLUMNS}) ENGINE = InnoDB`

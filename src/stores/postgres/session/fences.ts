@@ -1,16 +1,16 @@
 /** The fence table. It is created by the first acquisition, never by inspection. */
 
-import type { StoreError } from '../../errors.js'
-import { storeOption } from '../../util/message-style.js'
-import { FenceTableLockedError, TABLE_STALL_MS } from '../sql-session/backend.js'
-import type { Executor } from '../sql-session/operations.js'
-import { PROMOTION_US } from '../sql-table/promotions.js'
-import { SQLSTATE, sqlStateOf } from './errors.js'
+import type { StoreError } from '../../../errors.js'
+import { storeOption } from '../../../util/message-style.js'
+import { FenceTableLockedError, TABLE_STALL_MS } from '../../sql-session/backend.js'
+import type { Executor } from '../../sql-session/operations.js'
+import { PROMOTION_US } from '../../sql-table/promotions.js'
+import { SQLSTATE, sqlStateOf } from '../errors.js'
+import { missingGrantsError } from '../missing-grants.js'
+import { skipTokens, stamp } from '../promotions.js'
+import { quoteSchema } from '../schema.js'
+import { DUPLICATE, READ_WRITE, RECORD_TABLES } from '../table/tables.js'
 import type { Facts } from './facts.js'
-import { missingGrantsError } from './missing-grants.js'
-import { skipTokens, stamp } from './promotions.js'
-import { quoteSchema } from './schema.js'
-import { DUPLICATE, READ_WRITE, RECORD_TABLES } from './table/tables.js'
 
 /** The session's `lock_timeout`. A statement that waits for a row or table delays the session's renewals. */
 export const LOCK_WAIT_MS = 250

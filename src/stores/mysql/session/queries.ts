@@ -1,9 +1,9 @@
 /** The SQL for named locks. Only `waitForLock` and `waitForToken` wait for another holder. */
-import { StoreError } from '../../errors.js'
-import { PASSING_READER } from '../../util/reserved-names.js'
-import { FenceTableLockedError } from '../sql-session/backend.js'
-import type { BatchResults } from '../sql-session/batcher.js'
-import type { Expression, Statement } from '../sql-session/driver.js'
+import { StoreError } from '../../../errors.js'
+import { PASSING_READER } from '../../../util/reserved-names.js'
+import { FenceTableLockedError } from '../../sql-session/backend.js'
+import type { BatchResults } from '../../sql-session/batcher.js'
+import type { Expression, Statement } from '../../sql-session/driver.js'
 import {
   type AcquireRequest,
   type AcquireResult,
@@ -12,10 +12,10 @@ import {
   type LockOperations,
   type Operation,
   operation,
-} from '../sql-session/operations.js'
-import { isOn } from './classify.js'
+} from '../../sql-session/operations.js'
+import { isOn } from '../classify.js'
+import { SESSION_LOCK, TABLE } from '../keys.js'
 import { describeLocked, ensureFenceTable, fenceRows } from './fences.js'
-import { SESSION_LOCK, TABLE } from './keys.js'
 import { type LabelledLock, mark, needsMark, parseHolder, readHolder, unmark, withMark } from './reader-marks.js'
 import { issueFence, issueFenceBatch, issueFenceSql, raiseFences } from './tokens.js'
 
