@@ -35,11 +35,6 @@ export class TableWatch {
     this.#isMissing = isMissing
   }
 
-  /** Returns a function like `query` whose statements are observed. */
-  wrap<Reply>(location: string, query: (text: string, values: string[]) => Promise<Reply>): typeof query {
-    return (text, values) => this.observe(location, text, query(text, values))
-  }
-
   /** Call this as the statement is sent. Returns `reply` itself. */
   observe<Reply>(location: string, text: string, reply: Promise<Reply>): Promise<Reply> {
     // The error of a statement that was sent before a table's creation can arrive after another statement's success.

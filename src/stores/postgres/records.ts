@@ -11,6 +11,7 @@ import type {
 } from '../shared/record-table.js'
 import { quoteSchema } from './schema.js'
 import { fromBase64, rowId, toBase64, toColumns, toHex, VALUE_AS_BASE64, type Values } from './table/encoding.js'
+import { byId } from './table/sql.js'
 import { DURABLE, fromNow, ID_LIST, NOW, requests, XID } from './table/statements.js'
 import { isTableMissing, type Tables } from './table/tables.js'
 
@@ -88,12 +89,13 @@ export class PostgresRecords implements RecordTable {
 
   async write(batch: readonly RecordWrite[]): Promise<boolean[]> {
     const { columns, valuesOf, lock, confirm } = this.#ownership
-    const rows = await this.#tables.runOrCreate<[id: string, xid: string]>(
-      `insert into ${this.#name} (id, value, expires_at)
+    const text = `insert into ${this.#name} (id, value, expires_at)
       select id, decode(coalesce(value, ''), 'base64'), ${fromNow('ms')}
       from (${lock(requests('value', 'ms', ...columns))}) owned
       on conflict (id) do update set value = excluded.value, expires_at = excluded.expires_at
-      returning json_build_array(encode(id, 'hex'), ${XID}, ${DURABLE})::text as result`,
+      returning json_build_array(encode(id, 'hex'), ${XID}, ${DURABLE})::text as result`
+    const rows = await this.#tables.runOrCreate<[id: string, xid: string]>(
+      byId(text, { hasBase64: true }),
       toColumns(batch.map((each) => [rowId(each.key), toBase64(each.value), each.retainMs, ...valuesOf(each)])),
     )
     if (rows[0]) await confirm?.(rows[0][1])

@@ -8,7 +8,7 @@ import { postgresTableBackend } from '../../../src/stores/postgres/table/backend
 import { adaptClient as adaptPostgres } from '../../../src/stores/postgres/table/client.js'
 import { postgresTableStore } from '../../../src/stores/postgres.js'
 import { keyHash } from '../../../src/stores/shared/key-hash.js'
-import { dedicatedPools } from '../../../src/stores/sql-table/client.js'
+import { dedicatedPools, type Message } from '../../../src/stores/sql-table/client.js'
 import type { TableDialect } from '../../../src/stores/sql-table/dialect.js'
 import { resolveTableOptions } from '../../../src/stores/sql-table/options.js'
 import { PROMOTION_US } from '../../../src/stores/sql-table/promotions.js'
@@ -55,12 +55,12 @@ async function startPostgres(): Promise<CreateTables> {
   const isStalled = async () => (await pool.query('select from pg_locks where not granted')).rows.length > 0
 
   /** A statement finds its rows by its first parameter, so it stops with a snapshot and without a row lock. */
-  async function sendInterrupted(text: string, values: string[], change: Interruption) {
+  async function sendInterrupted([{ text, values }]: Message, change: Interruption) {
     const gate = await pool.connect()
     await gate.query('select pg_advisory_lock(1)')
     const patient = text.replace(/'lock_timeout', '\w+'/g, "'lock_timeout', '0'")
     const [reply] = await Promise.all([
-      client.query(patient.replaceAll('$1::text', '(select stalled($&))'), values),
+      client.query([{ text: patient.replaceAll('$1::text', '(select stalled($&))'), values }]),
       until('the statement has stalled', isStalled)
         .then(change)
         .finally(() => gate.query('select pg_advisory_unlock(1)').finally(() => gate.release())),
@@ -74,9 +74,9 @@ async function startPostgres(): Promise<CreateTables> {
     const store = postgresTableStore(pool, { ...OPTIONS, schema })
     const dialectOn = (query: typeof client.query) => postgresTableBackend(client, schema, SETTINGS).dialect(query)
     const rival = dialectOn(client.query)
-    const slow = dialectOn((text, values) => {
+    const slow = dialectOn((message) => {
       const change = changes.shift()
-      return change ? sendInterrupted(text, values, change) : client.query(text, values)
+      return change ? sendInterrupted(message, change) : client.query(message)
     })
     for (const dialect of [rival, slow]) await dialect.inspectServer()
     return {
@@ -106,9 +106,9 @@ async function startMysql(): Promise<(kind: 'shared' | 'dedicated') => Promise<T
     const store = mysqlTableStore(pool, OPTIONS)
     const dialectOn = (query: typeof client.query) => mysqlTableBackend(client, SETTINGS).dialect(query)
     const rival = dialectOn(client.query)
-    const slow = dialectOn(async (text, values) => {
-      if (/\*\/ (?:INSERT|UPDATE|DELETE) /.test(text)) await changes.shift()?.()
-      return client.query(text, values)
+    const slow = dialectOn(async (message) => {
+      if (/\*\/ (?:INSERT|UPDATE|DELETE) /.test(message[0].text)) await changes.shift()?.()
+      return client.query(message)
     })
     for (const dialect of [rival, slow]) await dialect.inspectServer()
     let promotions = 0n

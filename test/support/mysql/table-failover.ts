@@ -73,9 +73,9 @@ export function failoverTests(flavor: MysqlFlavor): void {
         const client = adaptClient(pool)
         let isArmed = false
         const backend = mysqlTableBackend(client, resolveTableOptions('test', {}))
-        const dialect = backend.dialect(async (text, values) => {
-          if (isArmed && /SET fence = GREATEST/.test(text)) await primary.sql('SET GLOBAL server_id = 99')
-          return client.query(text, values)
+        const dialect = backend.dialect(async (message) => {
+          if (isArmed && /SET fence = GREATEST/.test(message[0].text)) await primary.sql('SET GLOBAL server_id = 99')
+          return client.query(message)
         })
         t.after(() => primary.sql('SET GLOBAL server_id = 1'))
         await dialect.inspectServer()

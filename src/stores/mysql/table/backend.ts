@@ -43,7 +43,7 @@ export function mysqlTableBackend(
     dialect: (query, connection) =>
       new MysqlTableDialect(
         new TableExecutor(
-          tables.wrap(location, (text, values) => query(qualify(text), values)),
+          ([sent]) => tables.observe(location, sent.text, query([{ ...sent, text: qualify(sent.text) }])),
           location,
           environment.clock,
           server,

@@ -16,7 +16,6 @@ import {
 } from '../../sql-table/client.js'
 import { serverErrno } from '../errors.js'
 import { type AddressConfig, formatLocation } from '../location.js'
-import { MARIADB_PREFIX } from './lock-waits.js'
 import { type CoreConnection, MysqlLogin } from './login.js'
 
 /**
@@ -96,8 +95,11 @@ export function adaptClient(given: unknown): TableClient<TableReply> {
   const whyNoExtra = whyNoCopy(client, promised, inner)
   return {
     location: typeof config?.host === 'string' ? formatLocation({ config }) : 'mysql',
-    query: async (text) =>
-      toReply(text, await untraced(() => (isPrisma ? client.$queryRawUnsafe?.(text) : promised.query?.(text, [])))),
+    query: async ([{ text, returnsRows }]) =>
+      toReply(
+        await untraced(() => (isPrisma ? client.$queryRawUnsafe?.(text) : promised.query?.(text, []))),
+        returnsRows,
+      ),
     pool: hasOriginalQuery(client, 'getConnection', isExported) ? adaptPool(promised, inner, !whyNoExtra) : undefined,
     whyNoExtra,
     isPoolHeld: () =>
@@ -158,7 +160,8 @@ function adaptPool(promised: Client, inner: Client, canCopy = false): Connection
       }
       return {
         id: lent.connection,
-        query: (text) => untraced(() => lent.query(text, [])).then((result) => toReply(text, result), onError),
+        query: ([{ text, returnsRows }]) =>
+          untraced(() => lent.query(text, [])).then((result) => toReply(result, returnsRows), onError),
         release: () => (isBroken ? discard() : lent.release()),
         discard,
       }
@@ -187,9 +190,9 @@ function createExtra(pool: CorePool, connectTimeout: number): ExtraPool<TableRep
   return { ...(adaptPool(extra.promise(), extra) as ConnectionPool<TableReply>), end }
 }
 
-function toReply(text: string, result: unknown): TableReply {
+function toReply(result: unknown, returnsRows = false): TableReply {
   const first: unknown = Array.isArray(result) ? result[0] : result
-  if (!/^(SELECT|SHOW) /.test(text.replace(MARIADB_PREFIX, ''))) {
+  if (!returnsRows) {
     const { serverStatus, affectedRows, insertId } = (first ?? {}) as Record<string, unknown>
     if (typeof serverStatus !== 'number') return { rows: [], serverStatus: undefined }
     const isExact = Number.isSafeInteger(insertId) || (typeof insertId === 'string' && /^\d+$/.test(insertId))

@@ -94,7 +94,7 @@ export class TableExecutor {
 
   async select(statement: Statement | string): Promise<TableReply['rows']> {
     const sentAt = this.#clock.now()
-    const { rows } = await this.#run(statement)
+    const { rows } = await this.#run(statement, true)
     this.#server.roundTripMs = this.#clock.now() - sentAt
     return rows
   }
@@ -130,7 +130,7 @@ export class TableExecutor {
   }
 
   async #setupError(problem: string, cause: unknown): Promise<StoreUnsafeError> {
-    const remedy = await this.#query(SELECT_GRANTEE, []).then(
+    const remedy = await this.#query([{ text: SELECT_GRANTEE, returnsRows: true }]).then(
       ({ rows }) => describeSetup(CREATE_TABLES, { [PRUNED]: READ_WRITE, [LEASES]: READ_WRITE }, rows),
       () => APPLY_SCHEMA,
     )
@@ -177,14 +177,14 @@ export class TableExecutor {
     return this.#server.version ?? ''
   }
 
-  async #run(given: Statement | string): Promise<TableReply> {
+  async #run(given: Statement | string, returnsRows = false): Promise<TableReply> {
     if (this.#server.version === undefined && typeof given !== 'string' && given.locksRows) await this.#version()
     const retryUntil = this.#clock.now() + LOCK_RETRY_MS
     let { syntax = 'none' } = this.#server
     for (let attempts = 1, wasRejected = false; ; attempts++) {
       const text = textOf(given, syntax, this.#server.isPool)
       try {
-        const reply = await this.#query(text, [])
+        const reply = await this.#query([{ text, returnsRows }])
         // The server or a proxy reports a version whose syntax it does not support.
         if (wasRejected) this.#server.syntax = 'none'
         return reply

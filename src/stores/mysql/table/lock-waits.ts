@@ -31,7 +31,7 @@ export const textOf = (statement: Statement | string, syntax: NoWaitSyntax = 'no
  * MariaDB executes this comment. ProxySQL cannot parse a bare `SET STATEMENT`, so it would tie the connection to the
  * writers and reject every later read that its rules send to a replica.
  */
-export const MARIADB_PREFIX = '/*M! SET STATEMENT innodb_lock_wait_timeout = 0, lock_wait_timeout = 1 FOR */ '
+const MARIADB_PREFIX = '/*M! SET STATEMENT innodb_lock_wait_timeout = 0, lock_wait_timeout = 1 FOR */ '
 
 function begin(verb: string, syntax: NoWaitSyntax): string {
   if (syntax === 'mariadb') return `${MARIADB_PREFIX}${verb}`

@@ -8,7 +8,7 @@ import { type Clock, sleep } from '../../../runtime/environment.js'
 import type { Key } from '../../../store.js'
 import { LazyAbortController } from '../../../util/cancellation.js'
 import { resultWithin } from '../../../util/within.js'
-import type { ConnectionPool, PooledConnection } from '../../sql-table/client.js'
+import type { ConnectionPool, PooledConnection, Statement } from '../../sql-table/client.js'
 import type { LocatedLock } from '../../sql-table/dialect.js'
 import { ERRNO, serverErrno } from '../errors.js'
 import type { TableReply } from './client.js'
@@ -107,12 +107,13 @@ export class LockedGaps {
       await sleep(this.#clock, roundTripMs + patienceMs, { signal: ended })
       if (ended.aborted) return
       await this.#borrow(async (query) => {
-        if (ended.aborted || (await query(findWaiting(threadId, version))).rows.length === 0) return
-        await query('SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED')
-        const [[above, below] = []] = (await query(this.#qualify(findGap(ids, version)))).rows
+        const select = async (text: string) => (await query({ text, returnsRows: true })).rows
+        if (ended.aborted || (await select(findWaiting(threadId, version))).length === 0) return
+        await query({ text: 'SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED' })
+        const [[above, below] = []] = await select(this.#qualify(findGap(ids, version)))
         if (ended.aborted) return
         if (above !== undefined && below !== undefined) interruption.gap = { above, below }
-        interruption.killed = query(`KILL QUERY ${threadId}`)
+        interruption.killed = query({ text: `KILL QUERY ${threadId}` })
         await interruption.killed
       })
     }
@@ -125,11 +126,11 @@ export class LockedGaps {
   }
 
   /** After a failure, the connection could still have the isolation level for its next statement, so it is closed. */
-  async #borrow(work: (query: (text: string) => Promise<TableReply>) => Promise<void>): Promise<void> {
+  async #borrow(work: (query: (statement: Statement) => Promise<TableReply>) => Promise<void>): Promise<void> {
     const connection = await this.#pool.checkOut()
     try {
-      await work(async (text) => {
-        const reply = await resultWithin(this.#clock, STATEMENT_LIMIT_MS, connection.query(text, []))
+      await work(async (statement) => {
+        const reply = await resultWithin(this.#clock, STATEMENT_LIMIT_MS, connection.query([statement]))
         if (!reply) throw new Error('the statement failed')
         return reply
       })

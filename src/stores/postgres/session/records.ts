@@ -3,8 +3,8 @@ import type { RecordTable } from '../../shared/record-table.js'
 import { TABLE_STALL_MS } from '../../sql-session/backend.js'
 import type { Executor } from '../../sql-session/operations.js'
 import { lockOf } from '../keys.js'
-import { onPrimary } from '../on-primary.js'
 import { type Ownership, PostgresRecords } from '../records.js'
+import { withValues } from '../table/sql.js'
 import { RECORD_TABLES, type StatementRunner, Tables } from '../table/tables.js'
 import { OWN_LOCKS } from './queries.js'
 
@@ -20,8 +20,9 @@ const SESSION_OWNERSHIP: Ownership = {
 }
 
 export const sessionRunner = (session: Executor): StatementRunner => ({
-  async run(text, values = []) {
-    const { rows } = await session.query({ text: onPrimary(text), values: values.map(String) }, TABLE_STALL_MS)
+  async run(sql, given = []) {
+    const { text, values } = withValues(sql, given)
+    const { rows } = await session.query({ text, values }, TABLE_STALL_MS)
     return rows.map(([json = '']) => JSON.parse(json))
   },
 })

@@ -1,4 +1,4 @@
-import type { TableClient } from '../../sql-table/client.js'
+import { messageText, type TableClient } from '../../sql-table/client.js'
 import type { TableBackend } from '../../sql-table/dialect.js'
 import type { TableSettings } from '../../sql-table/options.js'
 import { promotionWait } from '../../sql-table/promotion-wait.js'
@@ -31,7 +31,11 @@ export function postgresTableBackend(
     transactionView: 'in pg_stat_activity',
     dialect: (query, connection) =>
       new PostgresTableDialect(
-        new TableExecutor(tables.wrap(location, query), location, environment),
+        new TableExecutor(
+          (message) => tables.observe(location, messageText(message), query(message)),
+          location,
+          environment,
+        ),
         shared,
         !!connection,
       ),

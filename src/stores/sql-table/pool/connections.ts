@@ -230,8 +230,8 @@ export class Connections<Reply = unknown> {
   async #runOnClient<T>(task: Task<T>, onOverdue: () => void): Promise<T> {
     const { query } = this.#backend.client
     const running = await this.#takeSlot(task, onOverdue)
-    const send: Query<Reply> = (text, values) =>
-      this.#retryIfFull(() => this.#send(query(text, values), task, running.markOverdue))
+    const send: Query<Reply> = (message) =>
+      this.#retryIfFull(() => this.#send(query(message), task, running.markOverdue))
     try {
       return await task.run(this.#backend.dialect(send))
     } finally {
@@ -299,14 +299,14 @@ export class Connections<Reply = unknown> {
     let isUsable = true
     try {
       return await runWith(
-        (text, values) =>
+        (message) =>
           new Promise((resolve, reject) => {
             const abandon = (waitedMs: number) => {
               isUsable = false
               reject(silenceError(`the server did not respond within ${formatMs(waitedMs)}`))
             }
             if (!isUsable) return reject(new Error('the connection was closed'))
-            this.#send(connection.query(text, values), task, abandon, connection).then(resolve, reject)
+            this.#send(connection.query(message), task, abandon, connection).then(resolve, reject)
           }),
         connection,
       )

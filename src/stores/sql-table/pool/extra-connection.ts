@@ -167,7 +167,7 @@ export class ExtraConnection<Reply> {
       return void pool.abort?.()
     }
     // A pooler accepts a client even if it has no server connection for it.
-    if (!(await resultWithin(this.#clock, OPEN_TIMEOUT_MS, connection.query('SELECT 1', []))))
+    if (!(await resultWithin(this.#clock, OPEN_TIMEOUT_MS, connection.query([{ text: 'SELECT 1' }]))))
       return void connection.discard()
     return connection
   }

@@ -113,7 +113,7 @@ export class PoolHealth<Reply> {
     const sentAt = this.#clock.now()
     if (sentAt < (this.#usedAt.get(connection.id) ?? Number.NEGATIVE_INFINITY) + IDLE_MS) return true
     const pingMs = Math.max(PING.minMs, PING.inLatencies * this.latencyMs)
-    const ping = connection.query('SELECT 1', []).then(Boolean, () => false)
+    const ping = connection.query([{ text: 'SELECT 1' }]).then(Boolean, () => false)
     const hasSucceeded = await resultWithin(this.#clock, pingMs, ping)
     if (hasSucceeded) this.onReply(sentAt, connection)
     else if (hasSucceeded !== false) this.unansweredAt = this.#clock.now()
