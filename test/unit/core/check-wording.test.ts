@@ -1,14 +1,14 @@
 /** `leases.check()` must act alike however the built-in stores word their messages. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { decodeError, encodeError } from '../../../src/connect/thread/errors.js'
 import { createLeases } from '../../../src/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { postgresStore, postgresTableStore } from '../../../src/stores/postgres.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { scriptCommandError, toStoreError } from '../../../src/stores/redis/errors.js'
-import { restartGrace, restartGraceFindings } from '../../../src/stores/sql-session/server-info.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
+import { restartGrace, restartGraceFindings } from '../../../src/stores/shared/restart-grace.js'
 
 const ORIGIN = { location: 'redis', prefix: '' }
 const recovering = () =>
