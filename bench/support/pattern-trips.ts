@@ -1,5 +1,6 @@
 /** The round trips of semaphores, groups and read-write locks, beside those of redis-semaphore and redlock. */
 import assert from 'node:assert/strict'
+import { table } from '../../scripts/results/table.js'
 import { newKey, PATTERN_CALLS, type PatternCall, patternCosts } from '../../test/support/checks/pattern-costs.js'
 import { type Cost, countingRelay, leastCost } from '../../test/support/network/counting-relay.js'
 import { mysqlServer } from '../../test/support/servers/mariadb.js'
@@ -7,7 +8,6 @@ import { postgresServer } from '../../test/support/servers/postgres.js'
 import { redisServer } from '../../test/support/servers/redis.js'
 import { connect } from './connect.js'
 import { load, versionOf } from './peers.js'
-import { table } from './table.js'
 
 type Costs = Partial<Record<PatternCall, Cost>>
 

@@ -1,9 +1,10 @@
 /**
- * Saturates a semaphore. Three clients in one process have 20 callers each, which hold a permit for 100 ms and ask again
- * at once. The server is 10 ms away. The clients start 200 ms apart, and the first second is not measured.
+ * Saturates a semaphore. Three clients in one process have 20 callers each, which hold a permit for 100 ms and ask
+ * again at once. The server is 10 ms away. The clients start 200 ms apart, and the first second is not measured.
  */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { formatNumber, table } from '../../scripts/results/table.js'
 import { connect } from '../../src/connect/index.js'
 import { tcpProxy } from '../../src/verification/faults/index.js'
 import { newKey } from '../../test/support/checks/pattern-costs.js'
@@ -12,7 +13,6 @@ import { postgresServer } from '../../test/support/servers/postgres.js'
 import { redisServer } from '../../test/support/servers/redis.js'
 import { connect as connectRedis } from './connect.js'
 import { load, versionOf } from './peers.js'
-import { formatNumber, table } from './table.js'
 
 const [CLIENTS, CALLERS] = [3, 20]
 const [HOLD_MS, ROUND_TRIP_MS, WARM_UP_MS, MEASURED_MS] = [100, 10, 1_000, 8_000]

@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
 import { Redis } from 'ioredis'
+import { SeededRandom } from '../../../lab/simulation/index.js'
 import { connect } from '../../../src/connect/index.js'
 import { FIND_FREE } from '../../../src/stores/redis/lua/reads.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { permitKey } from '../../../src/util/derived-keys.js'
-import { SeededRandom } from '../../../src/verification/simulation/index.js'
 import { commandProxy } from '../../support/redis/command-proxy.js'
 import { redisServer } from '../../support/servers/redis.js'
 

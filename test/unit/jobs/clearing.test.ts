@@ -1,10 +1,10 @@
 /** `clearHistory()` for a job that is still scheduled, or whose last run has not ended. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, sleep } from '../../../src/index.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const PLANNED = Date.parse('2030-01-01T00:05Z')

@@ -1,11 +1,11 @@
 /** How a semaphore finds a free permit, with and without `Store.findFree`. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { createLeases, StoreError } from '../../../src/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { permitKey } from '../../../src/util/derived-keys.js'
 import { faultyStore } from '../../../src/verification/faults/index.js'
-import { virtualEnvironment } from '../../../src/verification/simulation/index.js'
 import { searchByInspection } from '../../support/core/find-free.js'
 
 const range = (length: number) => Array.from({ length }, (_, n) => n)
