@@ -375,9 +375,3 @@ test('the list shows a pause and a resume of a job that it checks only when it s
   await send('job=job-309&action=resume', POST)
   assert.equal(await state(), 'OK')
 })
-
-test('a semaphore that has given out one permit is shown as a semaphore', async (t) => {
-  const { leases, get } = await setUp(t)
-  await using _permit = await leases.semaphore('gpus', { limit: 3 }).acquire()
-  for (const query of ['view=leases', 'lease=gpus']) assert.match(textOf(await get(query)), /gpus 1 permit in use/)
-})

@@ -67,8 +67,8 @@ for (const [name, findFree] of Object.entries(WRONG_SEARCHES))
 
 test('a failed search does not fail a good guess, and is not reported as a full semaphore', async () => {
   const failing = () => () => Promise.reject(new StoreError('no search', 'none'))
-  const { semaphore, timed } = await setUp(20, (index) => index !== 1, failing)
-  assert.equal((await timed(semaphore.tryAcquire()))[0].key, permitKey('k', 1))
+  const { semaphore, timed } = await setUp(20, (index) => index > 0, failing)
+  assert.equal((await timed(semaphore.tryAcquire()))[0].key, 'k')
   await assert.rejects(timed(semaphore.tryAcquire()), { code: 'ERR_LEASE_UNAVAILABLE', message: /"k".*no search/ })
 })
 
