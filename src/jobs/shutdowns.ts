@@ -13,9 +13,9 @@ export const wasInterrupted = ({ retry, interrupted, outcome, error }: StoredRun
   !!retry && (interrupted === 1 || wasShutDown(outcome, error))
 
 /** Returns how many attempts at a planned time have cost no retry. */
-export function shutdownsAt(record: HistoryRecord | undefined, time: number): number {
+export function shutdownsAt(record: HistoryRecord | undefined, plannedAt: number): number {
   let count = 0
-  for (const run of record?.runsOf(time).reverse() ?? []) {
+  for (const run of record?.runsOf(plannedAt).reverse() ?? []) {
     // An entry of 0.10.0 has no count.
     count = Math.max(count, run.shutdowns ?? count + Number(wasInterrupted(run)))
   }
@@ -33,10 +33,10 @@ export const survivesShutdown = (attempt: number, retries: number, shutdowns: nu
  * Returns whether the slot record forbids a further attempt at the time. A last attempt records the slot before its
  * work, with its fencing token. If the history has that token, no other run has used the slot, and the history decides.
  */
-export function isUsedUp(record: HistoryRecord | undefined, slots: SlotRecord, time: number): boolean {
-  const fence = slots.fenceOf(time)
-  if (!record || fence === undefined) return slots.has(time)
-  const runs = record.runsOf(time)
-  const isLeftToHistory = runs[0]?.attempt === record.attemptsAt(time) && runs.some((run) => run.fence === fence)
-  return slots.has(time) && !isLeftToHistory
+export function isUsedUp(record: HistoryRecord | undefined, slots: SlotRecord, plannedAt: number): boolean {
+  const fence = slots.fenceOf(plannedAt)
+  if (!record || fence === undefined) return slots.has(plannedAt)
+  const runs = record.runsOf(plannedAt)
+  const isLeftToHistory = runs[0]?.attempt === record.attemptsAt(plannedAt) && runs.some((run) => run.fence === fence)
+  return slots.has(plannedAt) && !isLeftToHistory
 }

@@ -33,7 +33,7 @@ for (const [name, message, edit] of [
   [
     'a replica does not catch up times from before its start',
     /although it could have/,
-    { file: 'jobs/schedule/registrar.js', from: 'return time > this.#since;', to: 'return time > this.#createdAt;' },
+    { file: 'jobs/schedule/registrar.js', from: 'plannedAt > this.#since;', to: 'plannedAt > this.#createdAt;' },
   ],
   [
     'a run may start until the next planned time',

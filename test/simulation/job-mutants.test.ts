@@ -91,7 +91,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'missed in a pause',
     'paused times count as missed',
     ['pause'],
-    cron('skips', 'if (isInPause(this.#schedule, time))', 'if (false)'),
+    cron('skips', 'if (isInPause(this.#schedule, plannedAt))', 'if (false)'),
   ],
   [
     'triggered twice',
@@ -237,7 +237,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'no retry',
     'a pause that ended during the run cancels it',
     ['pause in a run'],
-    cron('starter', 'Math.min(time.aliveAt, wallMs)', 'time.at'),
+    cron('starter', 'Math.min(time.aliveAt, wallMs)', 'time.plannedAt'),
   ],
   [
     'retry not kept',
@@ -250,7 +250,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'missed in a run',
     'a skip is a miss',
     ['skip', 'interval'],
-    cron('misses', '!this.#skips.excuses(time, record)', 'true'),
+    cron('misses', '!this.#skips.excuses(plannedAt, record)', 'true'),
   ],
   [
     'silent',
@@ -259,7 +259,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     cron('skips', 'isCertain ? endedAt', 'true ? endedAt'),
     14,
   ],
-  ['swallowed', 'a rerun skips like any run', ['skip', 'rerun'], cron('skips', 'at >= time', 'true'), 2],
+  ['swallowed', 'a rerun skips like any run', ['skip', 'rerun'], cron('skips', 'triggeredFor >= plannedAt', 'true'), 2],
   [
     'missed in a run',
     'a time whose window a rerun outlasts is a miss',

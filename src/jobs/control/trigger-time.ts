@@ -14,8 +14,8 @@ export function freeTriggerTime(control: Control, { runs, schedules }: HistoryRe
   const horizon = Math.max(requestedAt, startedAt, schedules[0]?.confirmed?.at ?? 0) + MAX_SKEW_MS
   // The order never goes back, so following a wrong one would give every later trigger a date in the future.
   const latest = control.order <= horizon ? control.order : Math.max(...listed.filter((time) => time <= horizon))
-  let time = Math.max(requestedAt, latest + 1)
+  let plannedAt = Math.max(requestedAt, latest + 1)
   // Every schedule plans whole seconds.
-  while (time % 1_000 === 0 || listed.includes(time)) time++
-  return time
+  while (plannedAt % 1_000 === 0 || listed.includes(plannedAt)) plannedAt++
+  return plannedAt
 }

@@ -30,9 +30,9 @@ export class Misses {
     this.#createdAt = Math.floor(schedule.jobs.clock.wall())
   }
 
-  noteObstacle(time: number, obstacle: Obstacle): void {
+  noteObstacle(plannedAt: number, obstacle: Obstacle): void {
     this.#obstacles ??= new BoundedMap(MAX_OBSTACLES)
-    this.#obstacles.set(time, obstacle)
+    this.#obstacles.set(plannedAt, obstacle)
   }
 
   /** The times that a new schedule misses while it waits for a new server are recorded, but need no second warning. */
@@ -43,9 +43,9 @@ export class Misses {
   /** Examines the times later than `after`, up to `upTo`, and returns the last of them. */
   record(record: HistoryRecord, slots: SlotRecord, calendar: Calendar, after: number, upTo: number) {
     const wallMs = this.#schedule.jobs.clock.wall()
-    const isUsed = (time: number) => slots.hasRun(time, wallMs) || record.attemptsAt(time) > 0
-    const isCovered = (time: number) =>
-      calendar === this.#schedule.calendar && this.#schedule.twins.isCovered(time, slots, isUsed, after)
+    const isUsed = (plannedAt: number) => slots.hasRun(plannedAt, wallMs) || record.attemptsAt(plannedAt) > 0
+    const isCovered = (plannedAt: number) =>
+      calendar === this.#schedule.calendar && this.#schedule.twins.isCovered(plannedAt, slots, isUsed, after)
     let missed: number[] = []
     let before = after
     let through: number | undefined
@@ -55,15 +55,15 @@ export class Misses {
       this.#report(missed, record)
       missed = []
     }
-    for (let count = 1, time = calendar.next(after); time <= upTo; time = calendar.next(time)) {
-      if (count++ === MAX_COUNTED) time = calendar.latest(upTo)
-      through = time
-      const hasStarted = isUsed(time) || record.runsOf(time).length > 0 || isCovered(time)
-      if (!hasStarted && !this.#skips.excuses(time, record)) missed.push(time)
+    for (let count = 1, plannedAt = calendar.next(after); plannedAt <= upTo; plannedAt = calendar.next(plannedAt)) {
+      if (count++ === MAX_COUNTED) plannedAt = calendar.latest(upTo)
+      through = plannedAt
+      const hasStarted = isUsed(plannedAt) || record.runsOf(plannedAt).length > 0 || isCovered(plannedAt)
+      if (!hasStarted && !this.#skips.excuses(plannedAt, record)) missed.push(plannedAt)
       else {
         flush()
-        addUnrecordedStart(record, time, slots, wallMs)
-        before = time
+        addUnrecordedStart(record, plannedAt, slots, wallMs)
+        before = plannedAt
       }
     }
     flush()
@@ -72,7 +72,8 @@ export class Misses {
 
   /** Accounts for the closed times of an earlier schedule. Its window is taken from its next time. */
   settle(record: HistoryRecord, slots: SlotRecord, { registration, calendar, until }: Predecessor): void {
-    const endOf = (time: number) => Math.min(time + registration.due - registration.next, calendar.next(time) - 1)
+    const endOf = (plannedAt: number) =>
+      Math.min(plannedAt + registration.due - registration.next, calendar.next(plannedAt) - 1)
     const latest = calendar.latest(until)
     const isClosed = this.#schedule.jobs.clock.wall() > endOf(latest) + MISS_DELAY_MS
     const through = this.record(record, slots, calendar, registration.next - 1, isClosed ? latest : latest - 1)
@@ -89,9 +90,9 @@ export class Misses {
     if (latest === undefined) return
     this.#reported = latest
     jobs.emit(key, latest, { outcome: 'missed', count: unreported.length })
-    const isOwn = unreported.every((time) => time > this.#createdAt)
+    const isOwn = unreported.every((plannedAt) => plannedAt > this.#createdAt)
     if (isOwn && windowEnd(this.#schedule, latest) <= this.#inGraceAt + MISS_DELAY_MS) return
-    const [from, to] = [unreported[0] ?? latest, latest].map((time) => new Date(time).toISOString())
+    const [from, to] = [unreported[0] ?? latest, latest].map((plannedAt) => new Date(plannedAt).toISOString())
     const count = `${unreported.length >= MAX_COUNTED ? 'at least ' : ''}${unreported.length}`
     const runs = from === to ? `its run at ${to}` : `${count} runs, from ${from} to ${to}`
     const cause = this.#obstacles?.get(latest)?.error

@@ -14,8 +14,8 @@ const ENDINGS = ['succeeded', 'used', 'rerun', 'stopped', 'paused', 'skipped', '
 export type Ending = (typeof ENDINGS)[number]
 
 class Time {
-  readonly at: number
-  /** When this replica first tries, which is later than `at` by its jitter. */
+  readonly plannedAt: number
+  /** When this replica first tries, which is later than `plannedAt` by its jitter. */
   readonly opensAt: number
   state: 'due' | 'attempted' | 'awaiting-retry' | Ending = 'due'
   /** The number of attempts that have started. */
@@ -43,9 +43,9 @@ class Time {
   /** When the store first answered after it had failed, on the monotonic clock. Infinite while it is failing. */
   #recoveredAt = Number.NEGATIVE_INFINITY
 
-  constructor(at: number, jitterMs: number) {
-    this.at = this.aliveAt = at
-    this.opensAt = at + jitterMs
+  constructor(plannedAt: number, jitterMs: number) {
+    this.plannedAt = this.aliveAt = plannedAt
+    this.opensAt = plannedAt + jitterMs
   }
 
   get ending(): Ending | undefined {
@@ -79,18 +79,18 @@ class Time {
 
   learn(record: HistoryRecord | undefined, retries: number): void {
     if (!record) return
-    const count = record.attemptsAt(this.at)
-    const [run] = record.runsOf(this.at)
+    const count = record.attemptsAt(this.plannedAt)
+    const [run] = record.runsOf(this.plannedAt)
     this.sawAttempt(count)
-    this.sawShutdowns(shutdownsAt(record, this.at))
+    this.sawShutdowns(shutdownsAt(record, this.plannedAt))
     this.isExhausted = this.attempts >= maxAttemptsOf(retries, this.shutdowns)
     const hasEnded = run?.attempt === this.attempts && run.outcome !== 'running'
     const mayGetAnother = !this.isExhausted || (!hasEnded && survivesShutdown(this.attempts, retries, this.shutdowns))
     this.#runner = count > 0 && run?.outcome === 'running' ? run.label : undefined
-    if (count > 0 && run) this.sawAlive(run.endedAt ?? run.aliveAt ?? run.startedAt ?? this.at)
+    if (count > 0 && run) this.sawAlive(run.endedAt ?? run.aliveAt ?? run.startedAt ?? this.plannedAt)
     const isRerun = record.runs.some(
       ({ trigger, outcome, order }) =>
-        run && trigger?.plannedAt === this.at && outcome === 'succeeded' && order > run.order,
+        run && trigger?.plannedAt === this.plannedAt && outcome === 'succeeded' && order > run.order,
     )
     if (isRerun) this.finish('rerun')
     else if (run?.outcome === 'succeeded') this.finish('succeeded')
@@ -148,10 +148,10 @@ class Time {
 export type PlannedTime = Readonly<Time>
 
 /** Each replica draws its own jitter, so that each is equally likely to come first. */
-export function planTime(schedule: Schedule, at: number): PlannedTime {
-  if (schedule.jitterMs === 0) return new Time(at, 0)
-  const limitMs = Math.min(schedule.jitterMs, (windowEnd(schedule, at) - at) / 2)
-  return new Time(at, Math.floor(schedule.jobs.host.settings.environment.random.next() * limitMs))
+export function planTime(schedule: Schedule, plannedAt: number): PlannedTime {
+  if (schedule.jitterMs === 0) return new Time(plannedAt, 0)
+  const limitMs = Math.min(schedule.jitterMs, (windowEnd(schedule, plannedAt) - plannedAt) / 2)
+  return new Time(plannedAt, Math.floor(schedule.jobs.host.settings.environment.random.next() * limitMs))
 }
 
 /** Packs into one small integer what a finished time needs if the wall clock steps back to it. */
@@ -159,8 +159,8 @@ export function packTime({ attempts, isSlotUsed }: PlannedTime, ending: Ending):
   return (attempts * 2 + Number(isSlotUsed)) * ENDINGS.length + ENDINGS.indexOf(ending)
 }
 
-export function unpackTime(at: number, packed: number): PlannedTime {
-  const time = new Time(at, 0)
+export function unpackTime(plannedAt: number, packed: number): PlannedTime {
+  const time = new Time(plannedAt, 0)
   const rest = Math.floor(packed / ENDINGS.length)
   time.state = ENDINGS[packed % ENDINGS.length] as Ending
   time.isSlotUsed = rest % 2 === 1

@@ -27,10 +27,10 @@ export function predecessorsOf(record: HistoryRecord, own: Calendar, takeover: n
 
 /** Returns the latest time before the takeover if a predecessor planned it too, and has not finished with it. */
 export function inheritedTime(record: HistoryRecord, own: Calendar, takeover: number, wallMs: number) {
-  const time = own.latest(takeover)
+  const plannedAt = own.latest(takeover)
   const pending = predecessorsOf(record, own, takeover, wallMs).map(({ calendar, until }) => calendar.latest(until))
-  const mayBeRetried = record.schedules.length > 0 && record.attemptsAt(time) > 0
+  const mayBeRetried = record.schedules.length > 0 && record.attemptsAt(plannedAt) > 0
   // The takeover would move to before a later time, which nobody would then account for.
-  if (pending.some((each) => each > time)) return undefined
-  return mayBeRetried || pending.includes(time) ? time : undefined
+  if (pending.some((each) => each > plannedAt)) return undefined
+  return mayBeRetried || pending.includes(plannedAt) ? plannedAt : undefined
 }

@@ -8,7 +8,7 @@ const MAX_TIMES = 64
 export class RecentTimes implements ScheduleOutlook {
   readonly #schedule: Schedule
   /** Oldest first. Two arrays take a quarter of the memory of a map. */
-  readonly #ats: number[] = []
+  readonly #plannedAts: number[] = []
   /** A finished time is reduced to a number once its window has closed. */
   readonly #entries: (PlannedTime | number)[] = []
 
@@ -16,23 +16,23 @@ export class RecentTimes implements ScheduleOutlook {
     this.#schedule = schedule
   }
 
-  get(at: number): PlannedTime | undefined {
-    const entry = this.#entries[this.#ats.indexOf(at)]
-    return typeof entry === 'number' ? unpackTime(at, entry) : entry
+  get(plannedAt: number): PlannedTime | undefined {
+    const entry = this.#entries[this.#plannedAts.indexOf(plannedAt)]
+    return typeof entry === 'number' ? unpackTime(plannedAt, entry) : entry
   }
 
-  plans(at: number): boolean {
+  plans(time: number): boolean {
     try {
-      return this.#schedule.calendar.latest(at) === at
+      return this.#schedule.calendar.latest(time) === time
     } catch {
       // A trigger can name a date that is beyond the calendar's range.
       return false
     }
   }
 
-  retriesUntil(at: number): number | undefined {
-    const time = this.get(at)
-    return time && !time.ending ? windowEnd(this.#schedule, at, time.aliveAt) + MISS_DELAY_MS : undefined
+  retriesUntil(plannedAt: number): number | undefined {
+    const time = this.get(plannedAt)
+    return time && !time.ending ? windowEnd(this.#schedule, plannedAt, time.aliveAt) + MISS_DELAY_MS : undefined
   }
 
   /** Returns the times that have not been reduced, which include all unfinished ones. */
@@ -41,12 +41,12 @@ export class RecentTimes implements ScheduleOutlook {
   }
 
   /** Call this when another time has become the current one. No other is changed after it has finished. */
-  moveTo(at: number): PlannedTime {
-    const time = this.get(at) ?? planTime(this.#schedule, at)
+  moveTo(plannedAt: number): PlannedTime {
+    const time = this.get(plannedAt) ?? planTime(this.#schedule, plannedAt)
     this.#reduce()
-    if (!this.#ats.includes(at)) this.#ats.push(at)
-    this.#entries[this.#ats.indexOf(at)] = time
-    if (this.#ats.length > MAX_TIMES) for (const list of [this.#ats, this.#entries]) list.shift()
+    if (!this.#plannedAts.includes(plannedAt)) this.#plannedAts.push(plannedAt)
+    this.#entries[this.#plannedAts.indexOf(plannedAt)] = time
+    if (this.#plannedAts.length > MAX_TIMES) for (const list of [this.#plannedAts, this.#entries]) list.shift()
     return time
   }
 
@@ -54,7 +54,7 @@ export class RecentTimes implements ScheduleOutlook {
   #reduce(): void {
     const wallMs = this.#schedule.jobs.clock.wall()
     for (const time of this.detailed())
-      if (time.ending && wallMs > windowEnd(this.#schedule, time.at, time.aliveAt) + MISS_DELAY_MS)
-        this.#entries[this.#ats.indexOf(time.at)] = packTime(time, time.ending)
+      if (time.ending && wallMs > windowEnd(this.#schedule, time.plannedAt, time.aliveAt) + MISS_DELAY_MS)
+        this.#entries[this.#plannedAts.indexOf(time.plannedAt)] = packTime(time, time.ending)
   }
 }

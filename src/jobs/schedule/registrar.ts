@@ -103,42 +103,42 @@ export class Registrar {
   }
 
   /** Returns whether the time is later than the registration, as far as this process knows. */
-  isPlanned(time: number): boolean {
+  isPlanned(plannedAt: number): boolean {
     if (this.clockCheck.isBehind) return false
     const wallMs = this.#schedule.jobs.clock.wall()
     // The clock was wrong, and has been corrected.
     if (this.#since > wallMs + MAX_SKEW_MS) this.#since = this.#cursor = Math.floor(wallMs)
-    return time > this.#since
+    return plannedAt > this.#since
   }
 
   /** Returns whether the time is that of another schedule, so that this one will not retry it. */
-  isForeign(time: number): boolean {
-    return time <= this.#since || this.#schedule.calendar.latest(time) !== time
+  isForeign(plannedAt: number): boolean {
+    return plannedAt <= this.#since || this.#schedule.calendar.latest(plannedAt) !== plannedAt
   }
 
   /** Returns whether the time is that of another schedule of this instance, which retries and reruns it. */
-  isOfSibling(time: number): boolean {
+  isOfSibling(plannedAt: number): boolean {
     const { key, calendar } = this.#schedule
-    return this.#keys.plans(key, time) && calendar.latest(time) !== time
+    return this.#keys.plans(key, plannedAt) && calendar.latest(plannedAt) !== plannedAt
   }
 
   /** Returns the time for which the history promises a retry, if this schedule will not start it. */
   #givenUp(record: HistoryRecord, wallMs: number): number | undefined {
     const last = record.runs.find(({ attempt, slot }) => attempt > 0 && typeof slot === 'number')
     if (!Array.isArray(last?.retry) || wallMs > last.retry[1]) return undefined
-    const time = Number(last.slot)
-    if (this.isOfSibling(time)) return undefined
-    const closesAt = windowEnd(this.#schedule, time, last.endedAt ?? last.aliveAt ?? last.startedAt)
-    const maxAttempts = maxAttemptsOf(this.#schedule.retries, shutdownsAt(record, time))
-    return this.isForeign(time) || last.attempt >= maxAttempts || wallMs > closesAt ? time : undefined
+    const plannedAt = Number(last.slot)
+    if (this.isOfSibling(plannedAt)) return undefined
+    const closesAt = windowEnd(this.#schedule, plannedAt, last.endedAt ?? last.aliveAt ?? last.startedAt)
+    const maxAttempts = maxAttemptsOf(this.#schedule.retries, shutdownsAt(record, plannedAt))
+    return this.isForeign(plannedAt) || last.attempt >= maxAttempts || wallMs > closesAt ? plannedAt : undefined
   }
 
   /** Returns whether the time was recorded as missed, or a later one has started. */
-  isPassed(time: number): boolean {
+  isPassed(plannedAt: number): boolean {
     const { record } = this.#view
     const through = record && this.#throughOf(record)
-    if (through === undefined || time > through) return false
-    return time < through || !!record?.runs.some(({ slot, outcome }) => slot === time && outcome === 'missed')
+    if (through === undefined || plannedAt > through) return false
+    return plannedAt < through || !!record?.runs.some(({ slot, outcome }) => slot === plannedAt && outcome === 'missed')
   }
 
   /** Ignores a position that a wrong clock has put in the future. */
@@ -152,7 +152,7 @@ export class Registrar {
   nextMissAt(after: number): number {
     const [{ calendar }, { record }] = [this.#schedule, this.#view]
     const times = [calendar.next(this.#cursor), calendar.latest(after), calendar.next(after)]
-    const ends = times.filter((time) => time > this.#cursor).map((time) => windowEnd(this.#schedule, time))
+    const ends = times.filter((each) => each > this.#cursor).map((each) => windowEnd(this.#schedule, each))
     const predecessors = record ? predecessorsOf(record, calendar, this.#since, after) : []
     ends.push(...predecessors.map(({ registration }) => registration.due))
     const missesAt = ends.map((end) => end + MISS_DELAY_MS + 1).filter((at) => at > after)
@@ -171,9 +171,9 @@ export class Registrar {
   }
 
   /** Call this when a time is late because of `maxRunningJobs`. Returns whether that is new. */
-  noteQueued(time: number, limit: number): boolean {
-    if (this.#queued?.[0] === time) return false
-    this.#queued = [time, limit]
+  noteQueued(plannedAt: number, limit: number): boolean {
+    if (this.#queued?.[0] === plannedAt) return false
+    this.#queued = [plannedAt, limit]
     return true
   }
 

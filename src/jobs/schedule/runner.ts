@@ -7,7 +7,7 @@ import type { ScheduledRun } from './options.js'
 /** One try at a planned time or a trigger. */
 export interface DueRun {
   /** The run that `begin` returns can be for a later time. */
-  readonly plannedAt: Date
+  readonly plannedAt: number
   readonly triggered?: true
   /** Describes the lease, and is cancelled when the schedule stops. */
   readonly request: AcquireRequest
@@ -20,7 +20,7 @@ export interface DueRun {
   /** Call this as the work begins, so that another schedule may start. */
   working(): void
   /** Returns whether a planned time will not start, because it came during a run. */
-  isSkipped(time: number): boolean
+  isSkipped(plannedAt: number): boolean
 }
 
 /** Tries once to acquire the key, and if that succeeds, does the run. Rejects if the work or the store fails. */

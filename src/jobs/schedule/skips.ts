@@ -48,16 +48,16 @@ export class Skips {
   }
 
   /** Returns whether the time must not start. */
-  forbids(time: number): boolean {
+  forbids(plannedAt: number): boolean {
     const { record } = this.#view
-    return this.isOn && this.#runsAt(time, record).some((run) => !this.#isRerun(run, time, record))
+    return this.isOn && this.#runsAt(plannedAt, record).some((run) => !this.#isRerun(run, plannedAt, record))
   }
 
   /** Returns whether the time is no miss if it does not start, because of a pause or a run. */
-  excuses(time: number, record = this.#view.record): boolean {
-    if (isInPause(this.#schedule, time)) return true
-    if (!this.isOn || record?.runs.some(({ slot, outcome }) => slot === time && outcome === 'missed')) return false
-    return this.#runsAt(time, record).some((run) => this.#excusedAt(time, run, record) <= run.until)
+  excuses(plannedAt: number, record = this.#view.record): boolean {
+    if (isInPause(this.#schedule, plannedAt)) return true
+    if (!this.isOn || record?.runs.some(({ slot, outcome }) => slot === plannedAt && outcome === 'missed')) return false
+    return this.#runsAt(plannedAt, record).some((run) => this.#excusedAt(plannedAt, run, record) <= run.until)
   }
 
   /** Returns the first moment after `after` at which the run in progress here excuses a time. */
@@ -69,8 +69,8 @@ export class Skips {
   }
 
   /** Returns what the warning about a missed time should say about the option. */
-  adviceFor(time: number, record: HistoryRecord): string {
-    if (this.isOn || this.#runsAt(time, record).length === 0) return ''
+  adviceFor(plannedAt: number, record: HistoryRecord): string {
+    if (this.isOn || this.#runsAt(plannedAt, record).length === 0) return ''
     return `An earlier run had not ended. If that is expected, set ${optionName('skipWhileRunning')}. `
   }
 
@@ -87,15 +87,15 @@ export class Skips {
    * Call this when a try at a time finds the key held. A refusal has only the holder's label, which others can share,
    * so this asks the store: once, and once more if the time waits for a rerun until it is excused.
    */
-  async refused(time: number, isFirstTry: boolean): Promise<void> {
+  async refused(plannedAt: number, isFirstTry: boolean): Promise<void> {
     // Without the option, only the warning about a miss needs the answer, and a first refusal seldom leads to one.
     if (isFirstTry && !this.isOn) return
     const { jobs, key } = this.#schedule
     const { record } = this.#view
     const latest = this.isOn ? record?.runs.find(({ attempt }) => attempt > 0) : undefined
-    const run = { from: latest?.startedAt ?? time, triggeredFor: latest?.trigger?.plannedAt }
-    const excusedAt = this.#excusedAt(time, run, record)
-    const at = jobs.clock.wall() >= excusedAt ? excusedAt : time
+    const run = { from: latest?.startedAt ?? plannedAt, triggeredFor: latest?.trigger?.plannedAt }
+    const excusedAt = this.#excusedAt(plannedAt, run, record)
+    const at = jobs.clock.wall() >= excusedAt ? excusedAt : plannedAt
     if (this.#askedAt === at) return
     this.#askedAt = at
     this.#seen = await jobs.host.inspect(key).then(
@@ -105,44 +105,51 @@ export class Skips {
   }
 
   /** Returns until when the run must hold the key to excuse the time. */
-  #excusedAt(time: number, run: Omit<Span, 'until'>, record: HistoryRecord | undefined): number {
-    return this.#isRerun(run, time, record) ? Math.max(windowEnd(this.#schedule, time) - EXCUSE_AHEAD_MS, time) : time
+  #excusedAt(plannedAt: number, run: Omit<Span, 'until'>, record: HistoryRecord | undefined): number {
+    return this.#isRerun(run, plannedAt, record)
+      ? Math.max(windowEnd(this.#schedule, plannedAt) - EXCUSE_AHEAD_MS, plannedAt)
+      : plannedAt
   }
 
   /**
    * No release stores whether the operator named the time of a trigger. If not, it is the moment of the request, which
    * is less than a day before the start, is not a planned time, and has no other entry in the history.
    */
-  #isRerun({ from, triggeredFor: at }: Omit<Span, 'until'>, time: number, record: HistoryRecord | undefined): boolean {
-    if (at === undefined || at >= time) return false
-    const isOtherEntry = (run: StoredRun) => (run.trigger?.plannedAt ?? run.slot) === at && run.startedAt !== from
-    return from - at > DAY_MS || this.#schedule.calendar.latest(at) === at || !!record?.runs.some(isOtherEntry)
+  #isRerun({ from, triggeredFor }: Omit<Span, 'until'>, plannedAt: number, record: HistoryRecord | undefined): boolean {
+    if (triggeredFor === undefined || triggeredFor >= plannedAt) return false
+    const isOtherEntry = (run: StoredRun) =>
+      (run.trigger?.plannedAt ?? run.slot) === triggeredFor && run.startedAt !== from
+    return (
+      from - triggeredFor > DAY_MS ||
+      this.#schedule.calendar.latest(triggeredFor) === triggeredFor ||
+      !!record?.runs.some(isOtherEntry)
+    )
   }
 
   /** Returns the runs that held the key when the time came. With the option, none counts for longer than it may run. */
-  #runsAt(time: number, record: HistoryRecord | undefined): Span[] {
+  #runsAt(plannedAt: number, record: HistoryRecord | undefined): Span[] {
     const { maxHoldMs = 0 } = this.#schedule.request.options
     const limitMs = this.isOn ? maxHoldMs + WORK_BEGINS_MS : Number.POSITIVE_INFINITY
     const { until } = this.#own
     const own = { ...this.#own, until: typeof until === 'number' ? until : this.#heldUntil(until) }
-    return [own, ...(record ? this.#recordedRuns(time, record) : [])]
+    return [own, ...(record ? this.#recordedRuns(plannedAt, record) : [])]
       .map((run) => ({ ...run, until: Math.min(run.until, run.from + limitMs) }))
-      .filter((run) => run.from < time && time <= run.until)
+      .filter((run) => run.from < plannedAt && plannedAt <= run.until)
   }
 
   /**
    * A run without a recorded end may have died, and a lost one may have lost the key long before its end. These count
    * only if a replica has moved the registration past the time, or as far as this one has seen them hold the key.
    */
-  #recordedRuns(time: number, record: HistoryRecord): Span[] {
+  #recordedRuns(plannedAt: number, record: HistoryRecord): Span[] {
     const latest = record.runs.find(({ attempt }) => attempt > 0)
-    const isPassed = time <= (record.registration(this.#schedule.calendar)?.through ?? NEVER)
+    const isPassed = plannedAt <= (record.registration(this.#schedule.calendar)?.through ?? NEVER)
     return record.runs.flatMap((run) => {
       const { slot, outcome, startedAt: from, endedAt = Number.POSITIVE_INFINITY, trigger } = run
       const isCertain = /succeeded|failed/.test(outcome) || (isPassed && (run === latest || outcome === 'lost'))
       const seenAt = run === latest && isHeldBy(run, this.#seen.holding) ? this.#seen.at : NEVER
       const until = isCertain ? endedAt : Math.min(endedAt, seenAt)
-      return slot === time || from === undefined ? [] : { from, until, triggeredFor: trigger?.plannedAt }
+      return slot === plannedAt || from === undefined ? [] : { from, until, triggeredFor: trigger?.plannedAt }
     })
   }
 

@@ -141,7 +141,7 @@ export class StartLoop {
     if (!trigger && time.ending) this.#reports.endStreak()
     // A try at a paused time takes the key only to skip it. On a slow store, the replicas could do that in turn until
     // the trigger expires.
-    const givesWay = trigger && wasPaused(jobs.controls.known(key), time.at, time.at)
+    const givesWay = trigger && wasPaused(jobs.controls.known(key), time.plannedAt, time.plannedAt)
     const mayTryTime = this.#isOpen(time, wallMs) && !givesWay
     const action = nextAction({
       now: jobs.clock.now(),
@@ -165,17 +165,17 @@ export class StartLoop {
     this.#queue.leave(this.#sleeper)
   }
 
-  #isOpen(time: PlannedTime, wallMs: number): boolean {
+  #isOpen({ plannedAt, ending, aliveAt }: PlannedTime, wallMs: number): boolean {
     const context = this.#context
-    return context.registrar.isPlanned(time.at) && !time.ending && wallMs <= windowEnd(context, time.at, time.aliveAt)
+    return context.registrar.isPlanned(plannedAt) && !ending && wallMs <= windowEnd(context, plannedAt, aliveAt)
   }
 
   #timeAt(wallMs: number): PlannedTime {
-    const at = this.#context.calendar.latest(wallMs)
-    if (this.#current?.at === at) return this.#current
+    const plannedAt = this.#context.calendar.latest(wallMs)
+    if (this.#current?.plannedAt === plannedAt) return this.#current
     // The upkeep learns from its first update when to look for misses, so that cannot wait for the end of a run.
     const needsUpdate = !this.#current || sleepsWhenIdle(this.#context.idlePollMs)
-    this.#current = this.#times.moveTo(at)
+    this.#current = this.#times.moveTo(plannedAt)
     this.#timeTries.reset()
     if (!this.#isOpen(this.#current, wallMs) || needsUpdate) this.#upkeep.request()
     return this.#current
@@ -187,13 +187,13 @@ export class StartLoop {
   #enterQueue(time: PlannedTime, wallMs: number, trigger: StoredTrigger | false | undefined): number {
     const { calendar, registrar } = this.#context
     const isOpen = this.#isOpen(time, wallMs)
-    const closesAt = isOpen ? windowEnd(this.#context, time.at, time.aliveAt) : Number.POSITIVE_INFINITY
+    const closesAt = isOpen ? windowEnd(this.#context, time.plannedAt, time.aliveAt) : Number.POSITIVE_INFINITY
     const waitMs = this.#queue.enter(this.#sleeper, {
       deadline: trigger ? Math.min(trigger.expiresAt, closesAt) : closesAt,
       isPoll: (trigger ? this.#triggerTries : this.#timeTries).count > 0,
     })
     const error = waitMs > 0 && isOpen && this.#queue.obstacle
-    if (error) registrar.misses.noteObstacle(time.at, { error })
+    if (error) registrar.misses.noteObstacle(time.plannedAt, { error })
     const untilLateMs = waitMs > 0 && isOpen ? this.#reportIfLate(time, wallMs) : Number.POSITIVE_INFINITY
     const untilTriggerLateMs = waitMs > 0 && trigger ? this.#reportIfTriggerLate(trigger, wallMs) : waitMs
     return Math.min(waitMs, untilLateMs, untilTriggerLateMs, calendar.next(wallMs) - wallMs)
@@ -204,7 +204,7 @@ export class StartLoop {
     const untilLateMs = time.opensAt + LATE_AFTER_MS - wallMs
     if (untilLateMs > 0) return untilLateMs
     const limit = time.state === 'due' && this.#queue.reachedLimit
-    if (limit && this.#context.registrar.noteQueued(time.at, limit)) this.#upkeep.request()
+    if (limit && this.#context.registrar.noteQueued(time.plannedAt, limit)) this.#upkeep.request()
     return Number.POSITIVE_INFINITY
   }
 
@@ -234,23 +234,24 @@ export class StartLoop {
       return time
     }
     const run = await this.#tryStart({
-      plannedAt: new Date(time.at),
+      plannedAt: time.plannedAt,
       // A poll is usually refused, and Redis would read the records all the same.
       readAhead: count === 0 ? recordsToRead(context.key) : undefined,
       async begin(lease) {
         const begun = await begin(context, time, lease, advance)
-        return begun && { run: begun, id: time.at, scheduled: { plannedAt: new Date(time.at), attempt: time.attempts } }
+        const scheduled = { plannedAt: new Date(time.plannedAt), attempt: time.attempts }
+        return begun && { run: begun, id: time.plannedAt, scheduled }
       },
       failed: (error) => {
-        this.#reports.warnIfUnconfirmed(error, 'time', time.at)
+        this.#reports.warnIfUnconfirmed(error, 'time', time.plannedAt)
         const summary = shorten(summarize(error))
         time.sawFailure(summary)
-        registrar.misses.noteObstacle(time.at, { error: summary })
+        registrar.misses.noteObstacle(time.plannedAt, { error: summary })
       },
       held(holder) {
-        registrar.misses.noteObstacle(time.at, { holder: shorten(holder ?? 'another process') })
+        registrar.misses.noteObstacle(time.plannedAt, { holder: shorten(holder ?? 'another process') })
         time.sawHolder(holder, context.jobs.clock)
-        if (time.state === 'due') void context.skips.refused(time.at, count === 0)
+        if (time.state === 'due') void context.skips.refused(time.plannedAt, count === 0)
       },
     })
     this.#afterTry(time, run)
@@ -276,7 +277,7 @@ export class StartLoop {
     if (await triggers.isTaken(trigger)) return this.#monitor.expectRun()
     if (this.#context.stopped.aborted) return
     const run = await this.#tryStart({
-      plannedAt: new Date(trigger.plannedAt),
+      plannedAt: trigger.plannedAt,
       triggered: true,
       readAhead: this.#triggerTries.count === 0 ? [] : undefined,
       async begin(lease) {
@@ -311,7 +312,7 @@ export class StartLoop {
     const triedAt = jobs.clock.now()
     try {
       const working = () => this.#queue.markRunning(this.#sleeper)
-      const isSkipped = (time: number) => skips.forbids(time)
+      const isSkipped = (plannedAt: number) => skips.forbids(plannedAt)
       await this.#runner({ request: { readAhead, ...request }, begin: beginWith, working, isSkipped, ...due })
       this.#reports.endStreak()
     } catch (error) {

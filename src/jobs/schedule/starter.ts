@@ -39,15 +39,15 @@ export async function begin(
   const waitForHistory = readHistory(context, due, lease)
   let time = due
   const run = await startRun<null>(context.jobs, lease, {
-    slot: due.at,
+    slot: due.plannedAt,
     readsPause: true,
     async decide(slots) {
       await waitForHistory(slots)
       const plan = planIfDue(context, due, slots)
       if (plan || !lease.isHeld || !mayAdvance(context, due)) return plan
       time = advance()
-      lease.trace?.slot?.(slotText(time.at))
-      return context.registrar.isPlanned(time.at) ? planIfDue(context, time, slots) : null
+      lease.trace?.slot?.(slotText(time.plannedAt))
+      return context.registrar.isPlanned(time.plannedAt) ? planIfDue(context, time, slots) : null
     },
   })
   if (run && context.retries === 0) time.sawAttempt(1)
@@ -60,28 +60,28 @@ function planIfDue(context: ScheduleContext, time: PlannedTime, slots: SlotRecor
   const wallMs = jobs.clock.wall()
   time.learn(history.record, retries)
   if (registrar.clockCheck.isBehind) return null
-  slots.checkFloor(time.at, wallMs)
-  const hasRun = (at: number) => slots.hasRun(at, wallMs)
+  slots.checkFloor(time.plannedAt, wallMs)
+  const hasRun = (plannedAt: number) => slots.hasRun(plannedAt, wallMs)
   const through = history.record?.registration(calendar)?.through
-  const isCovered = time.state === 'due' && twins.isCovered(time.at, slots, hasRun, through)
-  time.sawFreeKey(hasRun(time.at) || isCovered, jobs.clock)
+  const isCovered = time.state === 'due' && twins.isCovered(time.plannedAt, slots, hasRun, through)
+  time.sawFreeKey(hasRun(time.plannedAt) || isCovered, jobs.clock)
   if (time.state === 'attempted') delayRetry(context, time, false)
   const control = jobs.controls.known(key)
   const { state } = time
-  const last = history.record?.runsOf(time.at)[0]
+  const last = history.record?.runsOf(time.plannedAt)[0]
   const decision = decideStart(time, {
     now: jobs.clock.now(),
-    leftMs: windowEnd(context, time.at, time.aliveAt) - wallMs,
-    isInSlots: isUsedUp(history.record, slots, time.at) || isCovered,
-    wasLastAttempt: slots.has(time.at) && !last?.retry,
-    isPassed: registrar.isPassed(time.at),
-    wasStopped: !!stopOf(control, last ?? { slot: time.at }),
+    leftMs: windowEnd(context, time.plannedAt, time.aliveAt) - wallMs,
+    isInSlots: isUsedUp(history.record, slots, time.plannedAt) || isCovered,
+    wasLastAttempt: slots.has(time.plannedAt) && !last?.retry,
+    isPassed: registrar.isPassed(time.plannedAt),
+    wasStopped: !!stopOf(control, last ?? { slot: time.plannedAt }),
     wasPaused: wasPaused(control, Math.min(time.aliveAt, wallMs), Number.POSITIVE_INFINITY),
-    isSkipped: skips.forbids(time.at),
+    isSkipped: skips.forbids(time.plannedAt),
     isScheduleStopped: stopped.aborted,
   })
   if (decision.kind === 'finished') time.finish(decision.reason)
-  if (state === 'due' && decision.reason === 'paused') jobs.emit(key, time.at, { outcome: 'skipped' })
+  if (state === 'due' && decision.reason === 'paused') jobs.emit(key, time.plannedAt, { outcome: 'skipped' })
   return decision.kind === 'start' ? planRun(context, time, slots) : null
 }
 
@@ -93,7 +93,7 @@ export function delayRetry(schedule: Schedule, time: PlannedTime, isOwn: boolean
   const failures = Math.max(time.attempts - time.shutdowns, 1)
   const earlyMs = retryPauseMs(failures, share, schedule.retryDelayMs)
   const lateMs = retryPauseMs(failures, 1 - share, schedule.retryDelayMs)
-  const spareMs = windowEnd(schedule, time.at, time.aliveAt) - START_MS - clock.wall()
+  const spareMs = windowEnd(schedule, time.plannedAt, time.aliveAt) - START_MS - clock.wall()
   if (isOwn) return time.awaitRetry(clock.now() + Math.max(Math.min(lateMs, spareMs), earlyMs))
   // A replica that comes late must not begin a long pause anew, so it trusts the other host's clock for all but the
   // default pause. The time of a crash is unknown, so it then waits as long as the window allows.
@@ -108,12 +108,12 @@ function readHistory(
   time: PlannedTime,
   { owner }: ActiveLease,
 ): (slots: SlotRecord) => Promise<unknown> {
-  const isCounted = retries > 0 || !!history.record?.hasAttemptsSince(calendar.latest(time.at - 1))
+  const isCounted = retries > 0 || !!history.record?.hasAttemptsSince(calendar.latest(time.plannedAt - 1))
   const reading = history.read(owner)
   const optional = reading.catch((error) => jobs.warn(error))
   return (slots) => {
     if (isCounted) return reading
-    const isNeeded = !history.record || skips.isOn || twins.mayBeCovered(time.at, slots)
+    const isNeeded = !history.record || skips.isOn || twins.mayBeCovered(time.plannedAt, slots)
     return isNeeded ? optional : within(jobs.clock, HISTORY_PATIENCE_MS, optional)
   }
 }
@@ -123,15 +123,15 @@ function planRun(context: ScheduleContext, time: PlannedTime, slots: SlotRecord)
   const attempt = time.attempts + 1
   const { shutdowns } = time
   // What replaces a last attempt is the last again, even if this replica allows more.
-  const retries = slots.has(time.at) ? Math.min(context.retries, attempt - shutdowns - 1) : context.retries
+  const retries = slots.has(time.plannedAt) ? Math.min(context.retries, attempt - shutdowns - 1) : context.retries
   const mayBeRetried = survivesShutdown(attempt, retries, shutdowns)
-  const until = (aliveAt: number) => windowEnd(context, time.at, aliveAt)
-  const twoPeriodsMs = calendar.next(calendar.next(time.at)) - time.at
+  const until = (aliveAt: number) => windowEnd(context, time.plannedAt, aliveAt)
+  const twoPeriodsMs = calendar.next(calendar.next(time.plannedAt)) - time.plannedAt
   const { perWindow, minMs, maxMs } = LIFE_REPORT
   const reportLifeMs = Math.min(Math.max(Math.ceil(catchUpMs / perWindow), minMs), maxMs)
   return {
-    slot: time.at,
-    twin: twins.laterTwinOf(time.at),
+    slot: time.plannedAt,
+    twin: twins.laterTwinOf(time.plannedAt),
     attempt,
     wallMs: jobs.clock.wall(),
     retainMs: Math.min(Math.max(DEFAULT_RETAIN_MS, twoPeriodsMs + DAY_MS), MAX_RETAIN_MS),
@@ -142,7 +142,7 @@ function planRun(context: ScheduleContext, time: PlannedTime, slots: SlotRecord)
     countsAttempt: retries > 0,
     repeatsWrites: true,
     reportLifeMs: mayBeRetried ? reportLifeMs : undefined,
-    describe: (record) => registrar.register(record, slots, time.at - 1, time.at),
+    describe: (record) => registrar.register(record, slots, time.plannedAt - 1, time.plannedAt),
     onSlotAdded: () => retries > 0 && time.sawAttempt(attempt),
     ...context.recording,
   }
@@ -150,6 +150,6 @@ function planRun(context: ScheduleContext, time: PlannedTime, slots: SlotRecord)
 
 /** A pause that was read before the next time arrived may have ended since, so that time needs a try of its own. */
 function mayAdvance({ jobs, key, calendar }: Schedule, due: PlannedTime): boolean {
-  const next = calendar.next(due.at)
+  const next = calendar.next(due.plannedAt)
   return jobs.clock.wall() >= next && !wasPaused(jobs.controls.known(key), next, Number.POSITIVE_INFINITY)
 }

@@ -17,26 +17,26 @@ function recentTimes() {
   const jobs = { clock: { wall: () => wallMs } }
   const calendar = Calendar.of(cron, 'UTC', DUE)
   const times = new RecentTimes({ jobs, calendar, twins: new ZoneTwins(calendar), catchUpMs: MINUTE, jitterMs: 0 })
-  function moveTo(at: number) {
-    wallMs = at
-    return times.moveTo(at)
+  function moveTo(plannedAt: number) {
+    wallMs = plannedAt
+    return times.moveTo(plannedAt)
   }
   return { times, moveTo }
 }
 
 test('of 64 finished times, only the two whose windows have not closed are not reduced', () => {
   const { times, moveTo } = recentTimes()
-  for (const at of minutes(0, 99)) moveTo(at).finish(at === minute(50) ? 'rerun' : 'succeeded')
+  for (const plannedAt of minutes(0, 99)) moveTo(plannedAt).finish(plannedAt === minute(50) ? 'rerun' : 'succeeded')
   assert.deepEqual(
-    times.detailed().map(({ at }) => at),
+    times.detailed().map(({ plannedAt }) => plannedAt),
     minutes(98, 99),
   )
   assert.deepEqual(
-    minutes(0, 99).filter((at) => times.get(at)),
+    minutes(0, 99).filter((plannedAt) => times.get(plannedAt)),
     minutes(36, 99),
   )
   assert.deepEqual(
-    minutes(49, 50).map((at) => times.get(at).ending),
+    minutes(49, 50).map((plannedAt) => times.get(plannedAt).ending),
     ['succeeded', 'rerun'],
   )
 })
@@ -44,7 +44,7 @@ test('of 64 finished times, only the two whose windows have not closed are not r
 test('an unfinished time keeps its attempts, and a finished one can still be rerun after the clock steps back', () => {
   const { times, moveTo } = recentTimes()
   moveTo(minute(0)).sawAttempt(2)
-  for (const at of minutes(1, 9)) moveTo(at).finish('used')
+  for (const plannedAt of minutes(1, 9)) moveTo(plannedAt).finish('used')
   assert.equal(moveTo(minute(0)).attempts, 2)
   assert.equal(moveTo(minute(1)).ending, 'used')
   moveTo(minute(1)).finish('rerun')

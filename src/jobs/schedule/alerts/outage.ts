@@ -7,7 +7,7 @@ const GAP = { firstMs: 900_000, factor: 4, maxMs: 14_400_000 }
 
 export class Outage {
   readonly #clock: Clock
-  #latest: { readonly at: number; readonly summary: string } | undefined
+  #latest: { readonly plannedAt: number; readonly summary: string } | undefined
   #unreported = 0
   #alertedAt = Number.NEGATIVE_INFINITY
   #alerts = 0
@@ -16,8 +16,8 @@ export class Outage {
     this.#clock = clock
   }
 
-  add(at: number, summary: string): void {
-    this.#latest = { at, summary }
+  add(plannedAt: number, summary: string): void {
+    this.#latest = { plannedAt, summary }
     this.#unreported++
   }
 
@@ -25,16 +25,16 @@ export class Outage {
   takeAlert(key: string): JobAlert | undefined {
     const gapMs = Math.min(GAP.firstMs * GAP.factor ** Math.max(this.#alerts - 1, 0), GAP.maxMs)
     if (!this.#latest || this.#unreported === 0 || this.#clock.now() < this.#alertedAt + gapMs) return undefined
-    const [{ at, summary }, count] = [this.#latest, this.#unreported]
+    const [{ plannedAt, summary }, count] = [this.#latest, this.#unreported]
     this.#alertedAt = this.#clock.now()
     this.#alerts++
     this.#unreported = 0
-    return { key, outcome: 'missed', plannedAt: new Date(at), count, summary, unconfirmed: true }
+    return { key, outcome: 'missed', plannedAt: new Date(plannedAt), count, summary, unconfirmed: true }
   }
 
   /** The history accounts for the times up to `through`. Returns whether that ends an outage. */
   endsWith(through: number | undefined): boolean {
-    if (!this.#latest || through === undefined || through < this.#latest.at) return false
+    if (!this.#latest || through === undefined || through < this.#latest.plannedAt) return false
     this.#latest = undefined
     this.#alerts = this.#unreported = 0
     return true
