@@ -41,7 +41,7 @@ export interface StoredRun extends Ordered {
   readonly slot: Slot
   /** The digest of a name that was shortened. */
   readonly digest?: string
-  /** A later time that the run has marked in the slot record. It is repeated here because 0.10.0 drops `twins`. */
+  /** Only in entries of 0.11.0. A later time without a run, which a stored slot record may list as used. */
   readonly twin?: number
   /** 0 if the work did not start. */
   readonly attempt: number
@@ -52,7 +52,7 @@ export interface StoredRun extends Ordered {
   readonly fence?: string
   readonly startedAt?: number
   readonly endedAt?: number
-  /** Written with the start of a run. Without it, `stopJob()` answers `unsupported`, also in 0.10.0. */
+  /** Written with the start of a run, only because `stopJob()` in 0.11.0 answers `unsupported` without it. */
   readonly stoppable?: 1
   readonly stoppedBy?: string
   /** Set if a schedule would retry the run: the most attempts, and the latest start of the next. */
@@ -74,7 +74,7 @@ export interface StoredRun extends Ordered {
   /** The latest counts of `reportProgress()`. 0.11.0 keeps them, but does not show them. */
   readonly progress?: ProgressCounts
   readonly error?: string
-  /** Set if the run has failed with that option off. 0.10.0 does not write it. */
+  /** Set if the run has failed with that option off. An entry that 0.10.0 has stored lacks it. */
   readonly recordErrors?: false
   /** For `missed`: the label of the holder that the writer found when it last tried. */
   readonly holder?: string

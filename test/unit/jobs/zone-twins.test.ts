@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as core from '../../../src/index.js'
+import { HistoryRecord } from '../../../src/jobs/history/record.js'
+import { statusOf } from '../../../src/jobs/history/status.js'
 import * as cron from '../../../src/jobs/schedule/index.js'
 import { SlotRecord } from '../../../src/jobs/slot-record.js'
 import { HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
@@ -105,12 +107,13 @@ test('a week after the last sign of other data, nothing about it is written', as
   fleet.intercept = ({ method, args }) => {
     if (method === 'writeRecord') stored += args[1].value
   }
-  const twin = (day: number) => `"twin":${Date.parse(`2030-01-${day}T09:30Z`)}`
+  const twin = (day: number) => new RegExp(`"twins":\\[[\\d,]*${Date.parse(`2030-01-${day}T09:30Z`)}`)
   await until('18T00:00')
-  assert.ok(stored.includes(twin(17)) && stored.includes('zoneShift'))
+  assert.ok(twin(17).test(stored) && stored.includes('zoneShift'))
+  assert.doesNotMatch(stored, /"twin":/)
   stored = ''
   await until('19T00:00')
-  assert.ok(stored !== '' && !stored.includes(twin(18)) && !stored.includes('zoneShift'))
+  assert.ok(stored !== '' && !twin(18).test(stored) && !stored.includes('zoneShift'))
 })
 
 test('the twins of a frequent job never push the floor past the present', () => {
@@ -122,4 +125,21 @@ test('the twins of a frequent job never push the floor past the present', () => 
     slots = new SlotRecord('job', [slots.encode()])
   }
   assert.ok(slots.twins.has(SECOND + HOUR))
+})
+
+test('the twin in a stored entry is not shown as a run if the slot record lists it as used', () => {
+  const slot = Date.parse('2030-01-10T08:30Z')
+  const wallMs = slot + 2 * HOUR
+  const slots = new SlotRecord('job', [
+    JSON.stringify({ v: 1, floor: null, times: [slot, slot + HOUR], names: [], retainMs: 24 * HOUR }),
+  ])
+  const outcomes = (extra: object) => {
+    const record = new HistoryRecord('job', [])
+    record.putRun({ slot, attempt: 1, outcome: 'succeeded', startedAt: slot, endedAt: slot, ...extra }, slot)
+    return statusOf(new HistoryRecord('job', [record.encode('app', wallMs)]), slots, () => false, wallMs).runs.map(
+      ({ outcome }) => outcome,
+    )
+  }
+  assert.deepEqual(outcomes({}), ['unrecorded', 'succeeded'])
+  assert.deepEqual(outcomes({ twin: slot + HOUR }), ['succeeded'])
 })
