@@ -53,9 +53,9 @@ for (const [name, message, edit] of [
   test(`mutant: ${name}`, async (t) => {
     const { module, end } = await mutate([edit])
     t.after(end)
-    symlinkSync(new URL('../../../node_modules', import.meta.url), new URL('../../../node_modules', module))
+    symlinkSync(new URL('../../../node_modules', import.meta.url), new URL('../../node_modules', module))
     const load = (path: string) => import(new URL(path, module).href)
-    const code = { ...(await load('../../index.js')), ...(await load('../../jobs/schedule/index.js')) }
+    const code = { ...(await load('../../src/index.js')), ...(await load('../../src/jobs/schedule/index.js')) }
     for (const timeZone of Object.keys(DAYS))
       if ((await runDay(timeZone, code)).violations.some((each) => message.test(each))) return
     assert.fail('the mutant survived')

@@ -22,9 +22,9 @@ async function assertCaught(t, rule: string, only: string[], mutant, firstSeed =
 async function codeWith(t, edit) {
   const { module, end } = await mutate([edit].flat())
   t.after(end)
-  symlinkSync(new URL('../../../node_modules', import.meta.url), new URL('../../../node_modules', module))
+  symlinkSync(new URL('../../../node_modules', import.meta.url), new URL('../../node_modules', module))
   const load = (path: string) => import(new URL(path, module).href)
-  return { ...(await load('../../index.js')), ...(await load('../../jobs/schedule/index.js')) }
+  return { ...(await load('../../src/index.js')), ...(await load('../../src/jobs/schedule/index.js')) }
 }
 
 const history = (file: string, from: string, to: string) => ({ file: `jobs/history/${file}.js`, from, to })
@@ -49,7 +49,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'silent',
     'a run in progress hides a failure',
     ['fail slowly'],
-    history('status', "runs.find(({ outcome }) => outcome !== 'running')", 'runs[0]'),
+    history('status', "run.outcome !== 'running' && !isResumed(run)", '!isResumed(run)'),
   ],
   [
     'dropped',
@@ -231,7 +231,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'not stopped',
     'held ignores it',
     ['stop', 'slow'],
-    { file: 'core/lease.js', from: '&& !this.#core.noticeStop?.()', to: '' },
+    { file: 'core/lease.js', from: '&& !this.#core.noticeStop()', to: '' },
   ],
   [
     'no retry',
