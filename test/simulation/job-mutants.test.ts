@@ -22,9 +22,9 @@ async function assertCaught(t, rule: string, only: string[], mutant, firstSeed =
 async function codeWith(t, edit) {
   const { module, end } = await mutate([edit].flat())
   t.after(end)
-  symlinkSync(new URL('../../../node_modules', import.meta.url), new URL('../../../node_modules', module))
+  symlinkSync(new URL('../../../node_modules', import.meta.url), new URL('../../node_modules', module))
   const load = (path: string) => import(new URL(path, module).href)
-  return { ...(await load('../../index.js')), ...(await load('../../jobs/schedule/index.js')) }
+  return { ...(await load('../../src/index.js')), ...(await load('../../src/jobs/schedule/index.js')) }
 }
 
 const history = (file: string, from: string, to: string) => ({ file: `jobs/history/${file}.js`, from, to })
@@ -49,7 +49,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'silent',
     'a run in progress hides a failure',
     ['fail slowly'],
-    history('status', "runs.find(({ outcome }) => outcome !== 'running')", 'runs[0]'),
+    history('status', "run.outcome !== 'running' && !isResumed(run)", '!isResumed(run)'),
   ],
   [
     'dropped',
@@ -91,7 +91,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'missed in a pause',
     'paused times count as missed',
     ['pause'],
-    cron('skips', 'if (isInPause(this.#schedule, time))', 'if (false)'),
+    cron('skips', 'if (isInPause(this.#schedule, plannedAt))', 'if (false)'),
   ],
   [
     'triggered twice',
@@ -231,13 +231,13 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'not stopped',
     'held ignores it',
     ['stop', 'slow'],
-    { file: 'core/lease.js', from: '&& !this.#core.noticeStop?.()', to: '' },
+    { file: 'core/lease.js', from: '&& !this.#core.noticeStop()', to: '' },
   ],
   [
     'no retry',
     'a pause that ended during the run cancels it',
     ['pause in a run'],
-    cron('starter', 'Math.min(time.aliveAt, wallMs)', 'time.at'),
+    cron('starter', 'Math.min(time.aliveAt, wallMs)', 'time.plannedAt'),
   ],
   [
     'retry not kept',
@@ -250,7 +250,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'missed in a run',
     'a skip is a miss',
     ['skip', 'interval'],
-    cron('misses', '!this.#skips.excuses(time, record)', 'true'),
+    cron('misses', '!this.#skips.excuses(plannedAt, record)', 'true'),
   ],
   [
     'silent',
@@ -259,7 +259,7 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     cron('skips', 'isCertain ? endedAt', 'true ? endedAt'),
     14,
   ],
-  ['swallowed', 'a rerun skips like any run', ['skip', 'rerun'], cron('skips', 'at >= time', 'true'), 2],
+  ['swallowed', 'a rerun skips like any run', ['skip', 'rerun'], cron('skips', 'triggeredFor >= plannedAt', 'true'), 2],
   [
     'missed in a run',
     'a time whose window a rerun outlasts is a miss',
