@@ -17,7 +17,7 @@ async function setUp(limit: number, isHeld: (index: number) => boolean, findFree
   const options = { environment, ttlMs: 600_000 }
   const others = createLeases(server.connect(), options)
   const held = range(limit).filter(isHeld)
-  await environment.runUntil(Promise.all(held.map((index) => others.acquire(permitKey('k', index)))))
+  const permits = await environment.runUntil(Promise.all(held.map((index) => others.acquire(permitKey('k', index)))))
   const client = server.connect()
   const store = faultyStore(
     { ...client, ...(findFree && { findFree: findFree(client) }) },
@@ -30,7 +30,7 @@ async function setUp(limit: number, isHeld: (index: number) => boolean, findFree
     const result = await environment.runUntil(call)
     return [result, Math.round((environment.clock.now() - startedAt) / 10)]
   }
-  return { store, semaphore, timed }
+  return { environment, permits, store, semaphore, timed }
 }
 
 for (const [name, findFree] of [['has no search'], ['declines the search', () => async () => undefined]] as const)
@@ -80,4 +80,20 @@ for (const findFree of [undefined, searchByInspection])
     const keys = permits.flatMap((permit) => permit?.key ?? [])
     assert.deepEqual(keys.toSorted(), free.map((index) => permitKey('k', index)).toSorted())
     assert.equal(store.count('release'), 0)
+  })
+
+for (const findFree of [undefined, searchByInspection])
+  test(`${findFree ? 'with' : 'without'} a search, waiters soon notice that a run of permits is free`, async () => {
+    for (const [from, to] of [
+      [0, 1_000],
+      [1_000, 2_000],
+    ]) {
+      const { environment, permits, semaphore, timed } = await setUp(2_000, () => true, findFree)
+      const waiters = Promise.all(range(200).map(() => semaphore.acquire()))
+      await environment.advance(10_000)
+      await Promise.all(permits.slice(from, to).map((permit) => permit.release()))
+      const [, trips] = await timed(waiters)
+      // The polls of so large a semaphore are up to 200 round trips apart.
+      assert.ok(trips <= 50, `${trips} round trips`)
+    }
   })
