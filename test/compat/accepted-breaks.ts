@@ -9,6 +9,8 @@ const ACCEPTED_BREAKS: Readonly<Record<string, string>> = {
     'Work that rejects aborts its signal, so that its other branches stop. A program must tell that from a loss.',
   'holdfast/fencing.idempotencyKey: removed': PAID_TWICE,
   './fencing idempotencyKey: function': PAID_TWICE,
+  'holdfast.createLeases().__@OPERATOR_API.checkStore().problems.restartGrace: removed':
+    'Only the dashboard can reach this, through a private symbol, and it no longer needs the field.',
 }
 
 export const withoutAccepted = (breaks: readonly string[]): string[] =>

@@ -55,7 +55,7 @@ export class TableFixture {
 
   /** Returns one pool per isolation level. They also differ in time zone, SQL mode, character set and row format. */
   variedPools(): Pool[] {
-    const modes = this.server.flavor === 'mariadb' ? 'EMPTY_STRING_IS_NULL,SIMULTANEOUS_ASSIGNMENT' : 'ANSI'
+    const modes = this.server.flavor === 'mariadb' ? 'EMPTY_STRING_IS_NULL,SIMULTANEOUS_ASSIGNMENT,ORACLE' : 'ANSI'
     const variants: [string, string, PoolOptions][] = [
       [
         'READ UNCOMMITTED',
