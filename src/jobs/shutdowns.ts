@@ -8,9 +8,13 @@ import type { SlotRecord } from './slot-record.js'
 /** Further shutdowns count as failures, so that a job which outlasts every process ends with an alert. */
 export const MAX_FREE_SHUTDOWNS = 5
 
-/** 0.11.0 does not store `interrupted`. */
-export const wasInterrupted = ({ retry, interrupted, outcome, error }: StoredRun): boolean =>
-  !!retry && (interrupted === 1 || wasShutDown(outcome, error))
+/** 0.11.0 does not store `interrupted`. Once its count is at the limit, a shutdown may have cost a retry. */
+export const wasInterrupted = ({ retry, interrupted, outcome, error, shutdowns = 0 }: StoredRun): boolean =>
+  !!retry && (interrupted === 1 || (shutdowns < MAX_FREE_SHUTDOWNS && wasShutDown(outcome, error)))
+
+/** Returns whether a later attempt, or the error of an earlier one, says more than an interrupted attempt does. */
+export const isOutweighed = (record: HistoryRecord, plannedAt: number, attempt = 0): boolean =>
+  record.runsOf(plannedAt).some((run) => run.attempt > attempt || (run.error !== undefined && !wasInterrupted(run)))
 
 /** Returns how many attempts at a planned time have cost no retry. */
 export function shutdownsAt(record: HistoryRecord | undefined, plannedAt: number): number {

@@ -6,7 +6,7 @@ import { ARCHIVE_SUFFIX } from '../../util/reserved-names.js'
 import { isRun, MAX_VALUE_LENGTH, OUTCOMES, type StoredRun } from '../history/format.js'
 import type { HistoryRecord } from '../history/record.js'
 import { type Check, isInteger, isNumber, isText, isTime, listOf, nullable, objectOf, tupleOf } from '../shapes.js'
-import { wasInterrupted } from '../shutdowns.js'
+import { isOutweighed, wasInterrupted } from '../shutdowns.js'
 import { latestValue, type SideRecord, sideRecord, stringify } from '../side-record.js'
 
 export const MAX_RECENT_RUNS = 100
@@ -92,9 +92,10 @@ export function withHistory(archive: Archive, record: HistoryRecord): Archive {
   const follows = (order: number) => order > (ended[0]?.order ?? record.cleared)
   const isKept = (order: number) => precedes(record, order) || follows(order)
   const runs = [...archive.runs.filter(([order]) => isKept(order)), ...ended.map(toArchived)]
-  const failures = ended.filter(
-    (run) => run.outcome !== 'succeeded' && run.outcome !== 'missed' && !wasInterrupted(run),
-  )
+  // The newest entry may yet be resumed.
+  const isExcused = (run: StoredRun) =>
+    wasInterrupted(run) && (run === record.runs[0] || isOutweighed(record, Number(run.slot), run.attempt))
+  const failures = ended.filter((run) => run.outcome !== 'succeeded' && run.outcome !== 'missed' && !isExcused(run))
   if (archive.failure && isKept(archive.failure.order)) failures.push(archive.failure)
   const [failure] = failures.sort((a, b) => b.order - a.order)
   // Nothing shows the message of an earlier failure, and it can be a secret.

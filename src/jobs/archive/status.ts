@@ -2,6 +2,7 @@
 import { OUTCOMES, type StoredRun } from '../history/format.js'
 import type { JobRun, RunOutcome } from '../history/job-run.js'
 import type { HistoryRecord } from '../history/record.js'
+import { isOutweighed } from '../shutdowns.js'
 import { type Archive, MAX_RECENT_RUNS, precedes } from './format.js'
 
 /** The outcome and duration of a run. */
@@ -34,17 +35,20 @@ export interface JobFailure extends JobRun {
 export const hasFailed = ({ outcome }: Pick<JobRun, 'outcome'>): boolean =>
   outcome === 'failed' || outcome === 'lost' || outcome === 'unknown'
 
-/** `runs` are all that `record` shows, newest first. */
+/** `runs` are all that `record` shows, newest first. `retried` is the planned time that awaits a retry. */
 export function earlierRuns(
   { runs: archived, failure, message }: Archive,
   record: HistoryRecord,
   runs: readonly JobRun[],
+  retried: number,
   toRun: (run: StoredRun) => JobRun,
 ): { recent: RunSummary[]; lastFailure?: JobFailure } {
   const earlier = archived.filter(([order]) => precedes(record, order)).map(fromArchived)
   const recent = [...runs.map(toSummary), ...earlier].slice(0, MAX_RECENT_RUNS)
+  const isExcused = ({ interrupted, slot, attempt }: JobRun) =>
+    interrupted && (Number(slot) === retried || isOutweighed(record, Number(slot), attempt))
   const last =
-    runs.find((run) => hasFailed(run) && !run.interrupted) ??
+    runs.find((run) => hasFailed(run) && !isExcused(run)) ??
     (failure && precedes(record, failure.order) ? toRun(failure) : undefined)
   if (!last) return { recent }
   const startedAt = Number(last.startedAt)

@@ -43,7 +43,7 @@ export interface JobRun {
    * failover has lost the record of a success, and perhaps what the run wrote to the same server.
    */
   readonly dataLossAt?: Date
-  /** Set if a shutdown ended the run, and its schedule allows another attempt. It is never the `lastFailure`. */
+  /** Set if a shutdown ended the run, and its schedule allows another attempt. */
   readonly interrupted?: true
 }
 

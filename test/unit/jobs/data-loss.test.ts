@@ -165,8 +165,35 @@ test('a run that nobody resumes is a failure', async () => {
   await fleet.until(at('01:01'))
   await fleet.env.runUntil(leases.close())
   await fleet.until(at('03:00'))
-  assert.equal((await status()).problem, 'failed')
+  const { problem, lastFailure } = await status()
+  assert.deepEqual([problem, lastFailure?.outcome], ['failed', 'lost'])
   assert.match(await cli(), /raise drainMs/)
+})
+
+test('a run that nobody resumes replaces an older failure, also once it has left the history', async () => {
+  const { fleet, start, status } = setUp({ retries: 1, catchUpMs: MINUTE })
+  const { leases } = start((lease, run, self) =>
+    +run.plannedAt === at('01:00') ? Promise.reject(new Error('older')) : linger(lease, run, self),
+  )
+  await fleet.until(at('02:01'))
+  await fleet.env.runUntil(leases.close())
+  await fleet.until(at('02:30'))
+  start()
+  for (const time of ['02:40', '16:30']) {
+    await fleet.until(at(time))
+    assert.equal(Number((await status()).lastFailure?.slot), at('02:00'))
+  }
+})
+
+test('a shutdown that has cost a retry is not marked as interrupted', async () => {
+  const { fleet, start, status } = setUp({ cron: '0 1 * * *', retries: 1 })
+  for (let count = 0; count < 6; count++) {
+    const { leases } = start(linger)
+    await fleet.env.advance(2 * MINUTE)
+    await fleet.env.runUntil(leases.close())
+  }
+  const { runs, lastFailure } = await status()
+  assert.deepEqual([runs[0].interrupted, runs[1].interrupted, lastFailure?.attempt], [undefined, true, 6])
 })
 
 test('a failure is marked as resolved by a rerun of its own time, and by no other success', async () => {
