@@ -2,6 +2,7 @@
 import type { RunSummary } from '../jobs/archive/status.js'
 import { rerunObstacle } from '../jobs/control/rerun.js'
 import { gapsOf, isSurelyMissed, spansOf } from '../jobs/history/gaps.js'
+import { DOUBTS } from '../jobs/history/job-run.js'
 import { MAX_RUNS } from '../jobs/history/record.js'
 import { decisiveRun, type JobRun, type JobStatus } from '../jobs/history/status.js'
 import { DAY_MS } from '../jobs/slot-record.js'
@@ -117,9 +118,9 @@ export function describeDoubts(job: JobStatus, times?: readonly UndoneTime[]): s
   return [...Map.groupBy(doubted, ({ run }) => run.outcome)].map(([outcome, group]) => {
     const [list, at] = [listTimes(job, group), fullTime(Number(group.at(-1)?.run.dataLossAt), zoneOf(job))]
     return outcome === 'missed'
-      ? `the job may have run for ${list}, because the store may have lost records at or before ${at}; ` +
+      ? `the job ${DOUBTS.miss} for ${list}, because the store may have lost records at or before ${at}; ` +
           'check whether the work was done before you rerun it'
-      : `the job succeeded for ${list}, but a failover at or before ${at} may have lost its writes; ` +
+      : `the job succeeded for ${list}, but ${DOUBTS.success} at or before ${at}; ` +
           'if it writes to the same server as holdfast, check its data, and rerun it if the writes are missing'
   })
 }
@@ -158,7 +159,7 @@ function countEarlierMisses(job: JobStatus, entry: JobRun): number {
 function countListed(job: JobStatus): string | undefined {
   const listed = listedTimes(job)
   const count = job.runs.reduce((sum, run) => sum + countEarlierMisses(job, run), listed.length)
-  const doubt = describeDoubts(job).length > 0 ? 'may be undone' : undefined
+  const doubt = describeDoubts(job).length > 0 ? 'may not have run' : undefined
   const what = doubt ?? `failed or ${count > 1 ? 'were' : 'was'} missed`
   if (count > 1) return `${count} planned times ${what}, and have not been rerun successfully`
   const isExplained = isInTrouble(job) && listed[0]?.run === lastEnded(job)

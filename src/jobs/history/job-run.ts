@@ -51,5 +51,11 @@ export interface JobRun {
 export const wasShutDown = (outcome: RunOutcome, error: string | undefined): boolean =>
   outcome === 'lost' && !!error?.endsWith('ERR_LEASE_LOST closed')
 
-export const describeDoubt = ({ outcome, dataLossAt }: JobRun): string | undefined =>
-  dataLossAt && (outcome === 'missed' ? 'may have run' : 'a failover may have lost its writes')
+/** What a loss of data leaves unknown about a miss, and about a success. */
+export const DOUBTS = { miss: 'may have run', success: 'a failover may have lost its writes' }
+
+/** Returns the stored cause of a failure or miss, followed by any doubt about it. */
+export function describeCause({ outcome, error, dataLossAt }: JobRun): string | undefined {
+  if (!dataLossAt) return error
+  return `${error ? `${error}; ` : ''}${outcome === 'missed' ? DOUBTS.miss : DOUBTS.success}`
+}

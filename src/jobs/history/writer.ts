@@ -3,6 +3,7 @@ import type { Timer } from '../../runtime/environment.js'
 import { within } from '../../util/within.js'
 import type { LockedRecord, LockOptions, SideRecords } from '../side-records.js'
 import { historyRecord } from './format.js'
+import { DOUBTS } from './job-run.js'
 import { HistoryRecord, type Loss } from './record.js'
 
 /** The end of a run that is shorter than this needs no second lease. */
@@ -16,7 +17,7 @@ export interface WriterOptions extends Pick<LockOptions, 'isObsolete'> {
   readonly accepts?: (value: string) => boolean
   /** Set if the job is known to have no `skipWhileRunning`. */
   readonly neverSkips?: boolean | undefined
-  readonly findLoss?: () => Promise<Loss | undefined>
+  readonly findLoss?: () => Promise<Loss | null | undefined>
 }
 
 interface OpenRecord {
@@ -130,12 +131,21 @@ export class HistoryWriter {
     const misses = record.runs.filter(({ outcome }) => outcome === 'missed')
     for (const change of takeBatch()) change(record)
     const isInDoubt = record.lost || record.runs.some((run) => run.outcome === 'missed' && !misses.includes(run))
-    if (isInDoubt && this.#findLoss)
-      record.markLoss(await within(clock, open.locked.lease.remainingMs() / 2, this.#findLoss()), clock.wall())
+    if (isInDoubt && this.#findLoss) {
+      const loss = await within(clock, open.locked.lease.remainingMs() / 2, this.#findLoss())
+      if (record.markLoss(loss, clock.wall()).some(({ error }) => !error)) this.#warnOfLostRuns()
+    }
     const value = record.encode(this.#options.namespace, clock.wall())
     await open.locked.write({ value, retainMs: record.storedMs })
     open.written = record
     return record
+  }
+
+  #warnOfLostRuns(): void {
+    const message =
+      `The store has lost the record of a run of the job ${JSON.stringify(this.#key)}, and ${DOUBTS.success}. ` +
+      "If the job writes to the same server, check its data. The job's history shows which runs are affected."
+    this.#options.warn('HOLDFAST_JOB_FAILOVER', message, this.#key, true)
   }
 
   #lingerOrRelease(): void {

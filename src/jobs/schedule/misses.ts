@@ -1,6 +1,7 @@
 /** Records the planned times that did not start, with what kept them from it, and reports them. */
 
 import { BoundedMap } from '../../util/bounded-map.js'
+import { DOUBTS } from '../history/job-run.js'
 import { addUnrecordedStart, type HistoryRecord, type Obstacle } from '../history/record.js'
 import type { SlotRecord } from '../slot-record.js'
 import type { Calendar } from './calendar.js'
@@ -97,10 +98,16 @@ export class Misses {
     const runs = from === to ? `its run at ${to}` : `${count} runs, from ${from} to ${to}`
     const cause = this.#obstacles?.get(latest)?.error
     const advice = this.#skips.adviceFor(latest, record)
-    const message =
-      `The job ${JSON.stringify(key)} missed ${runs}: the store has no record of a start ` +
-      `within the catch-up window${cause ? ` (${cause})` : ''}. ${advice}` +
-      'For later misses, see its history or use onAlert.'
-    jobs.host.settings.warn('HOLDFAST_SCHEDULE_MISSED', message, key)
+    const hasLostRuns = !!record.lost
+    const warning = jobs.findLoss().then((loss) => {
+      const isInDoubt = hasLostRuns || Number(unreported[0]) <= Number(loss?.at)
+      const doubt = isInDoubt ? `The store may have lost records, so the job ${DOUBTS.miss}. ` : ''
+      const message =
+        `The job ${JSON.stringify(key)} missed ${runs}: the store has no record of a start ` +
+        `within the catch-up window${cause ? ` (${cause})` : ''}. ${doubt}${advice}` +
+        'For later misses, see its history or use onAlert.'
+      jobs.host.settings.warn('HOLDFAST_SCHEDULE_MISSED', message, key)
+    })
+    jobs.track(warning)
   }
 }

@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { formatHistory, formatJobTable } from '../../../src/cli/output/jobs.js'
 import { fetchDashboard } from '../../../src/dashboard/index.js'
-import { createLeases } from '../../../src/index.js'
+import { createLeases, sleep } from '../../../src/index.js'
 import { triggerUnlessRepeat } from '../../../src/jobs/control/rerun.js'
 import { JOBS } from '../../../src/jobs/shared.js'
-import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+import { createFleet, DAY, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const at = (time: string) => Date.parse(`2030-01-01T${time}Z`)
 const rerunOf = (time: string) => `?job=job&confirm=rerun&planned-at=${new Date(at(time)).toJSON()}`
@@ -59,6 +59,7 @@ for (const cause of ['start', 'promotion'] as const)
     start()
     await fleet.until(at('05:30'))
     assert.deepEqual(brief(alerts), [['missed', true, 'may have run']])
+    assert.match(fleet.messages.join(), /missed 3 runs.* the job may have run/)
     fleet.dataLoss = undefined
     const table = formatJobTable([await status()], fleet.now(), null)
     for (const text of [await cli(), table, await page()])
@@ -80,7 +81,97 @@ test('a first start, and a loss after a miss was recorded, put nothing in doubt'
   fleet.dataLoss = { cause: 'promotion', at: fleet.now() }
   await fleet.until(at('04:30'))
   assert.deepEqual(brief(alerts), [['missed', undefined, undefined]])
-  assert.doesNotMatch(await cli(), /may have/)
+  assert.doesNotMatch((await cli()) + fleet.messages, /may have/)
+})
+
+for (const [lossAt, doubted] of [
+  ['03:30', undefined],
+  ['04:00:30', true],
+] as const)
+  test(`a loss at ${lossAt} puts no earlier or later miss in doubt`, async () => {
+    const { fleet, alerts, start, read, cli } = setUp({ catchUpMs: MINUTE })
+    start()
+    await fleet.until(at('01:30'))
+    await read((leases) => leases.acquire('job'))
+    await fleet.until(at(lossAt))
+    fleet.dataLoss = { cause: 'promotion', at: fleet.now() }
+    await fleet.until(at('06:30'))
+    const expected = [undefined, undefined, doubted, undefined, undefined].map((each) => [1, each])
+    assert.deepEqual(
+      alerts.map(({ count, unconfirmed }) => [count, unconfirmed]),
+      expected,
+    )
+    const text = await cli()
+    assert.match(text, doubted ? /5 planned times may not have run/ : /5 planned times failed or were missed/)
+    assert.equal(/may have run for ([^,]*), because/.exec(text)?.[1].slice(11, 16), doubted && '04:00')
+  })
+
+test('a doubt is added to the cause of a miss', async () => {
+  const { fleet, alerts, start, cli } = setUp({ catchUpMs: MINUTE })
+  start()
+  await fleet.until(at('01:55'))
+  fleet.store = 'down'
+  await fleet.until(at('02:10'))
+  fleet.store = 'up'
+  fleet.dataLoss = { cause: 'start', at: fleet.now() }
+  await fleet.until(at('02:40'))
+  assert.match(alerts.at(-1).summary, /^StoreUnavailableError.*; may have run$/)
+  assert.match(await cli(), /although it may have run: .*could not use the store \(StoreUnavailableError/)
+})
+
+test('a run that is restored while the store does not say why it was lost is in doubt', async () => {
+  const { fleet, alerts, start, lose } = setUp()
+  start()
+  await fleet.until(at('02:00:50'))
+  await lose('01:30')
+  Object.defineProperty(fleet, 'dataLoss', { get: () => assert.fail('connection reset') })
+  await fleet.until(at('02:50'))
+  assert.deepEqual(brief(alerts), [['unknown', true, 'a failover may have lost its writes']])
+})
+
+test('a success that is in doubt causes a warning, and is a problem for a day', async () => {
+  const { fleet, start, status, lose } = setUp({ cron: '0 1 1 * *', onAlert: undefined })
+  start()
+  await fleet.until(at('01:00:50'))
+  await lose('00:59:50', 'promotion')
+  await fleet.env.advance(DAY - HOUR)
+  assert.equal((await status()).problem, 'failed')
+  await fleet.env.advance(2 * HOUR)
+  const { state, problem, runs } = await status()
+  assert.deepEqual([state, problem, runs[0].outcome, !!runs[0].dataLossAt], ['ok', undefined, 'unknown', true])
+  assert.deepEqual(fleet.warnings, ['HOLDFAST_JOB_FAILOVER'])
+})
+
+test('a failover that loses many runs of a job causes one alert', async () => {
+  const { fleet, alerts, start, status, lose } = setUp({ cron: '* * * * *' })
+  start()
+  start()
+  await fleet.until(at('01:30:20'))
+  await lose('01:10:20', 'promotion')
+  await fleet.until(at('01:34:30'))
+  assert.ok((await status()).runs.filter(({ dataLossAt }) => dataLossAt).length > 3)
+  await fleet.until(at('01:50'))
+  assert.deepEqual(brief(alerts), [['unknown', true, 'a failover may have lost its writes']])
+})
+
+test('a listing waits only once for a store that is slow to report a loss', async () => {
+  const { fleet, start } = setUp({ catchUpMs: MINUTE })
+  const replica = start()
+  for (let count = 1; count < 300; count++) replica.schedule({ cron: '0 * * * *', catchUpMs: MINUTE }, idle, `${count}`)
+  await fleet.until(at('00:59:30'))
+  replica.kill()
+  await fleet.until(at('01:30'))
+  const store = fleet.server.connect()
+  const probe = store.probe.bind(store)
+  let probes = 0
+  store.probe = async (call) => {
+    probes++
+    await sleep(fleet.env.clock, 2 * SECOND)
+    return probe(call)
+  }
+  await using leases = createLeases(store, { environment: fleet.env })
+  const jobs = await fleet.env.runUntil(Array.fromAsync(leases.jobs()))
+  assert.deepEqual([jobs.filter(({ problem }) => problem === 'overdue').length, probes], [300, 1])
 })
 
 test('a replica that has to restore runs doubts its misses, even if the store reports no loss', async () => {
