@@ -4,6 +4,7 @@
  */
 
 import { FailureStreak, isStoreFailure } from '../../core/failure-streak.js'
+import { graceWarningOf } from '../../core/messages.js'
 import { MAX_MS } from '../../core/options.js'
 import type { LeaseError } from '../../errors.js'
 import type { Cancellation } from '../../store.js'
@@ -48,7 +49,7 @@ export class ReplicaReporter {
   #failures = 0
   readonly #streak: FailureStreak
 
-  /** Calls `onLoss` if the store grants leases, but no longer has the last report. */
+  /** Calls `onLoss` if the store grants leases, but no longer has the last report, or has had a grace period. */
   constructor(jobs: Jobs, closing: Cancellation, onLoss: () => void) {
     this.#jobs = jobs
     this.#onLoss = onLoss
@@ -123,6 +124,8 @@ export class ReplicaReporter {
       this.#mayHurry = true
       this.#streak.end()
     } catch (error) {
+      // A server that has restarted or been promoted may have kept the last report, and lost what followed.
+      if (graceWarningOf(error) && this.#storedOrder > 0) this.#storedOrder = Number.POSITIVE_INFINITY
       if (this.#members.size > 0 && isStoreFailure(error)) this.#plan(this.#streak.onRareFailure(attemptedAt, error))
       else this.#streak.end()
       // Readers take a missing record for `unknown`.

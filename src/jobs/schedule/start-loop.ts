@@ -325,6 +325,7 @@ export class StartLoop {
     }
     if (!started) return undefined
     const { id, run, scheduled } = started
+    this.#upkeep.afterRun()
     // The history may not have the end yet, and the alert depends on it.
     if (typeof id === 'number') this.#times.get(id)?.sawShutdowns(run.shutdowns)
     if (!this.#alerts) return run

@@ -26,3 +26,23 @@ for (const [count, loss] of [
     await fleet.env.advance(120 * SECOND)
     assert.ok(replica.sent - before < 150, `${replica.sent - before} requests afterwards`)
   })
+
+for (const [how, lostAt, graceMs] of [
+  ['soon after its run', '01:00:05', 0],
+  ['after a grace period', '01:00:32', 15 * SECOND],
+] as const)
+  test(`a replica restores a run ${how}, although the store has kept its report`, async () => {
+    const fleet = createFleet('2030-01-01T00:58:40Z')
+    fleet.keepsWrites = true
+    const replica = fleet.replica({ hasSteadyWall: false })
+    for (let index = 0; index < 310; index++) replica.schedule({ cron: '0 9 * * *' }, () => {}, `job-${index}`)
+    replica.schedule(DAILY, () => assert.fail())
+    await fleet.until(`2030-01-01T${lostAt}Z`)
+    await fleet.restore(Date.parse('2030-01-01T00:59:55Z'))
+    assert.deepEqual(await fleet.outcomes(), [])
+    if (graceMs > 0) fleet.store = 'grace'
+    await fleet.env.advance(graceMs)
+    fleet.store = 'up'
+    await fleet.env.advance(30 * SECOND)
+    assert.deepEqual(await fleet.outcomes(), ['failed'])
+  })
