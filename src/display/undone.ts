@@ -111,9 +111,8 @@ export function timeToRerun(job: JobStatus): Date | undefined {
   return (recent.find(({ slot }) => isPlanned(job, +slot)) ?? recent[0])?.slot
 }
 
-/** Says what a loss of the store's data leaves unknown about the job's undone times, or about the given ones. */
-export function describeDoubts(job: JobStatus, times?: readonly UndoneTime[]): string[] {
-  times ??= job.runs.some(({ dataLossAt }) => dataLossAt) ? undoneTimes(job) : []
+/** Says what a loss of the store's data leaves unknown about the times. */
+function doubtsAbout(job: JobStatus, times: readonly UndoneTime[]): string[] {
   const doubted = times.filter(({ slot, run }) => run.dataLossAt && (run.attempt || slot <= run.dataLossAt))
   return [...Map.groupBy(doubted, ({ run }) => run.outcome)].map(([outcome, group]) => {
     const [list, at] = [listTimes(job, group), fullTime(Number(group.at(-1)?.run.dataLossAt), zoneOf(job))]
@@ -125,13 +124,19 @@ export function describeDoubts(job: JobStatus, times?: readonly UndoneTime[]): s
   })
 }
 
+/** Does so for all undone times. The commands that are suggested for them are refused as they stand. */
+export const describeDoubts = (job: JobStatus): string[] =>
+  doubtsAbout(job, job.runs.some(({ dataLossAt }) => dataLossAt) ? undoneTimes(job) : []).map(
+    (doubt) => `${doubt}; holdfast trigger then needs --force`,
+  )
+
 /** Returns what an operator must know before a run for the time is triggered. */
 export function rerunCaution(job: JobStatus, time: number): string | undefined {
   if (time > Number(gapsOf(job)?.readAt) && nextAfter(job, time - 1) === time)
     return 'that time is still planned, so its work would be done twice, or skipped then by guard.once()'
   const spansTime = (run: JobRun) => spansOf(job, run).some(({ slot, first = slot }) => first <= time && time <= slot)
   const run = entriesOf(job, time)[0] ?? job.runs.find(spansTime)
-  return run && describeDoubts(job, [{ slot: new Date(time), run }])[0]
+  return run && doubtsAbout(job, [{ slot: new Date(time), run }])[0]
 }
 
 /** Says which later run has succeeded for the time of a failure. */

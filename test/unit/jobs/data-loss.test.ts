@@ -1,6 +1,7 @@
 /** What operators are told when the store may have lost a run, and when a shutdown or a rerun follows a failure. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import { formatHistory, formatJobTable } from '../../../src/cli/output/jobs.js'
 import { fetchDashboard } from '../../../src/dashboard/index.js'
 import { createLeases, sleep } from '../../../src/index.js'
@@ -170,7 +171,10 @@ test('a listing waits only once for a store that is slow to report a loss', asyn
     return probe(call)
   }
   await using leases = createLeases(store, { environment: fleet.env })
-  const jobs = await fleet.env.runUntil(Array.fromAsync(leases.jobs()))
+  const listing = Array.fromAsync(leases.jobs())
+  // A long listing also yields to the real event loop.
+  while (!(await Promise.race([listing, setImmediate()]))) await fleet.env.advance(20)
+  const jobs = await listing
   assert.deepEqual([jobs.filter(({ problem }) => problem === 'overdue').length, probes], [300, 1])
 })
 
@@ -203,6 +207,7 @@ for (const [when, failoverAt] of [
     for (const text of [await cli(), await page(), await page('')])
       assert.match(text, /failover may have lost its writes/)
     assert.match(await page(rerunOf('02:00')), /The job succeeded for .* may have lost its writes.* Confirm /)
+    assert.match(await cli(), /check its data.* needs --force/)
     await rerun('02:00')
     assert.deepEqual([fleet.starts.length, (await status()).problem, alerts.length], [3, undefined, 1])
   })
