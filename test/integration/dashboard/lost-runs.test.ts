@@ -74,7 +74,10 @@ async function assertMayLackWrites({ alerts, starts, kept, trigger, runOf }) {
   const { outcome, dataLossAt } = await runOf('kept', kept)
   assert.deepEqual([outcome, dataLossAt > kept], ['unknown', true])
   assert.match((await trigger('kept', kept)).stderr, /may have lost its writes.* --force/)
-  const own = () => alerts.kept.filter(({ plannedAt }) => +plannedAt === kept).map(({ summary }) => summary)
+  // If the failover has lost later runs too, the one alert names the latest.
+  const isOfLoss = ({ plannedAt, outcome, unconfirmed }) =>
+    +plannedAt === kept || (+plannedAt > kept && outcome === 'unknown' && unconfirmed)
+  const own = () => alerts.kept.filter(isOfLoss).map(({ summary }) => summary)
   await until('it alerts', async () => own().length > 0, WAIT_MS)
   assert.equal(starts.kept.filter((time) => time === kept).length, 1)
   assert.equal((await trigger('kept', kept, '--force', '--wait', '1m')).code, 0)
