@@ -2,6 +2,7 @@
 import type { RunSummary } from '../jobs/archive/status.js'
 import { rerunObstacle } from '../jobs/control/rerun.js'
 import { gapsOf, isSurelyMissed, spansOf } from '../jobs/history/gaps.js'
+import { DOUBTS } from '../jobs/history/job-run.js'
 import { MAX_RUNS } from '../jobs/history/record.js'
 import { decisiveRun, type JobRun, type JobStatus } from '../jobs/history/status.js'
 import { DAY_MS } from '../jobs/slot-record.js'
@@ -110,19 +111,24 @@ export function timeToRerun(job: JobStatus): Date | undefined {
   return (recent.find(({ slot }) => isPlanned(job, +slot)) ?? recent[0])?.slot
 }
 
-/** Says what a loss of the store's data leaves unknown about the job's undone times, or about the given ones. */
-export function describeDoubts(job: JobStatus, times?: readonly UndoneTime[]): string[] {
-  times ??= job.runs.some(({ dataLossAt }) => dataLossAt) ? undoneTimes(job) : []
+/** Says what a loss of the store's data leaves unknown about the times. */
+function doubtsAbout(job: JobStatus, times: readonly UndoneTime[]): string[] {
   const doubted = times.filter(({ slot, run }) => run.dataLossAt && (run.attempt || slot <= run.dataLossAt))
   return [...Map.groupBy(doubted, ({ run }) => run.outcome)].map(([outcome, group]) => {
     const [list, at] = [listTimes(job, group), fullTime(Number(group.at(-1)?.run.dataLossAt), zoneOf(job))]
     return outcome === 'missed'
-      ? `the job may have run for ${list}, because the store may have lost records at or before ${at}; ` +
+      ? `the job ${DOUBTS.miss} for ${list}, because the store may have lost records at or before ${at}; ` +
           'check whether the work was done before you rerun it'
-      : `the job succeeded for ${list}, but a failover at or before ${at} may have lost its writes; ` +
+      : `the job succeeded for ${list}, but ${DOUBTS.success} at or before ${at}; ` +
           'if it writes to the same server as holdfast, check its data, and rerun it if the writes are missing'
   })
 }
+
+/** Does so for all undone times. The commands that are suggested for them are refused as they stand. */
+export const describeDoubts = (job: JobStatus): string[] =>
+  doubtsAbout(job, job.runs.some(({ dataLossAt }) => dataLossAt) ? undoneTimes(job) : []).map(
+    (doubt) => `${doubt}; holdfast trigger then needs --force`,
+  )
 
 /** Returns what an operator must know before a run for the time is triggered. */
 export function rerunCaution(job: JobStatus, time: number): string | undefined {
@@ -130,7 +136,7 @@ export function rerunCaution(job: JobStatus, time: number): string | undefined {
     return 'that time is still planned, so its work would be done twice, or skipped then by guard.once()'
   const spansTime = (run: JobRun) => spansOf(job, run).some(({ slot, first = slot }) => first <= time && time <= slot)
   const run = entriesOf(job, time)[0] ?? job.runs.find(spansTime)
-  return run && describeDoubts(job, [{ slot: new Date(time), run }])[0]
+  return run && doubtsAbout(job, [{ slot: new Date(time), run }])[0]
 }
 
 /** Says which later run has succeeded for the time of a failure. */
@@ -158,7 +164,7 @@ function countEarlierMisses(job: JobStatus, entry: JobRun): number {
 function countListed(job: JobStatus): string | undefined {
   const listed = listedTimes(job)
   const count = job.runs.reduce((sum, run) => sum + countEarlierMisses(job, run), listed.length)
-  const doubt = describeDoubts(job).length > 0 ? 'may be undone' : undefined
+  const doubt = describeDoubts(job).length > 0 ? 'may not have run' : undefined
   const what = doubt ?? `failed or ${count > 1 ? 'were' : 'was'} missed`
   if (count > 1) return `${count} planned times ${what}, and have not been rerun successfully`
   const isExplained = isInTrouble(job) && listed[0]?.run === lastEnded(job)
