@@ -103,7 +103,11 @@ for (const [rule, name, only, edit, firstSeed = 1] of [
     'not triggered',
     'a sleeping schedule is not woken',
     ['trigger'],
-    cron('start-loop', 'if (this.#triggers.next())', 'if (false)'),
+    [
+      cron('start-loop', 'if (this.#triggers.next())', 'if (false)'),
+      // The update of the history that follows a notice would wake it too.
+      cron('start-loop', 'request();\n        this.#examineTriggers()', 'request;\n        this.#examineTriggers()'),
+    ],
   ],
   [
     'withdrawn but run',
