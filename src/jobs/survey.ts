@@ -6,6 +6,7 @@ import { type JobStatus, statusOf } from './history/status.js'
 import type { Jobs } from './jobs.js'
 import type { Mark } from './marks.js'
 import { type Histories, listHistories, replicaListFor, statusesOf } from './queries.js'
+import { hashesOf, hasKey } from './replicas/format.js'
 import { isPresent, type Replica, type ReplicaList } from './replicas/status.js'
 import { MAX_RETAIN_MS, SlotRecord } from './slot-record.js'
 
@@ -46,16 +47,22 @@ export async function surveyJobs(jobs: Jobs, prefix: string, limit: number, sing
   for await (const status of statusesOf(jobs, wanted, histories, 'all', undefined, marks, replicaList))
     items.push(status)
   const replicas = await replicaList
-  const shortfall = prefix === '' && Array.isArray(replicas) ? findShortfall(replicas, items) : undefined
+  const shortfall = prefix === '' && Array.isArray(replicas) ? findShortfall(replicas, items, marks) : undefined
   return { readAt: jobs.clock.wall(), items, marks, shortfall, ...rest }
 }
 
-/** A job counts for each replica that may have it, such as one with too many keys for a filter. */
-function findShortfall(all: ReplicaList, jobs: readonly JobStatus[]): Survey['shortfall'] {
+/**
+ * A job counts for each replica that may have it, such as one with too many keys for a filter. So does one that was
+ * cleared after the replica's last report, because a replica that has died never corrects its count.
+ */
+function findShortfall(all: ReplicaList, jobs: readonly JobStatus[], marks: Survey['marks']): Survey['shortfall'] {
   for (const { replica, filter } of all.filter((each) => isPresent(each.replica))) {
     const mayHave = ({ replicas, problem }: JobStatus) =>
       replicas ? filter.length === 0 || replicas.list.includes(replica) : problem === 'unreadable'
-    const listed = jobs.filter(mayHave).length
+    const wasCleared = (key: string) =>
+      Number(marks.get(key)?.cleared) >= +replica.lastContactAt &&
+      (filter.length === 0 || hasKey(filter, hashesOf(key)))
+    const listed = new Set([...jobs.filter(mayHave).map(({ key }) => key), ...marks.keys().filter(wasCleared)]).size
     if (listed < replica.jobCount) return { ...replica, listed }
   }
   return undefined

@@ -4,6 +4,7 @@ import { describe, test } from 'node:test'
 import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { LostRecords } from '../../../src/dashboard/lost-records.js'
 import { createLeases } from '../../../src/index.js'
+import { ownerOf } from '../../../src/jobs/history/format.js'
 import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryServer, memoryStore } from '../../../src/stores/memory.js'
@@ -19,21 +20,27 @@ import {
   TROUBLE,
   view,
 } from '../../support/dashboard/verdict.js'
+import { createFleet } from '../../support/simulation/fleet.js'
 import { until } from '../../support/waiting/until.js'
 
 const HOUR_MS = 3_600_000
 
-/** The page reads whichever store `state.store` is, and its clock is `state.ms` ahead. */
+/** The page reads whichever store `state.store` is, and its clock is `state.ms` ahead. It cannot list `state.lost`. */
 function setUp(t, options = {}) {
-  const state = { store: memoryStore(), ms: 0, probe: {} }
+  const state = { store: memoryStore(), ms: 0, probe: {}, lost: [] as string[] }
   const open = (store, more = {}) => {
     const leases = createLeases(store, { ttlMs: 30_000, onWarning() {}, ...more })
     t.after(() => leases.close())
     return leases
   }
   const probe = async (call) => ({ ...(await state.store.probe(call)), ...state.probe })
-  const current = new Proxy(state.store, { get: (_, name) => (name === 'probe' ? probe : state.store[name]) })
-  const shows = view(open(current, { environment: shiftedEnvironment(state) }), options)
+  async function* listRecords(...args) {
+    for await (const value of state.store.listRecords(...args))
+      if (!state.lost.includes(ownerOf(value).key)) yield value
+  }
+  const current = new Proxy(state.store, { get: (_, name) => ({ probe, listRecords })[name] ?? state.store[name] })
+  const reader = open(current, { environment: shiftedEnvironment(state) })
+  const shows = view(reader, options)
   const replace = async (stage = async (_leases) => {}) => {
     const store = memoryStore()
     const leases = open(store)
@@ -41,7 +48,7 @@ function setUp(t, options = {}) {
     state.store = store
     return leases
   }
-  return { state, app: open(state.store), open, shows, replace }
+  return { state, app: open(state.store), reader, open, shows, replace }
 }
 
 /** Compares reads in virtual time, in which the store's records expire. */
@@ -136,19 +143,45 @@ describe('the verdict', { concurrency: true }, () => {
   })
 
   test('a replica that reports more jobs than the store lists withholds the all-clear', async (t) => {
-    const { app, open, shows, state } = setUp(t)
+    const { reader, open, shows, state } = setUp(t)
     const [web, other] = [open(state.store, { label: 'web' }), open(state.store)]
     for (const key of ['a', 'b']) await register(web, key)
     for (const key of ['c', 'd']) await register(other, key)
     await shows(/No problems Replicas: 2 alive/)
-    await app.clearHistory('b')
+    state.lost = ['b']
     const text = await shows(/The replica web reports 2 jobs, but the store lists 1 of them/)
     assert.doesNotMatch(text, /No problems/)
-    assert.doesNotMatch(await view(app, { prefix: 'c' })(/No problems/), ANY_NOTICE)
-    for (const key of ['a', 'c', 'd']) await app.clearHistory(key)
+    assert.doesNotMatch(await view(reader, { prefix: 'c' })(/No problems/), ANY_NOTICE)
+    state.lost = ['a', 'b', 'c', 'd']
     assert.doesNotMatch(await shows(/lists 0 of them/), /No jobs yet/)
     await Promise.all([web.close(), other.close()])
     await shows(/^(?!.*not listed)/)
+  })
+
+  test('a job that was cleared counts as listed for a replica that has died in its sleep', async () => {
+    const fleet = createFleet('2030-01-01T00:00:00Z')
+    const start = (keys: string[]) => {
+      const replica = fleet.replica()
+      for (const key of keys) replica.schedule({ cron: '0 3 28 * *', idlePollMs: Infinity }, undefined, key)
+      return replica
+    }
+    const old = start(['kept', 'removed'])
+    await fleet.env.advance(60_000)
+    old.kill()
+    start(['kept'])
+    await fleet.env.advance(60_000)
+    const { leases } = fleet.replica()
+    await fleet.env.runUntil(leases.clearHistory('removed'))
+    for (const hours of [0, 24, 20 * 24]) {
+      await fleet.env.advance(hours * HOUR_MS)
+      const { shortfall, items } = await fleet.env.runUntil(leases[OPERATOR_API].survey('', 10, 10))
+      assert.deepEqual([shortfall, items.map(({ key }) => key)], [undefined, ['kept']], `after ${hours} hours`)
+      if (hours === 0)
+        assert.deepEqual(
+          items[0].replicas.list.map(({ jobCount }) => jobCount),
+          [1, 2],
+        )
+    }
   })
 
   test('keys that were used once get no rows, and their notice ends after a day', async (t) => {
