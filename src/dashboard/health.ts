@@ -76,7 +76,8 @@ function assessState(job: Job, wall: number): Health {
   if (job.waitsForPlace) return { group: 'problems', word: 'waiting', tone: 'warn' }
   if (detailsError !== undefined) return { group: 'problems', word: 'incomplete', tone: 'warn' }
   if (runs[0]?.outcome === 'unrecorded') return { group: 'other', word: 'unrecorded', tone: 'idle' }
-  if (state === 'ok' && job.horizon) return { group: 'other', word: describeHorizon(job.horizon, [job]), tone: 'idle' }
+  if (state === 'ok' && job.horizon)
+    return { group: 'other', word: undoneOf(job) ? 'OK' : describeHorizon(job.horizon, [job]), tone: 'idle' }
   return { group: 'other', word: state === 'ok' ? 'OK' : state, tone: state === 'ok' ? 'good' : 'idle' }
 }
 

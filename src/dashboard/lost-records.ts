@@ -32,7 +32,7 @@ export const EVENTS = { start: 'started', promotion: 'was promoted', loss: 'lost
 /** Returns the most that can be said of jobs that have no problem. */
 export function describeHorizon({ cause, at }: Horizon, jobs: readonly JobStatus[]): string {
   const hasFailed = jobs.some(({ lastFailure: run }) => Number(run?.endedAt ?? run?.startedAt) >= at)
-  return `${hasFailed ? 'No failure is open' : 'Nothing has failed'} since the store ${EVENTS[cause]}`
+  return `${hasFailed ? 'No unresolved failures' : 'Nothing has failed'} since the store ${EVENTS[cause]}`
 }
 
 /** Returns what the store had at `before` and lacks `now`. A later run, pause or clearing replaces what was lost. */

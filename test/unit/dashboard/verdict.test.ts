@@ -104,13 +104,17 @@ describe('the verdict', { concurrency: true }, () => {
   })
 
   test('a row that reports a time without a rerun withholds the all-clear', async (t) => {
-    const { app, shows } = setUp(t)
+    const { app, shows, state } = setUp(t)
     let runs = 0
     await register(app, 'invoices', () => assert.ok(++runs > 1))
     await app.triggerJob('invoices', { plannedAt: PLANNED, waitMs: 30_000 })
     await app.triggerJob('invoices', { waitMs: 30_000 })
     assert.match(await shows(/has not been rerun successfully\. OK/), /^ Jobs Unresolved failures in 1 job /)
+    state.probe = { dataLoss: { cause: 'start', agoMs: HOUR_MS } }
+    assert.match(await shows(/not been rerun.*The store started at/, 'job=invoices'), /^ invoices OK /)
     await app.triggerJob('invoices', { plannedAt: PLANNED, waitMs: 30_000 })
+    await shows(/^ invoices No unresolved failures since the store started/, 'job=invoices')
+    state.probe = {}
     await shows(/No problems/)
   })
 
@@ -276,7 +280,7 @@ describe('the verdict', { concurrency: true }, () => {
     await shows(/^ backup Nothing has failed since the store started The store started at/, 'job=backup')
     await fail(app, 'report')
     await succeed(app, 'report', 'third')
-    await shows(/^ Jobs No failure is open since the store started/)
+    await shows(/^ Jobs No unresolved failures since the store started/)
     await shows(/The store started at.*has no history/, 'job=unknown')
     state.probe = { dataLoss: { cause: 'promotion' } }
     await shows(/^ Jobs Nothing has failed since the store was promoted/)
