@@ -176,7 +176,7 @@ export class Snapshots {
       const problems = await this.#narrow(general, [key], [job].filter(seemsDead))
       const doubted = withLoss(withDoubt(job, problems), await this.#lostRecords.of(job))
       const shown = { ...doubted, control, horizon: this.#horizon(event) }
-      return { job: shown, holding: doubted.isUnverified ? undefined : holding, problems, event }
+      return { job: shown, holding: doubted.isUnverified ? undefined : holding, problems, event: shown.horizon }
     }).get()
   }
 
@@ -262,9 +262,11 @@ export class Snapshots {
     return agoMs < NOTICE_MS ? { cause, at: wall - agoMs } : undefined
   }
 
+  /** A loss that was noticed after the store's event may be a separate one, such as a flush. */
   #horizon(event: Horizon | undefined): Horizon | undefined {
     const at = this.#lostRecords.noticedAt
-    return event ?? (wallOf(this.#leases) < at + NOTICE_MS ? { cause: 'loss', at } : undefined)
+    const isLater = at > Math.max(event?.at ?? 0, wallOf(this.#leases) - NOTICE_MS)
+    return isLater ? { cause: 'loss', at } : event
   }
 
   /**

@@ -135,6 +135,18 @@ describe('the verdict', { concurrency: true }, () => {
     await shows(/^ backup Nothing has failed since the store lost records /, 'job=backup')
   })
 
+  test("a loss after the store's start is the horizon of both pages", async (t) => {
+    const { app, shows, replace, state } = setUp(t)
+    state.probe = { dataLoss: { cause: 'start', agoMs: HOUR_MS } }
+    await stageHealthy(app)
+    await shows(/since the store started/)
+    const next = await replace()
+    await shows(/has lost records/)
+    await stageHealthy(next)
+    for (const query of ['', 'job=backup'])
+      await shows(/ Nothing has failed since the store lost records The store lost records at or before/, query)
+  })
+
   test('a schedule that registers again does not hide its lost failure, and clearing it ends the notice', async (t) => {
     const { app, shows, replace } = setUp(t)
     await register(app, 'invoices', () => assert.fail())
