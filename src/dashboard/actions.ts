@@ -15,6 +15,8 @@ export interface Action {
   readonly label: string
   /** Shown before the operator confirms. */
   readonly effect: string
+  /** Shown afterwards, for as long as the page stays open. */
+  readonly done: string
   appliesTo(job: Job): boolean
   /** What the action would end, if it is of that kind. */
   ends?(job: Job): readonly (Endable | undefined)[]
@@ -92,6 +94,7 @@ export const offersReruns = (job: Job): boolean => !job.isUnverified && mayOffer
 export const ACTIONS = {
   rerun: {
     label: 'Rerun',
+    done: 'Rerun requested',
     effect:
       'One replica runs the job for this planned time. Nothing runs if the time has succeeded meanwhile, ' +
       'is running or is queued.',
@@ -105,12 +108,14 @@ export const ACTIONS = {
   },
   trigger: {
     label: 'Run now',
+    done: 'Run requested',
     effect: 'One replica runs the job as soon as its key is free. The run gets the present as its planned time.',
     appliesTo: isScheduled,
     perform: (leases, request) => operatorApiOf(leases).trigger(request),
   },
   stop: {
     label: 'Stop run',
+    done: 'Stop requested',
     effect: 'The replica is asked to end the run that was in progress when you pressed the button. It is not retried.',
     appliesTo: (job) => runOf(job) !== undefined,
     ends: (job) => [runOf(job)],
@@ -118,6 +123,7 @@ export const ACTIONS = {
   },
   withdraw: {
     label: 'Withdraw triggers',
+    done: 'Triggers withdrawn',
     effect:
       'All triggers that were waiting when you pressed the button are withdrawn. This also stops a run that was ' +
       'in progress then or belongs to one of them, and cancels a pending retry.',
@@ -127,6 +133,7 @@ export const ACTIONS = {
   },
   resume: {
     label: 'Resume',
+    done: 'Job resumed',
     effect: 'The job runs again from its next planned time.',
     appliesTo: ({ pause }) => pause !== undefined,
     ends: ({ pause }) => [pause],
@@ -138,6 +145,7 @@ export const ACTIONS = {
   },
   pause: {
     label: 'Pause',
+    done: 'Job paused',
     effect: 'No replica starts a planned run until the job is resumed. A run in progress continues.',
     appliesTo: ({ pause }) => pause === undefined,
     async perform(leases, request, query) {
@@ -167,12 +175,12 @@ export function addressOf(job: string, name: string, parameters: Query, time?: D
   return link({ job, action: variant.action, ...parameters, [variant.parameter]: time?.toJSON() ?? 'yes' })
 }
 
-/** Returns `undefined` if a parameter has no single meaning, because `authorize()` may have judged it by another. */
-export function requestedAction(key: string, query: URLSearchParams): Action | undefined {
+/** Returns the action's name, unless a parameter has two meanings, because `authorize()` may have used the other. */
+export function requestedAction(key: string, query: URLSearchParams): string | null {
   const isClear = new Map(query).size === query.size
   const name = query.get('action')
   // Under its own name, a variant would get past `authorize()`.
-  if (!isClear || query.get('job') !== key || VARIANTS.some((each) => each.name === name)) return undefined
-  if ((query.get('cancel-triggers') ?? 'yes') !== 'yes') return undefined
-  return findAction(VARIANTS.find(({ action, parameter }) => action === name && query.has(parameter))?.name ?? name)
+  if (!isClear || query.get('job') !== key || VARIANTS.some((each) => each.name === name)) return null
+  if ((query.get('cancel-triggers') ?? 'yes') !== 'yes') return null
+  return VARIANTS.find(({ action, parameter }) => action === name && query.has(parameter))?.name ?? name
 }

@@ -4,7 +4,7 @@ import type { LeaseError, Leases } from '../index.js'
 import { nextLoopIteration } from '../runtime/environment.js'
 import { errorMessage } from '../util/error-message.js'
 import * as check from '../util/validate.js'
-import { newRequestId, requestedAction, requestOf } from './actions.js'
+import { findAction, newRequestId, requestedAction, requestOf } from './actions.js'
 import { serveAsset } from './assets.js'
 import { link } from './html.js'
 import { isSameOrigin, type Reply, refuseReader, reply, textReply, type Visit } from './http.js'
@@ -104,12 +104,13 @@ export class Dashboard {
     }
     if (operator === true) return refuse(403, "authorize() must return the operator's name, but returned true")
     if (typeof operator !== 'string' || operator.trim() === '') return refuse(403, 'you may not control this job')
-    const action = requestedAction(key, query)
+    const name = requestedAction(key, query)
+    const action = findAction(name)
     if (!action) return refuse(400, 'the request must name one job and one action')
     const asked = requestOf(key, operator, query)
     const result = await action.perform(this.#leases, asked, query).finally(() => this.snapshots.expire(key))
     if (result && result !== 'repeated') return refuse(409, result.refusal)
-    const done = result ? `already-${query.get('action')}` : 1
+    const done = result ? `already-${query.get('action')}` : String(name)
     return reply(303, '', { location: link({ job: key, done, seen: result && asked.seen }) })
   }
 }

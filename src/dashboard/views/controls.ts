@@ -72,7 +72,7 @@ function result(job: Job, done: string, seen: string | undefined): Content {
   if (done === 'already-resume') return tooLate('The pause had already ended.', later)
   if (done === 'already-stop') return tooLate('Nothing was left to stop or withdraw.', seenRuns(job, seen))
   if (!done.startsWith('already'))
-    return announced('busy', 'Request stored', 'Replicas act on it when they next read the store.')
+    return announced('busy', findAction(done)?.done ?? 'Request stored', 'The current state is shown below.')
   return announced('warn', 'Already confirmed', [
     'The first confirmation was stored, so nothing was changed this time.',
     done === 'already-trigger' && ' To ask for another run, press Run now or Rerun again.',

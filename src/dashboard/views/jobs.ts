@@ -35,6 +35,7 @@ export interface JobList extends JobListing {
   readonly rows: readonly Job[]
 }
 
+const RESTORING_MS = 300_000
 const HEADS = ['Job', 'State', 'Recent runs', 'Last run', 'Next run']
 
 const hasProblem = (job: Job, wall: number): boolean => assess(job, wall).group === 'problems'
@@ -158,11 +159,13 @@ const uncheckedNote = ({ unchecked, gap }: JobList): Content =>
     <code>once()</code>.</p>`
 
 export function jobsView(listing: JobList, context: ViewContext): View {
-  const { items, unchecked, rows, gap, problems, lostKeys } = listing
+  const { items, unchecked, rows, gap, problems, lostKeys, event } = listing
   const checked = [...items, ...rows.filter((job) => !job.isMissing)]
   const count = checked.filter((job) => hasProblem(job, context.wall)).length
   const unresolved = checked.filter((job) => isUnresolved(job, context.wall)).length
+  const isRestoring = event && context.wall - event.at < RESTORING_MS
   const advice = html`Jobs of <code>schedule()</code>, <code>once()</code> and <code>holdfast cron</code> appear here.
+    ${isRestoring && 'If the store has just lost its data, running replicas restore their jobs within about a minute.'}
     If you expected some, check the store, the namespace and the prefix. A replica that cannot write to the store
     does not appear: read its log, or run <code>holdfast doctor</code> with its URL.`
   const nothing = !gap && !listing.shortfall && problems.length + lostKeys.length === 0 && empty('No jobs yet', advice)
@@ -172,7 +175,7 @@ export function jobsView(listing: JobList, context: ViewContext): View {
       html`<div class="row heading"><h1>Jobs</h1>${verdict(listing, count, unresolved)}${replicaCount(items)}</div>`,
       lostRecordsNotice(listing),
       shortfallNotice(listing),
-      storeEventNotice(listing.event),
+      storeEventNotice(event),
       gapNotice(listing, 'job'),
       uncheckedNote(listing),
       items.length + unchecked.length > 0 ? list(listing, context) : nothing,

@@ -102,7 +102,7 @@ test('a request runs once, also after its trigger has left the record and its sl
   schedule(leases, 'a', RARELY, () => void runs++)
   await until('it has a schedule', async () => (await leases.history('a')).schedule)
   const press = async () => (await send('job=a&action=trigger&request=0123456789ab', POST)).headers.get('location')
-  assert.equal(await press(), '?job=a&done=1')
+  assert.equal(await press(), '?job=a&done=trigger')
   for (let others = 1; others <= 70; others++) {
     await until('all have run', async () => runs === others)
     assert.equal(await press(), '?job=a&done=already-trigger')

@@ -40,13 +40,29 @@ async function setUp(t, work = (_lease): unknown => undefined, timing = RARELY) 
 }
 
 const untilStopped = ({ signal }) => once(signal, 'abort').then(() => signal.throwIfAborted())
-const STORED = '?job=a&done=1'
+const stored = (name: string) => `?job=a&done=${name}`
+
+test('the result says what was done', async (t) => {
+  const { show } = await setUp(t)
+  for (const [name, title] of Object.entries({
+    trigger: 'Run requested',
+    rerun: 'Rerun requested',
+    pause: 'Job paused',
+    resume: 'Job resumed',
+    withdraw: 'Triggers withdrawn',
+    stop: 'Stop requested',
+  }))
+    assert.match(await show(stored(name)), new RegExp(`role="status".*<strong>${title}<`))
+})
 
 test('each press on a cached page is a request, and so is each operator who confirms', async (t) => {
   const { job, reaches, button, confirm, follow } = await setUp(t)
   const cached = await button('trigger')
   const [first, second] = [await follow(cached), await follow(cached)]
-  assert.deepEqual([await confirm(first), await confirm(second), await confirm(first, 'bob')], [STORED, STORED, STORED])
+  assert.deepEqual(
+    [await confirm(first), await confirm(second), await confirm(first, 'bob')],
+    [stored('trigger'), stored('trigger'), stored('trigger')],
+  )
   await reaches(({ triggers, state }) => !triggers && state !== 'running')
   for (const operator of ['ada', 'bob']) assert.match(await confirm(first, operator), /already-trigger/)
   assert.equal(job.runs, 3)
@@ -55,8 +71,8 @@ test('each press on a cached page is a request, and so is each operator who conf
 test('an old confirmation of a pause that has ended says that nothing was changed', async (t) => {
   const { leases, button, confirm, follow } = await setUp(t)
   const pause = await follow(await button('pause'))
-  assert.deepEqual([await confirm(pause), await confirm(pause)], [STORED, '?job=a&done=already-pause'])
-  assert.equal(await confirm(await button('resume')), STORED)
+  assert.deepEqual([await confirm(pause), await confirm(pause)], [stored('pause'), '?job=a&done=already-pause'])
+  assert.equal(await confirm(await button('resume')), stored('resume'))
   assert.match(await confirm(pause), /^409 .*Nothing was changed.*its pause has ended/s)
   assert.equal((await leases.history('a')).pause, undefined)
   await leases.pauseJob('a', { by: 'bob' })
@@ -70,13 +86,13 @@ test('an old confirmation of a rerun that has failed says that nothing was chang
   await leases.triggerJob('a', { plannedAt, waitMs: 30_000 })
   const hasFailed = (count: number) => reaches(({ runs }) => runs.length === count && runs[0].outcome === 'failed')
   const rerun = await follow(await button('rerun'))
-  assert.equal(await confirm(rerun), STORED)
+  assert.equal(await confirm(rerun), stored('rerun'))
   await hasFailed(2)
   const result = await show(await confirm(rerun))
   assert.match(result, /nothing was changed/)
-  assert.doesNotMatch(result, /Request stored/)
+  assert.doesNotMatch(result, /Rerun requested/)
   assert.deepEqual([job.runs, (await leases.history('a')).triggers], [2, undefined])
-  assert.equal(await confirm(await follow(await button('rerun'))), STORED)
+  assert.equal(await confirm(await follow(await button('rerun'))), stored('rerun'))
   await hasFailed(3)
 })
 
@@ -84,7 +100,7 @@ test('Resume leaves a pause that is newer than its page, or has been changed', a
   const { leases, button, confirm } = await setUp(t)
   await leases.pauseJob('a', { by: 'ada' })
   const resume = await button('resume')
-  assert.equal(await confirm(resume), STORED)
+  assert.equal(await confirm(resume), stored('resume'))
   assert.match(await confirm(resume), /done=already-resume/)
   await leases.pauseJob('a', { by: 'bob' })
   assert.match(await confirm(resume), /^409 .*since been paused by bob/s)
@@ -103,18 +119,18 @@ test('Stop run and Withdraw triggers leave the runs and triggers that are newer 
   await start()
   await leases.triggerJob('a')
   const [stop, withdraw] = [await button('stop'), await button('withdraw')]
-  assert.equal(await confirm(stop), STORED)
+  assert.equal(await confirm(stop), stored('stop'))
   // The trigger has started meanwhile, and belongs only to the withdrawal.
   await reaches(({ runs }) => job.runs === 2 && runs[0].outcome === 'running')
   assert.match(await confirm(stop), /^409 .*a later run continues/s)
-  assert.equal(await confirm(withdraw), STORED)
+  assert.equal(await confirm(withdraw), stored('withdraw'))
   await reaches(({ runs }) => runs[0].stoppedBy)
   await start()
   await leases.triggerJob('a')
   for (const address of [stop, withdraw]) assert.match(await confirm(address), /^409 .*a later run continues/s)
   const { stop: asked, triggers, state } = await leases.history('a')
   assert.deepEqual([asked, triggers.map(({ withdrawn }) => withdrawn), state], [undefined, [undefined], 'running'])
-  assert.equal(await confirm(await button('withdraw')), STORED)
+  assert.equal(await confirm(await button('withdraw')), stored('withdraw'))
   await reaches(({ runs, triggers }) => runs[0].stoppedBy && !triggers)
 })
 
@@ -129,7 +145,7 @@ test('Stop run cancels the retry of a run that has failed since the button was p
   fail(new Error('failed'))
   await reaches(({ retry, state }) => retry && state !== 'running')
   assert.equal(await button('stop'), stop)
-  assert.equal(await confirm(stop), STORED)
+  assert.equal(await confirm(stop), stored('stop'))
   await reaches(({ retry }) => !retry)
 })
 

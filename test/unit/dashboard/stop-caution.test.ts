@@ -14,7 +14,7 @@ test('Stop run warns of the planned time that is waiting, unless a pause holds i
   await using leases = createLeases(memoryStore(), { ttlMs: 30_000, onWarning() {} })
   const handler = fetchDashboard(leases, { canRead: () => true, authorize: () => 'ada' })
   const confirmation = async (key: string) => {
-    await handler(new Request(`http://localhost/?job=${key}&done=1`))
+    await handler(new Request(`http://localhost/?job=${key}&done=trigger`))
     const page = await (await handler(new Request(`http://localhost/?job=${key}&confirm=stop`))).text()
     assert.match(page, /Stop run: /)
     return page

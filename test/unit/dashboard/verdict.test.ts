@@ -284,6 +284,14 @@ describe('the verdict', { concurrency: true }, () => {
     assert.deepEqual(await findLosses(), [])
   })
 
+  test('an empty list says that replicas restore their jobs, if the store has just started', async (t) => {
+    const { shows, state } = setUp(t)
+    state.probe = { dataLoss: { cause: 'start', agoMs: 60_000 } }
+    await shows(/No jobs yet .*running replicas restore their jobs within about a minute/)
+    state.probe = { dataLoss: { cause: 'start', agoMs: HOUR_MS } }
+    await shows(/The store started at .*No jobs yet (?!.*restore)/)
+  })
+
   test("a store's start or promotion limits the verdict of both pages for a day", async (t) => {
     const { app, shows, state } = setUp(t)
     await stageHealthy(app)
