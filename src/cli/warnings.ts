@@ -1,5 +1,7 @@
 /** Warnings are printed even with `--quiet`: each one describes a setup that can give wrong results. */
-import type { StoreProblem } from '../jobs/store-problems.js'
+import { explainHorizon, NOTICE_MS } from '../display/horizon.js'
+import type { StoreCheck } from '../jobs/store-problems.js'
+import { systemEnvironment } from '../runtime/environment.js'
 import type { LeaseWarning, WarningListener } from '../store.js'
 import { say } from './output/output.js'
 
@@ -15,11 +17,13 @@ export function printWarning({ code, message }: LeaseWarning): void {
   say(`warning: ${message} [${code}]`)
 }
 
-/** Prints what the dashboard shows in its banner. The store may report a mismatch as a warning too. */
-export function printStoreProblems(problems: readonly StoreProblem[]): void {
+/** Prints what the dashboard shows above the jobs. The store may report a mismatch as a warning too. */
+export function printStoreCheck({ problems, dataLoss }: StoreCheck): void {
   for (const { hidesLeases, message } of problems)
     if (hidesLeases) printWarning({ name: 'HoldfastWarning', code: 'HOLDFAST_CONFIG_MISMATCH', message })
     else say(`warning: ${message}`)
+  const agoMs = dataLoss?.agoMs ?? 0
+  if (dataLoss && agoMs < NOTICE_MS) say(explainHorizon({ ...dataLoss, at: systemEnvironment().clock.wall() - agoMs }))
 }
 
 /** Whether the warning explains why the store grants nothing yet, which `run` and `doctor` report themselves. */

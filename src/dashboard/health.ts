@@ -1,5 +1,6 @@
 /** Decides how a job is presented. A job about which too little is known is never shown as healthy. */
 
+import type { Horizon } from '../display/horizon.js'
 import { zoneOf } from '../display/job-fields.js'
 import {
   describeWaitForPlace,
@@ -15,7 +16,7 @@ import { fullTime } from '../display/wall-time.js'
 import type { JobStatus } from '../index.js'
 import type { Control } from '../jobs/control/format.js'
 import type { StoreProblem } from '../jobs/store-problems.js'
-import { describeHorizon, type Horizon, type Loss } from './lost-records.js'
+import { describeHorizon, type Loss } from './lost-records.js'
 
 export interface Job extends JobStatus {
   /** The job is expected, but has no history. */

@@ -1,12 +1,11 @@
 /** Finds the losses that a store does not report, such as a flush, by comparing each read with the earlier ones. */
+import { EVENTS, type Horizon, NOTICE_MS } from '../display/horizon.js'
 import { isScheduled } from '../display/job-reasons.js'
 import { unresolvedProblem } from '../display/undone.js'
 import type { JobStatus, LeaseError } from '../index.js'
 import type { Mark } from '../jobs/marks.js'
 import type { Survey } from '../jobs/survey.js'
 
-/** Nothing may ever replace a lost record, so its notice ends after this time. */
-export const NOTICE_MS = 86_400_000
 const READS_AT_ONCE = 32
 
 type LostPart = 'history' | 'pause'
@@ -23,11 +22,6 @@ export interface Loss extends Seen {
   readonly part: LostPart
   readonly noticedAt: number
 }
-
-/** An event within the last day, before which the store may lack failures and pauses. */
-export type Horizon = Readonly<{ cause: keyof typeof EVENTS; at: number }>
-
-export const EVENTS = { start: 'started', promotion: 'was promoted', loss: 'lost records' }
 
 /** Returns the most that can be said of jobs that have no problem. */
 export function describeHorizon({ cause, at }: Horizon, jobs: readonly JobStatus[]): string {

@@ -1,5 +1,6 @@
 /** Everything that the pages read from the store. */
 
+import { type Horizon, NOTICE_MS } from '../display/horizon.js'
 import { keysToCheck, MAX_CHECKED_KEYS, seemsDead } from '../display/job-reasons.js'
 import { findPermits } from '../display/permits.js'
 import { type Entry, groupSlots, inspectWithReaders, withoutRepeatedSlots } from '../display/read-write.js'
@@ -10,7 +11,7 @@ import { systemEnvironment } from '../runtime/environment.js'
 import { BoundedMap } from '../util/bounded-map.js'
 import { Steps } from '../util/steps.js'
 import { type Job, withDoubt } from './health.js'
-import { type Horizon, type Loss, LostRecords, NOTICE_MS } from './lost-records.js'
+import { type Loss, LostRecords } from './lost-records.js'
 import { listsNames, operatorApiOf, wallOf } from './operator-api.js'
 import type { Settings } from './options.js'
 import { SharedRead, type Snapshot } from './shared-read.js'

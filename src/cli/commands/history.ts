@@ -3,7 +3,7 @@ import { describePause, mayBeRunning, UNVERIFIED } from '../../display/job-reaso
 import { remedies } from '../../display/remedies.js'
 import { commandLine } from '../../display/shell.js'
 import { JOBS } from '../../jobs/shared.js'
-import { findStoreProblems } from '../../jobs/store-problems.js'
+import { checkStore } from '../../jobs/store-problems.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { EXIT } from '../exit.js'
 import { describeHolding } from '../output/holdings.js'
@@ -21,7 +21,7 @@ import {
   type Target,
 } from '../stores/target.js'
 import { storeUrlHint } from '../stores/url-hint.js'
-import { printStoreProblems } from '../warnings.js'
+import { printStoreCheck } from '../warnings.js'
 import { parseKey, withLeases } from './common.js'
 
 /** `holdfast history`: prints or clears the runs of a job. Exits with 1 if it has no history. */
@@ -39,18 +39,18 @@ export async function history(parsed: Parsed): Promise<number> {
 
 async function report(key: string, target: Target, json: boolean): Promise<boolean> {
   // The holder may be what keeps the job from running.
-  const [job, holding, problems] = await withLeases(target, (leases) =>
+  const [job, holding, check] = await withLeases(target, (leases) =>
     Promise.all([
       leases.history(key, { details: true }),
       json ? null : leases.inspect(key).catch(() => null),
-      json ? [] : findStoreProblems(leases[JOBS], [key]),
+      json ? { problems: [] } : checkStore(leases[JOBS], [key]),
     ]),
   )
-  printStoreProblems(problems)
+  printStoreCheck(check)
   if (json) await print(`${JSON.stringify(job, null, 2)}\n`)
   else if (job) {
     const wall = systemEnvironment().clock.wall()
-    const isUnverified = mayBeRunning(job, problems)
+    const isUnverified = mayBeRunning(job, check.problems)
     const more = [
       ['caution', isUnverified ? UNVERIFIED : undefined],
       ['lease', holding ? describeHolding(holding) : undefined],

@@ -7,7 +7,7 @@ import { healthOf } from '../../jobs/history/events.js'
 import { type JobStatus, unreadableStatus } from '../../jobs/history/status.js'
 import { listJobs } from '../../jobs/queries.js'
 import { JOBS } from '../../jobs/shared.js'
-import { findStoreProblems } from '../../jobs/store-problems.js'
+import { checkStore } from '../../jobs/store-problems.js'
 import type { Leases } from '../../leases.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import * as check from '../../util/validate.js'
@@ -23,7 +23,7 @@ import { readFlags } from '../parser/flags.js'
 import { JOBS_FLAGS } from '../specs/jobs.js'
 import { describeTarget, resolveTarget, suggestCommand, type Target } from '../stores/target.js'
 import { storeUrlHint } from '../stores/url-hint.js'
-import { printStoreProblems } from '../warnings.js'
+import { printStoreCheck } from '../warnings.js'
 import { withLeases } from './common.js'
 
 /** So many histories suggest a key for each order or message. */
@@ -53,7 +53,7 @@ export async function jobs(parsed: Parsed): Promise<number> {
     )
     const found = await collect(listing, json ? undefined : store)
     absent = await addExpected(leases, found, expected, isTable)
-    if (isTable) unverified = await checkStore(leases, found)
+    if (isTable) unverified = await reportStore(leases, found, isCheck)
     if (isCheck) detailed = await readFailures(leases, found)
     return found
   })
@@ -98,9 +98,10 @@ async function addExpected(
 }
 
 /** Prints the store's problems, and returns the jobs that seem dead but may be running. */
-async function checkStore(leases: Leases, all: readonly JobStatus[]): Promise<Set<JobStatus>> {
-  const problems = await findStoreProblems(leases[JOBS], keysToCheck(all))
-  printStoreProblems(problems)
+async function reportStore(leases: Leases, all: readonly JobStatus[], isCheck = false): Promise<Set<JobStatus>> {
+  const { problems, dataLoss } = await checkStore(leases[JOBS], keysToCheck(all))
+  // cron mails whatever a check prints to stderr, and the horizon lasts for a day.
+  printStoreCheck({ problems, dataLoss: isCheck ? undefined : dataLoss })
   return new Set(all.filter((job) => mayBeRunning(job, problems)))
 }
 

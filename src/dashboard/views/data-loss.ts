@@ -1,16 +1,13 @@
 /** The notices that the store lacks records of jobs, or may lack some. */
-import { fullTime } from '../../display/wall-time.js'
+import { explainHorizon, type Horizon } from '../../display/horizon.js'
 import { type Content, html } from '../html.js'
-import { EVENTS, type Horizon } from '../lost-records.js'
 import type { JobListing } from '../snapshots.js'
-import { notice, plural } from './parts.js'
+import { notice, plural, sentence } from './parts.js'
 
 const NAMED_KEYS = 3
 
 export const storeEventNotice = (event: Horizon | undefined): Content =>
-  event &&
-  html`<p class="muted">The store ${EVENTS[event.cause]} at
-    ${event.cause !== 'start' && 'or before '}${fullTime(event.at)}. Earlier runs and pauses may be missing.</p>`
+  event && html`<p class="muted">${sentence(explainHorizon(event))}</p>`
 
 export function shortfallNotice({ shortfall }: JobListing): Content {
   if (!shortfall) return undefined

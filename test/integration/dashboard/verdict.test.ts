@@ -115,8 +115,29 @@ describe('the verdict', { concurrency: 3 }, () => {
     await server.send('REPLICAOF', '127.0.0.1', String(master.port))
     for (const query of ['', 'job=backup', 'view=leases'])
       assert.doesNotMatch(await shows(/The store has a problem .* is a replica/, query), /No problems/)
+    const { code, stderr } = await cli.run(['jobs', '--check', '--store', server.url()])
+    assert.equal(code, 0, stderr)
+    assert.match(stderr, /warning: .* is a replica/)
     await server.send('REPLICAOF', 'NO', 'ONE')
     await shows(/^ Jobs (?!.*has a problem)/)
+  })
+
+  test('Redis: jobs and history name the horizon for a day, but not for a check or a program', async (t) => {
+    const server = await redisServer({ clock: true })
+    t.after(() => server.end())
+    {
+      await using app = await connect(trusting(server), OPTIONS)
+      await stageHealthy(app)
+    }
+    const countNotices = async (args: string) => {
+      const { code, stderr } = await cli.run([...args.split(' '), '--store', trusting(server)])
+      assert.equal(code, 0, stderr)
+      return stderr.match(/the store started at .*; earlier runs and pauses may be missing/g)?.length ?? 0
+    }
+    const calls = ['jobs', 'history backup', 'jobs --check', 'jobs --json', 'history --json backup']
+    assert.deepEqual(await Promise.all(calls.map(countNotices)), [1, 1, 0, 0, 0])
+    server.stepClock(DAY_MS + 5_000)
+    assert.equal(await countNotices('jobs'), 0)
   })
 
   test('Redis: a durable server that restarts gets no notice', async (t) => {

@@ -1,0 +1,14 @@
+/** How far back the store's records of jobs can be trusted. */
+import { fullTime } from './wall-time.js'
+
+/** Nothing may ever replace a lost record, so its notice ends after this time. */
+export const NOTICE_MS = 86_400_000
+
+/** An event within the last day, before which the store may lack failures and pauses. */
+export type Horizon = Readonly<{ cause: keyof typeof EVENTS; at: number }>
+
+export const EVENTS = { start: 'started', promotion: 'was promoted', loss: 'lost records' }
+
+export const explainHorizon = ({ cause, at }: Horizon): string =>
+  `the store ${EVENTS[cause]} at ${cause === 'start' ? '' : 'or before '}${fullTime(at)}; ` +
+  'earlier runs and pauses may be missing'
