@@ -12,15 +12,14 @@ const file = (path: string): string => fileURLToPath(new URL(`../../../../${path
 
 describe('docs/reference/cli.md', () => {
   const page = readFileSync(file('docs/reference/cli.md'), 'utf8')
-  test('groups the commands as the help does', () => {
-    const table = [...page.split('\n## ')[0].matchAll(/^\| (.+?) \| (\[.+) \|$/gm)]
-    const documented = table.map(([, title, commands]) => [title, commands.match(/(?<=`)[a-z]+/g)])
+  test('the help lists the commands in their groups', () => {
     const groups = [...formatOverview().matchAll(/^(.+):\n((?: {2}.*\n)+)/gm)]
     const printed = groups.map(([, title, lines]) => [title, lines.match(/(?<=^ {2}holdfast )[a-z]+/gm)])
-    assert.deepEqual(printed.slice(0, -1), [...documented, ['Other', ['simulate', 'completion', 'help']]])
+    const expected = Object.entries(COMMAND_GROUPS).map(([title, specs]) => [title, specs.map(({ name }) => name)])
+    assert.deepEqual(printed.slice(0, -1), [...expected, ['Other', ['simulate', 'completion', 'help']]])
     assert.match(formatOverview(), /^holdfast: .*\bjobs\b/)
   })
-  test('has a section for each command that the table names', () => {
+  test('has a section for each command of those groups', () => {
     const headings = page.match(/^## .*/gm).join()
     for (const { name } of Object.values(COMMAND_GROUPS).flat()) assert.ok(headings.includes(`holdfast ${name}`), name)
   })
