@@ -318,7 +318,7 @@ test('four nights whose retries overflow the list are all redone, and the page w
   await photograph(job.page, 'overflow')
   assert.match((await runIn('overflow', 'jobs')).stdout, /invoices: 4 planned .*earlier times may be undone too/)
   await rerunInTurn(job, nights.toReversed())
-  await shows(job.page, /^(?!.*(?:Rerun|may be undone)).*invoices\s+OK/s)
+  await shows(job.page, /^(?!.*(?:Rerun|may be undone)).*invoices\s+Nothing has failed/s)
   assert.deepEqual(job.ran, nights.toReversed())
 })
 
@@ -354,7 +354,7 @@ test('resuming names the nights that the pause has dropped, and offers no Rerun'
     const dropped = `dropped by a pause, and will not run: ${shown(nights[0])}, ${shown(nights[2])}`
     if (namespace === 'resume-page') await confirm(page, 'Resume')
     else assert.ok((await runIn(namespace, 'resume', 'invoices')).stderr.includes(dropped))
-    const text = await shows(page, /invoices\s+OK/)
+    const text = await shows(page, /invoices\s+Nothing has failed/)
     assert.ok(text.includes(dropped) && !text.includes('Rerun'), text)
     await photograph(page, 'resumed')
     assert.equal((await runIn(namespace, 'jobs', '--check')).code, 0)
@@ -374,7 +374,7 @@ test('a "Run now" that was stopped is neither offered again nor called a planned
   assert.doesNotMatch((await runIn('mistake', 'history', 'invoices')).stdout, /holdfast trigger/)
   isMistake = false
   await confirm(page, 'Run now')
-  assert.doesNotMatch(await shows(page, /invoices\s+OK/), /Rerun|planned-at|planned time/)
+  assert.doesNotMatch(await shows(page, /invoices\s+No unresolved failures/), /Rerun|planned-at|planned time/)
 })
 
 test('a run that has lasted 15 hours withholds the all-clear, but passes the check', async (t) => {
@@ -456,7 +456,7 @@ test('a trigger is withdrawn, and a plain stop says that it would stay', async (
   await shows(page, /^(?!.*[Tt]riggered by).*Rerun/s)
   await blocker.release()
   await confirm(page, `Rerun ${shown(nights[0])}`)
-  await shows(page, /invoices\s+OK/)
+  await shows(page, /invoices\s+Nothing has failed/)
   assert.deepEqual(ran, nights)
 })
 

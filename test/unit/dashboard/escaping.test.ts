@@ -159,7 +159,7 @@ for (const [odd, visible = odd] of ODD)
       assert.equal(JSON.stringify(meaningOf(elements[index])), JSON.stringify(expected))
     }
     const { headers } = await respond(input, { job: input('key'), action: 'pause' }, undefined, 'POST')
-    assert.deepEqual(parametersOf(headers.location), ['job', input('key'), 'done', '1'])
+    assert.deepEqual(parametersOf(headers.location), ['job', input('key'), 'done', 'pause'])
   })
 
 test('text that is long, has several lines or is wholly markup changes no structure either', async () => {
