@@ -8,7 +8,7 @@ import type { Mark } from './marks.js'
 import { type Histories, listHistories, replicaListFor, statusesOf } from './queries.js'
 import { hashesOf, hasKey } from './replicas/format.js'
 import { isPresent, type Replica, type ReplicaList } from './replicas/status.js'
-import { MAX_RETAIN_MS, SlotRecord } from './slot-record.js'
+import { DEFAULT_RETAIN_MS, MAX_RETAIN_MS, SlotRecord } from './slot-record.js'
 
 /** A job of which only the history was read. `label` is the host of its last run. */
 export interface UncheckedJob {
@@ -47,16 +47,19 @@ export async function surveyJobs(jobs: Jobs, prefix: string, limit: number, sing
   for await (const status of statusesOf(jobs, wanted, histories, 'all', undefined, marks, replicaList))
     items.push(status)
   const replicas = await replicaList
-  const shortfall = prefix === '' && Array.isArray(replicas) ? findShortfall(replicas, items, marks) : undefined
-  return { readAt: jobs.clock.wall(), items, marks, shortfall, ...rest }
+  const readAt = jobs.clock.wall()
+  const shortfall = prefix === '' && Array.isArray(replicas) ? findShortfall(replicas, items, marks, readAt) : undefined
+  return { readAt, items, marks, shortfall, ...rest }
 }
 
 /**
  * A job counts for each replica that may have it, such as one with too many keys for a filter. So does one that was
  * cleared after the replica's last report, because a replica that has died never corrects its count.
  */
-function findShortfall(all: ReplicaList, jobs: readonly JobStatus[], marks: Survey['marks']): Survey['shortfall'] {
-  for (const { replica, filter } of all.filter((each) => isPresent(each.replica))) {
+function findShortfall(all: ReplicaList, jobs: readonly JobStatus[], marks: Survey['marks'], wallMs: number) {
+  for (const { replica, filter } of all) {
+    // A history that was cleared after so old a report may have expired.
+    if (!isPresent(replica) || wallMs - +replica.lastContactAt >= DEFAULT_RETAIN_MS) continue
     const mayHave = ({ replicas, problem }: JobStatus) =>
       replicas ? filter.length === 0 || replicas.list.includes(replica) : problem === 'unreadable'
     const wasCleared = (key: string) =>

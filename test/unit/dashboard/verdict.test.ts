@@ -186,7 +186,7 @@ describe('the verdict', { concurrency: true }, () => {
     old.kill()
     start(['kept'])
     await fleet.env.advance(60_000)
-    const { leases } = fleet.replica()
+    const leases = createLeases(fleet.server.connect(), { environment: fleet.env })
     await fleet.env.runUntil(leases.clearHistory('removed'))
     for (const hours of [0, 24, 20 * 24]) {
       await fleet.env.advance(hours * HOUR_MS)
