@@ -1,5 +1,6 @@
 /** Decides how a job is presented. A job about which too little is known is never shown as healthy. */
 
+import type { Horizon } from '../display/horizon.js'
 import { zoneOf } from '../display/job-fields.js'
 import {
   describeWaitForPlace,
@@ -15,7 +16,7 @@ import { fullTime } from '../display/wall-time.js'
 import type { JobStatus } from '../index.js'
 import type { Control } from '../jobs/control/format.js'
 import type { StoreProblem } from '../jobs/store-problems.js'
-import { describeHorizon, type Horizon, type Loss } from './lost-records.js'
+import { describeHorizon, type Loss } from './lost-records.js'
 
 export interface Job extends JobStatus {
   /** The job is expected, but has no history. */
@@ -76,7 +77,8 @@ function assessState(job: Job, wall: number): Health {
   if (job.waitsForPlace) return { group: 'problems', word: 'waiting', tone: 'warn' }
   if (detailsError !== undefined) return { group: 'problems', word: 'incomplete', tone: 'warn' }
   if (runs[0]?.outcome === 'unrecorded') return { group: 'other', word: 'unrecorded', tone: 'idle' }
-  if (state === 'ok' && job.horizon) return { group: 'other', word: describeHorizon(job.horizon, [job]), tone: 'idle' }
+  if (state === 'ok' && job.horizon)
+    return { group: 'other', word: undoneOf(job) ? 'OK' : describeHorizon(job.horizon, [job]), tone: 'idle' }
   return { group: 'other', word: state === 'ok' ? 'OK' : state, tone: state === 'ok' ? 'good' : 'idle' }
 }
 

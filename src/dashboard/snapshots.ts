@@ -1,5 +1,6 @@
 /** Everything that the pages read from the store. */
 
+import { type Horizon, NOTICE_MS } from '../display/horizon.js'
 import { keysToCheck, MAX_CHECKED_KEYS, seemsDead } from '../display/job-reasons.js'
 import { findPermits } from '../display/permits.js'
 import { type Entry, groupSlots, inspectWithReaders, withoutRepeatedSlots } from '../display/read-write.js'
@@ -10,7 +11,7 @@ import { systemEnvironment } from '../runtime/environment.js'
 import { BoundedMap } from '../util/bounded-map.js'
 import { Steps } from '../util/steps.js'
 import { type Job, withDoubt } from './health.js'
-import { type Horizon, type Loss, LostRecords, NOTICE_MS } from './lost-records.js'
+import { type Loss, LostRecords } from './lost-records.js'
 import { listsNames, operatorApiOf, wallOf } from './operator-api.js'
 import type { Settings } from './options.js'
 import { SharedRead, type Snapshot } from './shared-read.js'
@@ -176,7 +177,7 @@ export class Snapshots {
       const problems = await this.#narrow(general, [key], [job].filter(seemsDead))
       const doubted = withLoss(withDoubt(job, problems), await this.#lostRecords.of(job))
       const shown = { ...doubted, control, horizon: this.#horizon(event) }
-      return { job: shown, holding: doubted.isUnverified ? undefined : holding, problems, event }
+      return { job: shown, holding: doubted.isUnverified ? undefined : holding, problems, event: shown.horizon }
     }).get()
   }
 
@@ -262,9 +263,11 @@ export class Snapshots {
     return agoMs < NOTICE_MS ? { cause, at: wall - agoMs } : undefined
   }
 
+  /** A loss that was noticed after the store's event may be a separate one, such as a flush. */
   #horizon(event: Horizon | undefined): Horizon | undefined {
     const at = this.#lostRecords.noticedAt
-    return event ?? (wallOf(this.#leases) < at + NOTICE_MS ? { cause: 'loss', at } : undefined)
+    const isLater = at > Math.max(event?.at ?? 0, wallOf(this.#leases) - NOTICE_MS)
+    return isLater ? { cause: 'loss', at } : event
   }
 
   /**

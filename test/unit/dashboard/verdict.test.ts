@@ -4,6 +4,7 @@ import { describe, test } from 'node:test'
 import { virtualEnvironment } from '../../../lab/simulation/index.js'
 import { LostRecords } from '../../../src/dashboard/lost-records.js'
 import { createLeases } from '../../../src/index.js'
+import { ownerOf } from '../../../src/jobs/history/format.js'
 import { OPERATOR_API } from '../../../src/jobs/operator-api.js'
 import { schedule } from '../../../src/jobs/schedule/index.js'
 import { memoryServer, memoryStore } from '../../../src/stores/memory.js'
@@ -19,21 +20,27 @@ import {
   TROUBLE,
   view,
 } from '../../support/dashboard/verdict.js'
+import { createFleet } from '../../support/simulation/fleet.js'
 import { until } from '../../support/waiting/until.js'
 
 const HOUR_MS = 3_600_000
 
-/** The page reads whichever store `state.store` is, and its clock is `state.ms` ahead. */
+/** The page reads whichever store `state.store` is, and its clock is `state.ms` ahead. It cannot list `state.lost`. */
 function setUp(t, options = {}) {
-  const state = { store: memoryStore(), ms: 0, probe: {} }
+  const state = { store: memoryStore(), ms: 0, probe: {}, lost: [] as string[] }
   const open = (store, more = {}) => {
     const leases = createLeases(store, { ttlMs: 30_000, onWarning() {}, ...more })
     t.after(() => leases.close())
     return leases
   }
   const probe = async (call) => ({ ...(await state.store.probe(call)), ...state.probe })
-  const current = new Proxy(state.store, { get: (_, name) => (name === 'probe' ? probe : state.store[name]) })
-  const shows = view(open(current, { environment: shiftedEnvironment(state) }), options)
+  async function* listRecords(...args) {
+    for await (const value of state.store.listRecords(...args))
+      if (!state.lost.includes(ownerOf(value).key)) yield value
+  }
+  const current = new Proxy(state.store, { get: (_, name) => ({ probe, listRecords })[name] ?? state.store[name] })
+  const reader = open(current, { environment: shiftedEnvironment(state) })
+  const shows = view(reader, options)
   const replace = async (stage = async (_leases) => {}) => {
     const store = memoryStore()
     const leases = open(store)
@@ -41,7 +48,7 @@ function setUp(t, options = {}) {
     state.store = store
     return leases
   }
-  return { state, app: open(state.store), open, shows, replace }
+  return { state, app: open(state.store), reader, open, shows, replace }
 }
 
 /** Compares reads in virtual time, in which the store's records expire. */
@@ -97,13 +104,17 @@ describe('the verdict', { concurrency: true }, () => {
   })
 
   test('a row that reports a time without a rerun withholds the all-clear', async (t) => {
-    const { app, shows } = setUp(t)
+    const { app, shows, state } = setUp(t)
     let runs = 0
     await register(app, 'invoices', () => assert.ok(++runs > 1))
     await app.triggerJob('invoices', { plannedAt: PLANNED, waitMs: 30_000 })
     await app.triggerJob('invoices', { waitMs: 30_000 })
     assert.match(await shows(/has not been rerun successfully\. OK/), /^ Jobs Unresolved failures in 1 job /)
+    state.probe = { dataLoss: { cause: 'start', agoMs: HOUR_MS } }
+    assert.match(await shows(/not been rerun.*The store started at/, 'job=invoices'), /^ invoices OK /)
     await app.triggerJob('invoices', { plannedAt: PLANNED, waitMs: 30_000 })
+    await shows(/^ invoices No unresolved failures since the store started/, 'job=invoices')
+    state.probe = {}
     await shows(/No problems/)
   })
 
@@ -124,6 +135,18 @@ describe('the verdict', { concurrency: true }, () => {
     await shows(/^ backup Nothing has failed since the store lost records /, 'job=backup')
   })
 
+  test("a loss after the store's start is the horizon of both pages", async (t) => {
+    const { app, shows, replace, state } = setUp(t)
+    state.probe = { dataLoss: { cause: 'start', agoMs: HOUR_MS } }
+    await stageHealthy(app)
+    await shows(/since the store started/)
+    const next = await replace()
+    await shows(/has lost records/)
+    await stageHealthy(next)
+    for (const query of ['', 'job=backup'])
+      await shows(/ Nothing has failed since the store lost records The store lost records at or before/, query)
+  })
+
   test('a schedule that registers again does not hide its lost failure, and clearing it ends the notice', async (t) => {
     const { app, shows, replace } = setUp(t)
     await register(app, 'invoices', () => assert.fail())
@@ -136,19 +159,45 @@ describe('the verdict', { concurrency: true }, () => {
   })
 
   test('a replica that reports more jobs than the store lists withholds the all-clear', async (t) => {
-    const { app, open, shows, state } = setUp(t)
+    const { reader, open, shows, state } = setUp(t)
     const [web, other] = [open(state.store, { label: 'web' }), open(state.store)]
     for (const key of ['a', 'b']) await register(web, key)
     for (const key of ['c', 'd']) await register(other, key)
     await shows(/No problems Replicas: 2 alive/)
-    await app.clearHistory('b')
+    state.lost = ['b']
     const text = await shows(/The replica web reports 2 jobs, but the store lists 1 of them/)
     assert.doesNotMatch(text, /No problems/)
-    assert.doesNotMatch(await view(app, { prefix: 'c' })(/No problems/), ANY_NOTICE)
-    for (const key of ['a', 'c', 'd']) await app.clearHistory(key)
+    assert.doesNotMatch(await view(reader, { prefix: 'c' })(/No problems/), ANY_NOTICE)
+    state.lost = ['a', 'b', 'c', 'd']
     assert.doesNotMatch(await shows(/lists 0 of them/), /No jobs yet/)
     await Promise.all([web.close(), other.close()])
     await shows(/^(?!.*not listed)/)
+  })
+
+  test('a job that was cleared counts as listed for a replica that has died in its sleep', async () => {
+    const fleet = createFleet('2030-01-01T00:00:00Z')
+    const start = (keys: string[]) => {
+      const replica = fleet.replica()
+      for (const key of keys) replica.schedule({ cron: '0 3 28 * *', idlePollMs: Infinity }, undefined, key)
+      return replica
+    }
+    const old = start(['kept', 'removed'])
+    await fleet.env.advance(60_000)
+    old.kill()
+    start(['kept'])
+    await fleet.env.advance(60_000)
+    const leases = createLeases(fleet.server.connect(), { environment: fleet.env })
+    await fleet.env.runUntil(leases.clearHistory('removed'))
+    for (const hours of [0, 24, 20 * 24]) {
+      await fleet.env.advance(hours * HOUR_MS)
+      const { shortfall, items } = await fleet.env.runUntil(leases[OPERATOR_API].survey('', 10, 10))
+      assert.deepEqual([shortfall, items.map(({ key }) => key)], [undefined, ['kept']], `after ${hours} hours`)
+      if (hours === 0)
+        assert.deepEqual(
+          items[0].replicas.list.map(({ jobCount }) => jobCount),
+          [1, 2],
+        )
+    }
   })
 
   test('keys that were used once get no rows, and their notice ends after a day', async (t) => {
@@ -235,6 +284,14 @@ describe('the verdict', { concurrency: true }, () => {
     assert.deepEqual(await findLosses(), [])
   })
 
+  test('an empty list says that replicas restore their jobs, if the store has just started', async (t) => {
+    const { shows, state } = setUp(t)
+    state.probe = { dataLoss: { cause: 'start', agoMs: 60_000 } }
+    await shows(/No jobs yet .*running replicas restore their jobs within about a minute/)
+    state.probe = { dataLoss: { cause: 'start', agoMs: HOUR_MS } }
+    await shows(/The store started at .*No jobs yet (?!.*restore)/)
+  })
+
   test("a store's start or promotion limits the verdict of both pages for a day", async (t) => {
     const { app, shows, state } = setUp(t)
     await stageHealthy(app)
@@ -243,7 +300,7 @@ describe('the verdict', { concurrency: true }, () => {
     await shows(/^ backup Nothing has failed since the store started The store started at/, 'job=backup')
     await fail(app, 'report')
     await succeed(app, 'report', 'third')
-    await shows(/^ Jobs No failure is open since the store started/)
+    await shows(/^ Jobs No unresolved failures since the store started/)
     await shows(/The store started at.*has no history/, 'job=unknown')
     state.probe = { dataLoss: { cause: 'promotion' } }
     await shows(/^ Jobs Nothing has failed since the store was promoted/)
