@@ -125,7 +125,7 @@ export class ReplicaReporter {
       this.#streak.end()
     } catch (error) {
       // A server that has restarted or been promoted may have kept the last report, and lost what followed.
-      if (graceWarningOf(error) && this.#storedOrder > 0) this.#storedOrder = Number.POSITIVE_INFINITY
+      if (graceWarningOf(error)) this.#storedOrder = Number.POSITIVE_INFINITY
       if (this.#members.size > 0 && isStoreFailure(error)) this.#plan(this.#streak.onRareFailure(attemptedAt, error))
       else this.#streak.end()
       // Readers take a missing record for `unknown`.

@@ -46,3 +46,17 @@ for (const [how, lostAt, graceMs] of [
     await fleet.env.advance(30 * SECOND)
     assert.deepEqual(await fleet.outcomes(), ['failed'])
   })
+
+test('a replica whose first report has yet to be stored restores its histories too', async () => {
+  const fleet = createFleet('2030-01-01T00:58:00Z')
+  fleet.store = 'grace'
+  const replica = fleet.replica({ hasSteadyWall: false })
+  const keys = Array.from({ length: 310 }, (_, index) => `job-${index}`)
+  for (const key of keys) replica.schedule(DAILY, () => assert.fail(), key)
+  await fleet.until('2030-01-01T00:59:55Z')
+  fleet.store = 'up'
+  await fleet.until('2030-01-01T01:00:35Z')
+  fleet.loseData()
+  await fleet.env.advance(MINUTE)
+  for (const key of keys) assert.deepEqual(await fleet.outcomes(key), ['failed'], key)
+})
