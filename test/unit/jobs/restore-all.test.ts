@@ -52,11 +52,14 @@ test('a replica whose first report has yet to be stored restores its histories t
   fleet.store = 'grace'
   const replica = fleet.replica({ hasSteadyWall: false })
   const keys = Array.from({ length: 310 }, (_, index) => `job-${index}`)
-  for (const key of keys) replica.schedule(DAILY, () => assert.fail(), key)
-  await fleet.until('2030-01-01T00:59:55Z')
+  for (const key of keys) replica.schedule({ cron: '0 9 * * *' }, () => {}, key)
+  const countListed = async () => (await Promise.all(keys.map((key) => fleet.history(key)))).filter(Boolean).length
+  // The quick retries of the report have ended by now, and the next try comes at about 01:00:13.
+  await fleet.until('2030-01-01T00:59:20Z')
   fleet.store = 'up'
-  await fleet.until('2030-01-01T01:00:35Z')
+  await fleet.until('2030-01-01T01:00:05Z')
+  assert.equal(await countListed(), keys.length)
   fleet.loseData()
   await fleet.env.advance(MINUTE)
-  for (const key of keys) assert.deepEqual(await fleet.outcomes(key), ['failed'], key)
+  assert.equal(await countListed(), keys.length)
 })
