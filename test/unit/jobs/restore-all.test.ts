@@ -54,10 +54,10 @@ test('a replica whose first report has yet to be stored restores its histories t
   const keys = Array.from({ length: 310 }, (_, index) => `job-${index}`)
   for (const key of keys) replica.schedule({ cron: '0 9 * * *' }, () => {}, key)
   const countListed = async () => (await Promise.all(keys.map((key) => fleet.history(key)))).filter(Boolean).length
-  // The quick retries of the report have ended by now, and the next try comes at about 01:00:13.
-  await fleet.until('2030-01-01T00:59:20Z')
+  await fleet.env.advance(31 * SECOND)
   fleet.store = 'up'
-  await fleet.until('2030-01-01T01:00:05Z')
+  await fleet.env.advance(12 * SECOND)
+  assert.deepEqual((await fleet.history(keys[0], { details: true })).replicas.list, [])
   assert.equal(await countListed(), keys.length)
   fleet.loseData()
   await fleet.env.advance(MINUTE)
