@@ -33,13 +33,12 @@ describe('lock IDs on PostgreSQL', () => {
   })
 
   test('a forced collision causes contention, within a store and between stores', async (t) => {
-    const { createHash } = crypto
+    const { hash } = crypto
     // Every name has the same hash.
-    const fake = { update: () => ({ digest: () => createHash('sha256').digest() }) }
-    crypto.createHash = () => fake as unknown as crypto.Hash
+    crypto.hash = (algorithm) => hash(algorithm, '')
     syncBuiltinESMExports()
     t.after(() => {
-      crypto.createHash = createHash
+      crypto.hash = hash
       syncBuiltinESMExports()
     })
     assert.equal(lockOf({ namespace: 'a', name: 'b' }).id, lockOf({ namespace: 'c', name: 'd' }).id, 'IDs collide')
