@@ -24,13 +24,12 @@ interface Deployment {
   lose(): Promise<unknown>
 }
 
-/** Runs two jobs after the cut. The replica of `gone` stops before the loss, and that of `kept` survives it. */
-async function stage(t, { url, cutOff, lose }: Deployment) {
-  const open = async () => {
-    const leases = await connect(url, { ttlMs: 5_000, onWarning() {} })
-    t.after(() => leases.close())
-    return leases
-  }
+/**
+ * Runs two jobs after the cut. The replica of `gone` stops before the loss, and that of `kept` survives it. The clients
+ * join `stack`, so that they can release a running job's key before the test's hooks end the server.
+ */
+async function stage(stack: AsyncDisposableStack, { url, cutOff, lose }: Deployment) {
+  const open = async () => stack.use(await connect(url, { ttlMs: 5_000, onWarning() {} }))
   const alerts = { gone: [], kept: [] }
   const starts = { gone: [], kept: [] }
   const [first, survivor, reader] = [await open(), await open(), await open()]
@@ -67,7 +66,11 @@ async function assertMayHaveRun({ alerts, gone, trigger, shows }) {
   assert.equal(code, 1)
   assert.match(stderr, /the job may have run for .* --force/)
   await shows(/The job may have run for .* Confirm /, `job=gone&confirm=rerun&planned-at=${new Date(gone).toJSON()}`)
-  await until('it alerts', async () => alerts.gone.some((each) => each.unconfirmed && each.summary === 'may have run'))
+  // The summary begins with the cause if the store was still refusing the replica that recorded the miss.
+  const isDoubted = ({ unconfirmed, summary }) => unconfirmed && /(?:^|; )may have run$/.test(summary)
+  await until('it alerts', async () => alerts.gone.some(isDoubted), WAIT_MS).catch(({ message }) =>
+    assert.fail(`${message}: ${JSON.stringify(alerts.gone)}`),
+  )
 }
 
 async function assertMayLackWrites({ alerts, starts, kept, trigger, runOf }) {
@@ -94,7 +97,8 @@ describe('lost runs', { concurrency: 4 }, () => {
     const server = await redisServer({ args: ['--save', ''] })
     t.after(() => server.end())
     const url = `${server.url()}?trust-restart=yes`
-    const staged = await stage(t, { url, cutOff: () => server.send('SAVE'), lose: restart(server) })
+    await using stack = new AsyncDisposableStack()
+    const staged = await stage(stack, { url, cutOff: () => server.send('SAVE'), lose: restart(server) })
     assert.equal((await staged.runOf('kept', staged.kept)).outcome, 'succeeded')
     await assertMayHaveRun(staged)
   })
@@ -103,7 +107,8 @@ describe('lost runs', { concurrency: 4 }, () => {
     const server = await establishedRedis()
     t.after(() => server.end())
     const missOneTime = () => sleep(5_000).then(restart(server))
-    const { shows } = await stage(t, { url: server.url(), cutOff: async () => {}, lose: missOneTime })
+    await using stack = new AsyncDisposableStack()
+    const { shows } = await stage(stack, { url: server.url(), cutOff: async () => {}, lose: missOneTime })
     assert.doesNotMatch(await shows(/Missed/, 'job=gone'), /may have/)
     assert.doesNotMatch(await shows(/Succeeded/, 'job=kept'), /may have/)
   })
@@ -112,7 +117,8 @@ describe('lost runs', { concurrency: 4 }, () => {
     const set = await sentinelSet()
     t.after(() => set.end())
     const hosts = set.addresses.map(({ host, port }) => `${host}:${port}`).join()
-    const staged = await stage(t, {
+    await using stack = new AsyncDisposableStack()
+    const staged = await stage(stack, {
       url: `redis+sentinel://${hosts}/${MASTER}?max-ttl=5s`,
       cutOff: () => set.waitUntilSettled().then(() => set.stallReplication()),
       lose: async () => set.replaced(await set.killMaster()),
@@ -138,7 +144,8 @@ describe('lost runs', { concurrency: 4 }, () => {
       await failOver()
       port = standby.port
     }
-    const staged = await stage(t, { url: url.href, cutOff, lose })
+    await using stack = new AsyncDisposableStack()
+    const staged = await stage(stack, { url: url.href, cutOff, lose })
     await Promise.all([assertMayHaveRun(staged), assertMayLackWrites(staged)])
   })
 })
