@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { describe, type TestContext, test } from 'node:test'
 import { lockOf } from '../../../src/stores/postgres/keys.js'
-import { sessionRecords } from '../../../src/stores/postgres/records.js'
+import { sessionRecords } from '../../../src/stores/postgres/session/records.js'
 import { postgresStore, postgresTableStore } from '../../../src/stores/postgres.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
 import { openPool, patientStore } from '../../support/postgres/table.js'
