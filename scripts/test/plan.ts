@@ -90,7 +90,7 @@ export const hasDeadlines = matcher([
 export const needsAllCores = matcher([/^integration\/.*\/(?:standby-thread|hundreds-of-commands)\./])
 
 /** No delay can fail these, so they start at once, and run at the lowest priority in the CPU time that is left. */
-export const isPatient = matcher([/^simulation\//, /^compat\/declarations\./, /^package\/(?:api-docs|cli-bundle)\./])
+export const isPatient = matcher([/^simulation\//, /^compat\/declarations\./, /^package\/api-docs\./])
 
 /** The runner's `--stalls` selects these. */
 export const mustSurviveStalls = (file: string): boolean => !hasDeadlines(file) && !isPatient(file)
