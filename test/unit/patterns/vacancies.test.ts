@@ -30,7 +30,7 @@ async function setUp(limit: number, isHeld: (index: number) => boolean, findFree
     const result = await environment.runUntil(call)
     return [result, Math.round((environment.clock.now() - startedAt) / 10)]
   }
-  return { environment, permits, store, semaphore, timed }
+  return { environment, others, permits, store, semaphore, timed }
 }
 
 for (const [name, findFree] of [['has no search'], ['declines the search', () => async () => undefined]] as const)
@@ -40,6 +40,20 @@ for (const [name, findFree] of [['has no search'], ['declines the search', () =>
     // A search counts as one inspection.
     assert.deepEqual([store.count('acquire'), store.count('inspect')], [50, findFree ? 1 : 0])
   })
+
+test('a caller whose guesses have been right stops searching, until one is wrong', async () => {
+  let searches = 0
+  const counted = (client) => (search, call) => {
+    searches++
+    return searchByInspection(client)(search, call)
+  }
+  const { others, semaphore, timed } = await setUp(20, (index) => index > 0, counted)
+  for (let call = 0; call < 30; call++) await timed(semaphore.run(() => {}))
+  assert.equal(searches, 8)
+  await timed(others.acquire('k'))
+  assert.deepEqual(await timed(semaphore.tryAcquire()), [null, 2])
+  assert.deepEqual(await timed(semaphore.tryAcquire()), [null, 1])
+})
 
 for (const [limit, trips] of [
   [1, 1],
