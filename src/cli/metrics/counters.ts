@@ -5,6 +5,8 @@ import { type Family, formatSeries, type Labels, type Values } from './textfile.
 export class Counters {
   readonly #labels: Labels
   readonly #added = new Map<string, number>()
+  /** The names of each metric's series. Formatting them again would take most of the time of a scrape. */
+  readonly #names = new Map<Metric, readonly string[]>()
 
   constructor(labels: Labels) {
     this.#labels = labels
@@ -29,8 +31,8 @@ export class Counters {
 
   /** Returns all series of the metric, including zeros: `rate()` misses the first event if a counter appears at 1. */
   family(metric: Metric, previous: Values): Family {
-    const names = this.#allSeries(metric)
-    const old = metric.type === 'histogram' && !this.#isComplete(metric, previous) ? new Map() : previous
+    const names = this.#names.getOrInsertComputed(metric, () => this.#allSeries(metric))
+    const old = metric.type === 'histogram' && !isCompleteHistogram(names, previous) ? new Map() : previous
     return { metric, values: new Map(names.map((name) => [name, amount(old, name) + amount(this.#added, name)])) }
   }
 
@@ -42,6 +44,7 @@ export class Counters {
     return formatSeries(name, { ...this.#labels, ...(label && value !== undefined && { [label.name]: value }) })
   }
 
+  /** The series of a histogram are its buckets, its sum and its count, in that order. */
   #allSeries(metric: Metric): string[] {
     if (metric.type !== 'histogram') {
       return metric.label ? metric.label.values.map((value) => this.#series(metric, value)) : [this.#series(metric)]
@@ -61,14 +64,13 @@ export class Counters {
       count: formatSeries(`${name}_count`, this.#labels),
     }
   }
+}
 
-  /** Whether a stored histogram is complete and consistent. Another version may have written different buckets. */
-  #isComplete(metric: Metric, values: Values): boolean {
-    const { buckets, sum, count } = this.#histogram(metric)
-    const counts = [...buckets.map(([, series]) => series), count].map((series) => values.get(series))
-    const grows = counts.every((each, index) => each !== undefined && each >= (counts[index - 1] ?? 0))
-    return grows && counts.at(-1) === counts.at(-2) && values.has(sum)
-  }
+/** Whether a stored histogram is complete and consistent. Another version may have written different buckets. */
+function isCompleteHistogram(names: readonly string[], values: Values): boolean {
+  const counts = names.toSpliced(-2, 1).map((series) => values.get(series))
+  const grows = counts.every((each, index) => each !== undefined && each >= (counts[index - 1] ?? 0))
+  return grows && counts.at(-1) === counts.at(-2) && values.has(names.at(-2) as string)
 }
 
 /** Returns the value of a series, or 0 if it is missing or negative. */

@@ -1,4 +1,6 @@
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import { promisify } from 'node:util'
+import { gzip } from 'node:zlib'
 import { JOB_METRICS, jobsOf, observeAlerts } from '../../integrations/metrics/job-table.js'
 import { METRICS, type Metric, samplesOf } from '../../integrations/metrics/table.js'
 import { JOBS } from '../../jobs/shared.js'
@@ -108,7 +110,7 @@ function liveMetrics(leases: Leases, ownKey: string): MetricsServer & { render: 
 }
 
 async function respond(
-  { method, url = '' }: IncomingMessage,
+  { method, url = '', headers }: IncomingMessage,
   response: ServerResponse,
   routes: ReadonlyMap<string, Route>,
 ): Promise<void> {
@@ -117,6 +119,10 @@ async function respond(
   else if (method !== 'GET' && method !== 'HEAD') response.writeHead(405, { allow: 'GET, HEAD' }).end()
   else {
     const [status, text] = await route()
-    response.writeHead(status, { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' }).end(text)
+    // Prometheus asks for gzip, and each job adds about 6 kB of repetitive text.
+    const isCompressed = /\bgzip\s*(?:,|$)/.test(headers['accept-encoding'] ?? '')
+    const body = isCompressed ? await promisify(gzip)(text, { level: 1 }) : text
+    if (isCompressed) response.setHeader('content-encoding', 'gzip')
+    response.writeHead(status, { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' }).end(body)
   }
 }
