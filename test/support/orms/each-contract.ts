@@ -1,6 +1,7 @@
 /** What `guard.each()` promises on every client. It is a part of `contract.ts`. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { isStaleFence } from '../../../src/fencing/index.js'
 import { testLeases } from '../../../src/verification/testing/index.js'
 import { watchWarnings } from '../fencing/warnings.js'
@@ -13,7 +14,8 @@ const never = () => assert.fail('the work ran again')
 const range = (length: number) => Array.from({ length }, (_, index) => index)
 const step = (item) => item
 
-export function eachContract({ dialect, table, sql, isSerializable, setUp, inPlain, client, requests, failCommit }) {
+export function eachContract(context) {
+  const { name, dialect, table, sql, isSerializable, setUp, inPlain, client, requests, failCommit } = context
   test('each() shares its markers with once(), and a retry calls only the items that failed', async (t) => {
     const warnings = watchWarnings(t)
     const { guard, lease, next, add, balance } = await setUp()
@@ -137,6 +139,17 @@ export function eachContract({ dialect, table, sql, isSerializable, setUp, inPla
     await inPlain((tx) => guard.join(tx).write(lease, add))
     assert.deepEqual([await each(), await balance()], [{ done: 1, skipped: 0 }, 2])
   })
+
+  if (dialect === 'mysql' && name === 'the driver')
+    test('each() does not take a slow write for a joined transaction that has ended', async () => {
+      const { guard, lease, add, balance } = await setUp()
+      await inPlain((tx) => guard.join(tx).write(lease, add))
+      const started = Promise.withResolvers<void>()
+      const writing = guard.write(lease, () => sleep(1_500, started.resolve()))
+      await started.promise
+      await Promise.all([writing, guard.each(lease, run, [1], { step }, (_, commit) => commit(add))])
+      assert.equal(await balance(), 2)
+    })
 
   test("a service may join the transaction of a step, or commit the step's marker in its own", async () => {
     const { guard, lease, add, balance } = await setUp()

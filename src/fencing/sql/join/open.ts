@@ -1,23 +1,13 @@
 /** Keeps `each()` from waiting for a transaction that its own caller has joined, and cannot end before it returns. */
 import { sleep, systemEnvironment } from '../../../runtime/environment.js'
 import { quoteInput } from '../../../util/redact.js'
-import type { Claim } from '../../group.js'
-import { type FenceTable, qualifiedName, sqlString } from '../fence-table.js'
+import { qualifiedName, sqlString } from '../fence-table.js'
 import type { Marker } from '../once/marker.js'
 import { hasState } from '../orm/errors.js'
 import { hasRows } from '../results.js'
 import { sql, text, toStatement } from '../statement.js'
 import type { Transact } from '../transaction.js'
-
-interface Join {
-  readonly table: FenceTable
-  readonly resource: string
-  /** The transaction's ID on PostgreSQL. */
-  readonly id: string | undefined
-}
-
-/** The latest joined call of each lease. */
-const joins = new WeakMap<object, Join>()
+import { type Join, joinOf } from './latest.js'
 
 /** A transaction whose commit is already on its way ends within this time. */
 const PATIENCE_MS = 1_000
@@ -26,10 +16,6 @@ const POLL_MS = 100
 /** Each server executes one of the comments. */
 const NO_WAIT = '/*M! LOCK IN SHARE MODE NOWAIT */ /*!80000 FOR SHARE NOWAIT */'
 const LOCKED = /^(?:1205|3572|ER_LOCK_WAIT_TIMEOUT|ER_LOCK_NOWAIT)$/
-
-export function noteJoin(holder: object, table: FenceTable, [claim]: readonly Claim[], id: string | undefined): void {
-  if (claim) joins.set(holder, { table, resource: claim.presented.resource, id })
-}
 
 async function isOpen(transact: Transact<unknown>, { table, resource, id }: Join): Promise<boolean> {
   const { dialect, tableName } = table
@@ -49,13 +35,11 @@ async function isOpen(transact: Transact<unknown>, { table, resource, id }: Join
 }
 
 export async function assertNotJoined(transact: Transact<unknown>, holder: object, whole: Marker): Promise<void> {
-  const join = joins.get(holder)
-  const nameOf = ({ dialect, tableName }: FenceTable) => qualifiedName(dialect, tableName)
-  if (join?.table.pool !== whole.table.pool || nameOf(join.table) !== nameOf(whole.table)) return
-  if (!whole.claims.some(({ presented }) => presented.resource === join.resource)) return
+  const join = joinOf(holder, whole.table, whole.claims)
+  if (!join) return
   const { clock } = systemEnvironment()
   const deadline = clock.now() + PATIENCE_MS
-  while (await isOpen(transact, join)) {
+  while ((await isOpen(transact, join)) && joinOf(holder, whole.table, whole.claims)) {
     if (clock.now() >= deadline)
       throw new Error(
         'each() would wait for a transaction that this lease has joined, which is still open and locks the token of ' +

@@ -20,7 +20,7 @@ import { hasRows } from '../results.js'
 import { finishResult } from '../returned.js'
 import { type Statement, sql, toStatement } from '../statement.js'
 import { type Call, type Checked, enclose, isInSharedStep, type Transact, watchOf } from '../transaction.js'
-import { noteJoin } from './open.js'
+import { noteJoin } from './latest.js'
 import { inTurn } from './turns.js'
 
 /** The application's transaction. */

@@ -1,0 +1,31 @@
+/** Remembers which leases may have a joined transaction that is still open. */
+import type { Claim } from '../../group.js'
+import { type FenceTable, qualifiedName } from '../fence-table.js'
+
+export interface Join {
+  readonly table: FenceTable
+  readonly resource: string
+  /** The transaction's ID on PostgreSQL. */
+  readonly id: string | undefined
+}
+
+/** The latest joined call of each lease. */
+const joins = new WeakMap<object, Join>()
+
+export function noteJoin(holder: object, table: FenceTable, [claim]: readonly Claim[], id: string | undefined): void {
+  if (claim) joins.set(holder, { table, resource: claim.presented.resource, id })
+}
+
+const nameOf = ({ dialect, tableName }: FenceTable): string => qualifiedName(dialect, tableName)
+
+/** Returns the holder's latest joined call, if it has locked one of these tokens. */
+export function joinOf(holder: object, table: FenceTable, claims: readonly Claim[]): Join | undefined {
+  const join = joins.get(holder)
+  if (join?.table.pool !== table.pool || nameOf(join.table) !== nameOf(table)) return undefined
+  return claims.some(({ presented }) => presented.resource === join.resource) ? join : undefined
+}
+
+/** MySQL does not say whose a lock is, but a write that has got it proves that the joined transaction has ended. */
+export function forgetJoin(table: FenceTable, claims: readonly Claim[]): void {
+  for (const { lease } of claims) if (joinOf(lease, table, claims)) joins.delete(lease)
+}
