@@ -37,7 +37,8 @@ describe('a long listing on a terminal', needsCommands('script'), () => {
     const { code, stdout } = await start('jobs hook-79999').ended
     assert.equal(code, 0, stdout)
     assert.match(stdout, PROGRESS)
-    assert.match(stdout.split('\r\x1b[K').at(-1), /^KEY .*\r\nhook-79999 /)
+    const result = /^holdfast: the store started at .*\r\nKEY .*\r\nhook-79999 /
+    assert.match(stdout.split('\r\x1b[K').at(-1), result)
   })
 
   test('shows none with --json or in a pipe', async () => {

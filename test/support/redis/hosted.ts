@@ -23,8 +23,8 @@ const READS = /^(?:M?GET|EXISTS|P?TTL|SCAN|HM?GET|HGETALL|HLEN|EVAL(?:SHA)?_RO)$
 const READ_REPLICA = ['EVAL', `redis.call('SELECT', ${REPLICA_DATABASE}) return redis.pcall(unpack(ARGV))`, '0']
 const CROSS_SLOT = ['EVAL', `return redis.error_reply("CROSSSLOT Keys in request don't hash to the same slot")`, '0']
 const STRICT_MATH = `local math = setmetatable({
-  max = function(a, b) return a < b and b or a end,
-  min = function(a, b) return b < a and b or a end,
+  max = function(a, ...) for _, b in ipairs({ ... }) do a = a < b and b or a end return a end,
+  min = function(a, ...) for _, b in ipairs({ ... }) do a = b < a and b or a end return a end,
 }, { __index = math })
 `
 const slotOf = (key: string): number => crc16(/\{([^}]+)\}/.exec(key)?.[1] ?? key) % SLOTS
