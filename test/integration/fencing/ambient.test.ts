@@ -326,6 +326,22 @@ for (const database of databases) {
       assert.deepEqual([await balance(), await balance(other)], [1, 1])
       assert.deepEqual(warnings, database === databases[0] ? [OTHER_TRANSACTION] : [])
     })
+
+    test('a callback whose length is 0 may do so too, if it can reach its argument', async (t) => {
+      const { app, guard, id, other, lease, credit, balance } = await setup(t)
+      const work = (tx) => credit(other).then(() => app.addThrough(tx, id))
+      const wrapper = (...args: [unknown]) => work(...args)
+      function oldWrapper() {
+        // biome-ignore lint/complexity/noArguments: TypeScript emits this for a default parameter in older targets.
+        return work(arguments[0])
+      }
+      const callbacks = [wrapper, wrapper.bind(null), oldWrapper, (tx = app.current()) => work(tx)]
+      for (const [index, callback] of callbacks.entries()) {
+        await app.method(() => guard.once(lease(), `event ${index}`, callback))
+        await app.method(() => guard.write(lease(), callback))
+      }
+      assert.deepEqual([await balance(), await balance(other)], [8, 8])
+    })
   })
 }
 
