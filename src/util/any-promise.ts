@@ -7,8 +7,10 @@ import { isPromise, isProxy } from 'node:util/types'
 export function isAnyPromise(value: unknown): value is PromiseLike<unknown> {
   try {
     if (isProxy(value) || typeof Object(value).then !== 'function') return false
+    // Those of p-cancelable, which got 14 returns, only inherit from `Promise.prototype`.
+    if (isPromise(value) || value instanceof Promise) return true
     const type = Object(value).constructor
-    return isPromise(value) || (typeof type.resolve === 'function' && typeof type.all === 'function')
+    return typeof type.resolve === 'function' && typeof type.all === 'function'
   } catch {
     // It has no class, or its prototype is a strict proxy.
     return false
