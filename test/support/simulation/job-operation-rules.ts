@@ -180,7 +180,9 @@ export function* deliveryRules(world, tally) {
       (each) => each.life === life && each.unconfirmed && each.outcome === 'missed' && each.plannedAt < plannedAt,
     )
     const previousAt = calls.find((each) => each.life === life && each.plannedAt === previous?.plannedAt)?.at
-    if (unconfirmed && Math.abs(at - previousAt) < 14 * MINUTE)
+    // A wrong clock can divide the times around a loss of data among several entries, each of which has an alert.
+    const isDivided = wrongClocks.length > 0 && call.summary?.startsWith('may have run')
+    if (unconfirmed && !isDivided && Math.abs(at - previousAt) < 14 * MINUTE)
       yield `flood: unconfirmed alerts at ${time(previousAt)} and ${time(at)}`
     const isBlind = outages.some(({ from, to, isPartial }) => !isPartial && from < plannedAt - SKEW_MS && to > at)
     if (isBlind && !unconfirmed && wrongClocks.length === 0)
