@@ -83,7 +83,7 @@ for (const [name, url] of Object.entries(STORES))
 test('holdfast dashboard shows the grace period after a restart of Redis', async (t) => {
   const server = await redisServer()
   const running = cli.start(['dashboard', '--listen', '0', '--interval', '100ms', '--store', server.url()])
-  t.after(() => running.process.kill() && running.exited.finally(() => server.end()))
+  t.after(() => Promise.resolve(running.process.kill() && running.exited).finally(() => server.end()))
   const [origin] = await running.waitForOutput(/http:\/\/127\.0\.0\.1:\d+(?=\/)/)
   const shows = (pattern: RegExp) =>
     until(`the page matches ${pattern}`, async () => pattern.test(await (await fetch(origin)).text()), 60_000)
