@@ -186,7 +186,8 @@ async function assertFreeWithin({ rivals, key, taken }: Awaited<ReturnType<typeo
   await taken
 }
 
-describe('Redis, the PostgreSQL table and SQLite', { concurrency: true }, () => {
+// If the threads of all cases load their drivers at once, two cores starve them for seconds.
+describe('Redis, the PostgreSQL table and SQLite', { concurrency: 6 }, () => {
   for (const [name, run] of Object.entries(CASES)) test(name, (t) => run(t, MAIN, TTL_MS))
 
   test("control: with heartbeat: 'event-loop' the lease is lost, and the warning says why", async (t) => {
