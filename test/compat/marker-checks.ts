@@ -1,4 +1,4 @@
-/** What must hold when one version of `guard.once()` meets the finished markers of another. */
+/** What must hold when one version of `guard.once()` meets the markers of another. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { current, handovers, orderName, previous, type Version } from './versions.js'
@@ -25,7 +25,7 @@ const OWNERS = {
   'a group': (key, fence) => [{ leases: ['b', 'a'].map((part) => ({ key: key + part, fence })) }],
 }
 
-export function markerChecks({ sql, once }): void {
+export function markerChecks({ dialect, sql, once }): void {
   /** Returns a function that calls `once()` with a new lease, and tells whether the work has committed. */
   async function openJob(key: string, owner = OWNERS['a key']) {
     await sql('CREATE TABLE IF NOT EXISTS commits (id INTEGER)')
@@ -80,4 +80,15 @@ export function markerChecks({ sql, once }): void {
         assert.equal(await ran(successor, daysAgo(199)), true)
       })
   }
+
+  // On PostgreSQL, work that commits in the middle leaves no marker.
+  for (const order of dialect === 'postgres' ? [] : handovers('0.12.0'))
+    test(`${order[1].name} refuses to repeat or skip the work that ${order[0].name} has left unfinished`, async () => {
+      const key = `unfinished_${orderName(order)}`
+      const commits = dialect === 'mysql' ? `CREATE TABLE ${key} (id INTEGER PRIMARY KEY)` : 'COMMIT'
+      const [writer, successor] = [await order[0].load('./fencing'), await order[1].load('./fencing')]
+      await assert.rejects(async () => once(writer, { key, fence: 1n }, 'import', commits))
+      const repeat = async () => once(successor, { key, fence: 2n }, 'import', 'SELECT 1')
+      await assert.rejects(repeat, { code: 'ERR_ONCE_UNFINISHED' })
+    })
 }

@@ -24,6 +24,7 @@ const COMMITS = {
   '0.9.5': 'd3b16492c0183afae3b7985dfd95f41ea7e8d6be',
   '0.10.0': 'b4a778edca985f43f42d3624ab26e4ab1e1d4963',
   '0.11.0': 'b363688823365c41368312561fc87f67278b4d99',
+  '0.12.0': '20c142d363adef6c5dd1c4ccac8bb2f5bbe74f65',
 } as const
 
 export type ReleaseNumber = keyof typeof COMMITS
