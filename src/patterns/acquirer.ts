@@ -1,10 +1,9 @@
 import type { Refusal } from '../core/acquisition.js'
-import type { CallGate } from '../core/call-gate.js'
 import { leaseOrNull, leaseOrThrow, optionsAndWork } from '../core/host.js'
 import { Lease } from '../core/lease.js'
 import { ACQUIRE_OPTIONS, type AcquireOptions, TRY_OPTIONS, type TryAcquireOptions } from '../core/options.js'
 import type { AcquireMode } from '../core/resolve-options.js'
-import { type RunnableLease, runWithLease, type Work } from '../core/run.js'
+import type { RunnableLease, Work } from '../core/run.js'
 import type { TryRunResult } from '../core/try-run.js'
 import type { AllowUndefined } from '../util/allow-undefined.js'
 
@@ -14,14 +13,17 @@ type Acquire = (
   keepAlive: boolean,
 ) => Promise<RunnableLease | Refusal>
 
+/** Runs the work, and releases the lease. */
+type Run = <T>(lease: RunnableLease, work: Work<T>) => Promise<T>
+
 /** The ways to acquire a semaphore's permit, a read lease or a write lease. */
 export class Acquirer {
-  readonly #gate: CallGate
+  readonly #run: Run
   readonly #acquire: Acquire
 
   /** Use `Leases.semaphore` or `Leases.readWrite`. */
-  constructor(gate: CallGate, acquire: Acquire) {
-    this.#gate = gate
+  constructor(run: Run, acquire: Acquire) {
+    this.#run = run
     this.#acquire = acquire
   }
 
@@ -47,7 +49,7 @@ export class Acquirer {
       first,
       second,
     )
-    return await runWithLease(this.#gate, leaseOrThrow(await this.#acquire('wait', options, true)), work)
+    return await this.#run(leaseOrThrow(await this.#acquire('wait', options, true)), work)
   }
 
   /** Like `Leases.tryRun`. Skips the work if the caller would have to wait. */
@@ -65,6 +67,6 @@ export class Acquirer {
       second,
     )
     const lease = leaseOrNull(await this.#acquire('try', options, true))
-    return lease ? { ran: true, value: await runWithLease(this.#gate, lease, work) } : { ran: false, reason: 'held' }
+    return lease ? { ran: true, value: await this.#run(lease, work) } : { ran: false, reason: 'held' }
   }
 }

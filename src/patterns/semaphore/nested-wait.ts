@@ -1,0 +1,56 @@
+/**
+ * Warns when work that holds a permit waits for another permit of the same semaphore. If every holder does that, none
+ * of them can ever go on. A long wait of any other caller is normal, and causes no warning.
+ */
+import { AsyncLocalStorage } from 'node:async_hooks'
+import type { PatternHost } from '../../core/host.js'
+import type { AcquireRequest } from '../../core/options.js'
+import type { RunnableLease } from '../../core/run.js'
+import { formatMs } from '../../util/message-style.js'
+
+interface Holder {
+  readonly host: PatternHost
+  readonly key: string
+  /** Unset when the work ends, because a timer or socket that the work has created can keep this object for long. */
+  lease: RunnableLease | undefined
+}
+
+/** The holders whose work encloses the running code. */
+const context = new AsyncLocalStorage<readonly Holder[]>()
+
+const isHolding = ({ lease }: Holder): boolean => (lease?.remainingMs() ?? 0) > 0
+
+/** Calls `run` in a context that shows that its caller holds permits of the semaphore `key`. */
+export async function runAsHolder<T>(
+  host: PatternHost,
+  key: string,
+  lease: RunnableLease,
+  run: () => Promise<T>,
+): Promise<T> {
+  const holder: Holder = { host, key, lease }
+  try {
+    return await context.run([...(context.getStore()?.filter(isHolding) ?? []), holder], run)
+  } finally {
+    holder.lease = undefined
+  }
+}
+
+/** Settles as `wait` does. Warns if that takes longer than a TTL while the enclosing work holds a permit. */
+export function watchNestedWait<T>(
+  host: PatternHost,
+  key: string,
+  { options }: AcquireRequest,
+  wait: Promise<T>,
+): Promise<T> {
+  const holders = context.getStore()?.filter((holder) => holder.host === host && holder.key === key)
+  if (!holders?.some(isHolding)) return wait
+  const timer = options.environment.clock.timer(options.ttlMs, () => {
+    if (holders.some(isHolding)) options.warn('HOLDFAST_SELF_DEADLOCK', describeWait(key, options.ttlMs), 'permits')
+  })
+  return wait.finally(() => timer.cancel())
+}
+
+const describeWait = (key: string, waitedMs: number): string =>
+  `Possible self-deadlock: work that holds a permit of the semaphore ${JSON.stringify(key)} has waited ` +
+  `${formatMs(waitedMs)} for another of its own permits. If all holders wait like this, none can finish. Pass the ` +
+  'permit down to the nested call, or give that call a separate semaphore.'
