@@ -4,6 +4,7 @@
  */
 import * as timers from 'node:timers'
 import type { Cancellation } from '../store.js'
+import { ownListener } from '../util/abort-listeners.js'
 import type { Clock } from './clock.js'
 import { type HostClock, systemHostClock, systemSuspendMeter } from './host-clock.js'
 import { loadLibc } from './libc.js'
@@ -47,11 +48,11 @@ export function sleep(
   const { signal, keepAlive = false } = options
   return new Promise((resolve) => {
     if (signal?.aborted) return resolve()
-    const done = () => {
+    const done = ownListener(() => {
       timer.cancel()
       signal?.removeEventListener('abort', done)
       resolve()
-    }
+    })
     const timer = clock.timer(ms, done, { keepAlive })
     signal?.addEventListener('abort', done)
   })

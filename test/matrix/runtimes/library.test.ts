@@ -8,6 +8,7 @@ import { isolatedTest } from '../../support/cli/fixture.js'
 import { everySecond } from '../../support/repository/markdown.js'
 import { establishedPostgres } from '../../support/servers/postgres.js'
 import { establishedRedis } from '../../support/servers/redis.js'
+import { FAILED_WORK, FAILED_WORK_RESULT } from './failed-work.js'
 import { BUN, DENO, LIMITED_DENO, NODE, outputOf, Project } from './project.js'
 
 const project = new Project()
@@ -198,6 +199,16 @@ describe('library', { concurrency: 3 }, () => {
         await leases.close()`
       const output = await outputOf(project.program(cli, runtime, source, storeEnv(STORES.Redis, 'context')))
       assert.equal(output, 'same lease: true\nresigned\n')
+    })
+
+    isolatedTest(`${runtime.name}: work that throws aborts its signal, and calls no listener`, async (cli) => {
+      const source = `${CONNECT}
+        const leases = await open()
+        ${FAILED_WORK}
+        console.log(await failWork(leases))
+        await leases.close()`
+      const output = await outputOf(project.program(cli, runtime, source, storeEnv(STORES.Redis, 'failed')))
+      assert.deepEqual(JSON.parse(output), FAILED_WORK_RESULT)
     })
 
     isolatedTest(`${runtime.name}: unfinished results, and a job that drains its own instance`, async (cli) => {

@@ -15,6 +15,7 @@ import { establishedPostgres } from '../../support/servers/postgres.js'
 import { establishedRedis } from '../../support/servers/redis.js'
 import { allowBothKinds } from '../../support/sql-session/both-kinds.js'
 import { until } from '../../support/waiting/until.js'
+import { FAILED_WORK, FAILED_WORK_RESULT } from './failed-work.js'
 
 const workerd = createRequire(await installTools('workerd'))('workerd')
 const cli = cliFixture()
@@ -52,10 +53,16 @@ async function sendInvoices(url) {
   return String(fence)
 }
 
+${FAILED_WORK}
+
 export default {
   async fetch(request) {
     const { pathname, searchParams } = new URL(request.url)
     if (pathname === '/finish') step = 'idle'
+    if (pathname === '/fail') {
+      const leases = await connect(searchParams.get('store'))
+      return new Response(await failWork(leases).catch((error) => error.stack).finally(() => leases.close()))
+    }
     if (pathname !== '/lock') return new Response(step)
     return new Response(await sendInvoices(searchParams.get('store')).catch((error) => error.stack))
   },
@@ -110,6 +117,11 @@ test("the README's lock on workerd", async (t) => {
     await runtime.ended
   })
   await until('workerd answers', () => get('/').then(Boolean), 60_000)
+
+  await t.test('work that throws aborts its signal, whose listeners this runtime still calls', async () => {
+    const outcomes = JSON.parse(await get(`/fail?store=${encodeURIComponent(redis.url())}`))
+    assert.deepEqual(outcomes, { ...FAILED_WORK_RESULT, heard: ['capture', 'listener'], running: 'aborted' })
+  })
 
   for (const [name, url] of Object.entries(STORES))
     await t.test(`${name}: each request renews the lock, excludes a rival, and releases it`, async () => {

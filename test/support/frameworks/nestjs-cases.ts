@@ -285,16 +285,18 @@ export function nestjsCases(project: string): void {
 
   test('a job that throws aborts its signal, with the error as the cause', async () => {
     const error = new Error('declined')
-    const reason = deferred()
+    const given = deferred()
     class Tasks {
       run({ lease: { signal } }) {
-        signal.onabort = () => reason.resolve(signal.reason)
+        given.resolve(signal)
         throw error
       }
     }
     nest.CurrentRun()(Tasks.prototype, 'run', 0)
     await start([decorate(Tasks, 'run', job())], [holdfast()])
-    await assert.rejects(reason.promise.then(Promise.reject.bind(Promise)), { reason: 'work-failed', cause: error })
+    const signal = await given.promise
+    await until('the signal has aborted', () => signal.aborted)
+    assert.throws(() => signal.throwIfAborted(), { reason: 'work-failed', cause: error })
   })
 
   test('after drainMs, a job is aborted before the providers are destroyed', async () => {
