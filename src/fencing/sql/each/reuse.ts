@@ -1,0 +1,50 @@
+/**
+ * Notices a source that reuses an object, such as a generator that moves one `Date` on by a day. `each()` reads ahead,
+ * so such an item would have changed by the time its turn comes, and its marker would commit for the wrong data.
+ */
+import { inspect } from 'node:util'
+
+const outline = (item: unknown): string => inspect(item, { depth: 0, customInspect: false })
+
+export class ReuseCheck {
+  /** Set once the source is refused. */
+  refusal: { readonly item: unknown; readonly error: TypeError } | undefined
+  /** The step of each object that is read ahead or in progress. */
+  readonly #inUse = new Map<unknown, unknown>()
+  /** These stay in use until the current read ends, because it may have changed them while they were in progress. */
+  readonly #ended: unknown[] = []
+  #first: { readonly item: unknown; readonly outline: string } | undefined
+
+  /** Throws if the object is in use under another step. With an equal step, it is an ordinary repeat. */
+  onRead(item: unknown, step: unknown): void {
+    if (this.#inUse.has(item) && this.#inUse.get(item) !== step) this.#refuse(item)
+    for (const ended of this.#ended.splice(0)) this.#inUse.delete(ended)
+    // Strings and numbers count as frozen too.
+    if (Object.isFrozen(item)) return
+    this.#inUse.set(item, step)
+    this.#first ??= { item, outline: outline(item) }
+  }
+
+  /**
+   * Throws if the source has changed its first object without yielding it again, as a loop does after its only item.
+   * `stepOf` is called again only after a change, because it may count its calls.
+   */
+  beforeFirstStart<Item>(item: Item, stepOf: (item: Item) => unknown): void {
+    const first = this.#first
+    if (!first || first.item !== item || first.outline === outline(item)) return
+    if (stepOf(item) !== this.#inUse.get(item)) this.#refuse(item)
+  }
+
+  onEnd(item: unknown): void {
+    if (this.#inUse.has(item)) this.#ended.push(item)
+  }
+
+  #refuse(item: unknown): never {
+    const error = new TypeError(
+      'each: the source reuses an object that it has yielded. Items are read ahead, so the object would change ' +
+        'before its item has committed. Yield a new object for each item',
+    )
+    this.refusal = { item, error }
+    throw error
+  }
+}

@@ -1,0 +1,42 @@
+/** Counts the outcomes of the items of `each()`, and reports them as progress. */
+import { BATCH, type BatchReport } from '../../../core/progress.js'
+import { type EachResult, type FailedStep, FailedStepsError, MAX_FAILURES } from './types.js'
+
+export class Tally {
+  readonly counts = { done: 0, skipped: 0, failed: 0 }
+  total: number | undefined
+  readonly #failures: FailedStep[] = []
+  readonly #batch: BatchReport
+  readonly #send: (progress: object) => void
+  #failedInARow = 0
+
+  /** @param time The planned time of the markers, or `undefined` for a name. */
+  constructor(time: number | undefined, total: number | undefined, send: (progress: object) => void) {
+    this.total = total
+    this.#batch = { time, failures: this.#failures }
+    this.#send = send
+  }
+
+  get isHopeless(): boolean {
+    return this.#failedInARow >= MAX_FAILURES
+  }
+
+  add(outcome: keyof Tally['counts'], step: FailedStep['step'], error: unknown): void {
+    this.counts[outcome]++
+    // A skipped item ends a series too. Otherwise a retry would see only the failures, and never get past them.
+    this.#failedInARow = outcome === 'failed' ? this.#failedInARow + 1 : 0
+    if (outcome === 'failed' && this.#failures.length < MAX_FAILURES) this.#failures.push({ step, error })
+    this.report()
+  }
+
+  report(): void {
+    this.#send(Object.defineProperty({ ...this.counts, total: this.total }, BATCH, { value: this.#batch }))
+  }
+
+  /** Throws if an item has failed. */
+  result(gaveUp: boolean): EachResult {
+    const { done, skipped, failed } = this.counts
+    if (failed > 0) throw new FailedStepsError(this.#failures, this.counts, gaveUp)
+    return { done, skipped }
+  }
+}
