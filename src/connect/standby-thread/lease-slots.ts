@@ -150,18 +150,25 @@ export class LeaseSlotPool {
   /** By size. */
   readonly #free = new Map<number, LeaseSlot[]>()
   #count = 0
+  #taken = 0
 
   constructor(onPage: (page: SharedArrayBuffer) => void) {
     this.#onPage = onPage
   }
 
+  get isInUse(): boolean {
+    return this.#taken > 0
+  }
+
   take(text: string): LeaseSlot {
+    this.#taken++
     let size = SMALLEST_SLOT_BYTES
     for (const needed = FIELD_BYTES + Buffer.byteLength(text); size < needed;) size *= 2
     return this.#free.get(size)?.pop() ?? this.#takeFromNewPage(size)
   }
 
   giveBack(slot: LeaseSlot): void {
+    this.#taken--
     slot.clear()
     this.#free.get(slot.size)?.push(slot)
   }

@@ -66,6 +66,21 @@ describe('the standby thread', { concurrency: 4 }, () => {
     assert.equal(output, 'true 1')
   })
 
+  test('a grant wakes a resting thread, and so does close()', async () => {
+    const output = await outputOf(`
+      const rest = () => new Promise((resolve) => setTimeout(resolve, 2000))
+      const leases = await connect(url, { ttlMs: 5000 })
+      await leases.run('k', () => {})
+      await rest()
+      await leases.run('k', () => block(6000))
+      await rest()
+      await leases.close()
+      const closedAt = performance.now()
+      await end(threads[0])
+      console.log(threads.length, performance.now() - closedAt < 60000)`)
+    assert.equal(output, '1 true')
+  })
+
   test('none starts before a lease with a heartbeat, and it does not keep the process alive', async () => {
     const output = await outputOf(`
       const count = async () => (await new Promise(setImmediate), console.log(threads.length))

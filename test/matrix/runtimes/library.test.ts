@@ -165,6 +165,22 @@ describe('library', { concurrency: 3 }, () => {
         assert.equal(output, 'true null\n')
     })
 
+    isolatedTest(
+      `${runtime.name}: a grant wakes a resting standby thread, although the loop is blocked`,
+      async (cli) => {
+        const source = `${CONNECT}
+        const leases = await open({ ttlMs: 6_000 })
+        await leases.run('k', () => {})
+        await sleep(3_000)
+        await leases.run('k', (lease) => {
+          Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 7_000)
+          console.log(lease.held)
+        })
+        await leases.close()`
+        assert.equal(await outputOf(project.program(cli, runtime, source, storeEnv(STORES.Redis, 'rest'))), 'true\n')
+      },
+    )
+
     isolatedTest(`${runtime.name}: both threads use the application's authorities and later variables`, async (cli) => {
       const source = `${CONNECT}
         import tls from 'node:tls'
