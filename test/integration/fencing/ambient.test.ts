@@ -297,18 +297,29 @@ for (const database of databases) {
       assert.deepEqual([await balance(), await each(undefined)], [0, { done: 1, skipped: 0 }])
     })
 
+    test('a repository causes no warning in a joined call or outside a method, and nor does save()', async (t) => {
+      const { app, guard, id, lease, joined, balance, warnings } = await setup(t)
+      const work = (tx) => tx.getRepository('Account').increment({ id }, 'balance', 1)
+      await app.method(() => joined().write(lease(), work))
+      await guard.write(lease(), work)
+      await app.method(() => guard.write(lease(), (tx) => app.addThrough(tx, id)))
+      assert.deepEqual([await balance(), warnings], [3, []])
+    })
+
     const REPOSITORIES = {
       'getRepository()': (tx) => tx.getRepository('Account'),
       'withRepository()': (tx, injected) => tx.withRepository(injected.extend({})),
       'extend()': (tx) => tx.getRepository('Account').extend({}),
     }
     for (const [call, repositoryOf] of Object.entries(REPOSITORIES))
-      test(`once() commits a write through ${call} of its argument, beside the method's own`, async (t) => {
+      test(`once() commits a write through ${call} of its argument by itself, with a warning`, async (t) => {
         const { app, guard, id, other, lease, credit, balance, warnings } = await setup(t)
         const work = (tx) => repositoryOf(tx, app.accounts).increment({ id }, 'balance', 1)
         const method = () => Promise.all([guard.once(lease(), 'event', work), credit(other)]).then(() => failIf(true))
         await assert.rejects(app.method(method), LATE)
-        assert.deepEqual([await balance(), await balance(other), warnings], [1, 0, []])
+        assert.deepEqual([await balance(), await balance(other)], [1, 0])
+        // A process gets this warning once.
+        assert.deepEqual(warnings, database === databases[0] && call === 'getRepository()' ? [OTHER_TRANSACTION] : [])
       })
 
     test('once() allows a read through a service, and a write in a new transaction', async (t) => {

@@ -2,12 +2,18 @@
 import type { Any } from './clients.js'
 import { Gate } from './gate.js'
 
+const REPOSITORY_METHODS = ['getRepository', 'getTreeRepository', 'withRepository']
+
+const warned = new Set<string>()
+
+function warnOnce(message: string): void {
+  if (!warned.has(message))
+    process.emitWarning(message, { type: 'HoldfastWarning', code: 'HOLDFAST_OTHER_TRANSACTION' })
+  warned.add(message)
+}
+
 /** Keeps the repositories of `manager` on its transaction. `maker` is the object whose `methods` return them. */
-export function pinRepositories(
-  manager: unknown,
-  maker: Any = manager,
-  methods: readonly string[] = ['getRepository', 'getTreeRepository', 'withRepository'],
-): void {
+export function pinRepositories(manager: unknown, maker: Any = manager, methods = REPOSITORY_METHODS): void {
   for (const name of methods) {
     const make = maker[name]
     function value(...args: unknown[]): unknown {
@@ -21,10 +27,28 @@ export function pinRepositories(
   }
 }
 
+/**
+ * Returns a view of `manager` that warns when the callback asks for a repository. Under typeorm-transactional, every
+ * other repository uses the enclosing transaction, so the callback may expect the same of this one.
+ * The manager itself must stay silent, because TypeORM's `save()` asks it for a repository too.
+ */
+export function warningOfRepositories<Manager extends object>(manager: Manager): Manager {
+  const view = Object.create(manager)
+  for (const name of REPOSITORY_METHODS)
+    view[name] = (...args: unknown[]) => {
+      warnOnce(
+        "the guard's callback uses a repository of the guard's own transaction inside a transaction of " +
+          'typeorm-transactional. It does not see the rows that the enclosing transaction has inserted, and waits ' +
+          'for those that it has changed. To write in the enclosing transaction, use guard.join(dataSource.manager)',
+      )
+      return (manager as Any)[name](...args)
+    }
+  return view
+}
+
 /** The transaction that encloses each gate's, and those that are being watched. */
 const enclosing = new WeakMap<Gate, object>()
 const watched = new WeakSet<object>()
-let hasWarned = false
 
 /** Notices a write that a callback sends to the enclosing transaction, where it outlasts the check and the marker. */
 export function watchEnclosing(runner: Any, gate: Gate): void {
@@ -37,11 +61,10 @@ export function watchEnclosing(runner: Any, gate: Gate): void {
     if (current && enclosing.get(current) === runner && /^\s*(?:INSERT|UPDATE|DELETE|REPLACE|MERGE)\b/i.test(sql)) {
       const message =
         "the guard's callback writes through the enclosing transaction, which the guard does not protect. " +
-        'Use guard.join(dataSource.manager) there'
+        "Use guard.join(dataSource.manager) there, or set the guard's option openWith"
       if (current.isBlind && !current.isUsed) throw new TypeError(`${message}. The statement was not sent`)
       // This may be a write that is meant to stay outside, beside the guarded ones.
-      if (!hasWarned) process.emitWarning(message, { type: 'HoldfastWarning', code: 'HOLDFAST_OTHER_TRANSACTION' })
-      hasWarned = true
+      warnOnce(message)
     }
     return query.call(runner, sql, ...rest)
   }
