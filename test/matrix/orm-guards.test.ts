@@ -5,7 +5,7 @@ import { mysqlGuard, prismaTransactions } from '../../src/fencing/index.js'
 import { mysqlSessionTests } from '../integration/fencing/mysql-sessions.js'
 import { IS_SAMPLE } from '../support/host/sample.js'
 import { prismaClient } from '../support/host/sql-clients.js'
-import { clientContract } from '../support/orms/contract.js'
+import { clientContract, openWithContract } from '../support/orms/contract.js'
 import { countRoundTrips } from '../support/orms/costs.js'
 import { mysqlWithAccounts, postgresWithAccounts } from '../support/orms/databases.js'
 
@@ -15,6 +15,8 @@ const [postgres, mysql] = await Promise.all([
 ])
 
 for (const database of [postgres, mysql]) clientContract(database, IS_SAMPLE ? ['the driver', 'Drizzle'] : undefined)
+
+for (const database of IS_SAMPLE ? [] : [postgres, mysql]) openWithContract(database)
 
 mysqlSessionTests(mysql)
 

@@ -9,7 +9,15 @@ import { slowTest } from '../support/host/sample.js'
 const PACKAGES = {
   '.': ['@types/node', '@types/pg', 'pg', 'mysql2', 'kysely', 'knex'],
   'tools/consumers': ['drizzle-orm', 'postgres', '@prisma/client'],
-  'tools/orms': ['typeorm', 'sequelize', '@mikro-orm/postgresql', '@prisma/orm-postgres', '@sequelize', '@nestjs-cls'],
+  'tools/orms': [
+    'typeorm',
+    'sequelize',
+    '@mikro-orm/postgresql',
+    '@prisma/orm-postgres',
+    '@sequelize',
+    '@nestjs-cls',
+    'typeorm-transactional',
+  ],
 }
 
 const PRELUDE = `
@@ -74,6 +82,7 @@ const PROGRAMS = {
     await c.transaction(async (tx) => mysqlGuard(fencing.drizzleTransactions(c)).join(tx))
     declare const txHost: TransactionHost<TransactionalAdapterDrizzleOrm<typeof a>>
     guard.join(txHost.tx)
+    postgresGuard(fencing.drizzleTransactions(a), { openWith: (work) => txHost.withTransaction(() => work(txHost.tx)) })
     // @ts-expect-error It belongs to another database.
     guard.join(c)
     // @ts-expect-error
@@ -102,6 +111,9 @@ const PROGRAMS = {
     await extended.$transaction((tx) => extendedGuard.join(tx).write(lease, (same) => same.$hello()))
     declare const txHost: TransactionHost<TransactionalAdapterPrisma<typeof extended>>
     extendedGuard.join(txHost.tx)
+    postgresGuard(fencing.prismaTransactions(extended), {
+      openWith: (work) => txHost.withTransaction(() => work(txHost.tx)),
+    })
     // @ts-expect-error
     fencing.prismaTransactions(prisma, { timeout: 'long' })`,
   prisma8: `
@@ -126,6 +138,10 @@ const PROGRAMS = {
     declare const txHost: TransactionHost<TransactionalAdapterTypeOrm>
     guard.join(txHost.tx)
     guard.join(source.manager)
+    const { runInTransaction } = await import('typeorm-transactional')
+    mysqlGuard(fencing.typeormTransactions(source), { openWith: (work) => runInTransaction(() => work(source.manager)) })
+    // @ts-expect-error The function must return the result.
+    postgresGuard(fencing.typeormTransactions(source), { openWith: async (work) => void (await work(source.manager)) })
     // @ts-expect-error
     fencing.typeormTransactions(source, { isolationLevel: 'strict' })`,
   sequelize: `

@@ -39,11 +39,15 @@ function useApplication<App extends Application>({ dialect, url, sql }: Database
     app = await open(url)
   })
   after(() => app.close())
-  return async (t: TestContext) => {
+  return async (t: TestContext, { hasOpener = false } = {}) => {
     const id = ++accounts
     const other = ++accounts
     await sql(`INSERT INTO accounts VALUES (${id}, 0), (${other}, 0)`)
-    const guard = (dialect === 'postgres' ? postgresGuard : mysqlGuard)(app.source, { table, idleMs: 60_000 })
+    const guard = (dialect === 'postgres' ? postgresGuard : mysqlGuard)(app.source, {
+      table,
+      idleMs: 60_000,
+      ...(hasOpener && { openWith: app.openWith }),
+    })
     return {
       app,
       guard,
@@ -264,6 +268,62 @@ function eachTests(setup: Setup, name: string): void {
     })
 }
 
+function openWithTests(setup: Setup): void {
+  const withOpener = (t: TestContext) => setup(t, { hasOpener: true })
+
+  test("openWith: a service's work commits with the marker, even if an enclosing method fails", async (t) => {
+    const { app, guard, lease, credit, balance, warnings } = await withOpener(t)
+    const deliver = (fence) =>
+      guard.once(
+        lease(fence),
+        'event',
+        blind(() => credit().then(() => failIf(fence === 1))),
+      )
+    await assert.rejects(deliver(1), LATE)
+    assert.equal(await balance(), 0)
+    await assert.rejects(
+      app.method(() => deliver(2).then(() => failIf(true))),
+      LATE,
+    )
+    assert.deepEqual([await deliver(3), await balance(), warnings], [{ ran: false }, 1, []])
+    await assert.rejects(
+      guard.write(lease(2), () => credit()),
+      isStaleFence,
+    )
+  })
+
+  test('openWith: a service may make a joined call of its own', async (t) => {
+    const { app, guard, lease, joined, credit, balance } = await withOpener(t)
+    const service = () => app.method(() => joined().once(lease(), 'inner', () => credit()))
+    await assert.rejects(
+      guard.write(lease(), () => service().then(() => failIf(true))),
+      LATE,
+    )
+    await guard.write(lease(), service)
+    await guard.write(lease(), service)
+    assert.equal(await balance(), 1)
+  })
+
+  test('openWith: the items of each() overlap, and the retry commits only the failed one', async (t) => {
+    const { guard, id, other, lease, credit, balance, warnings } = await withOpener(t)
+    let started = 0
+    async function service(item: number, fence: number) {
+      await credit(item)
+      started++
+      await until('both transactions are open', async () => started >= 2)
+      failIf(fence === 1 && item === other)
+    }
+    const attempt = (fence) =>
+      guard.each(lease(fence), { plannedAt }, [id, other], { step: (id) => id, concurrency: 2 }, (item, commit) =>
+        commit(blind(() => service(item, fence))),
+      )
+    assert.deepEqual(await attempt(1).catch(({ steps }) => steps), [{ step: other, error: LATE }])
+    assert.deepEqual([await balance(), await balance(other)], [1, 0])
+    assert.deepEqual(await attempt(2), { done: 1, skipped: 1 })
+    assert.deepEqual([await balance(), await balance(other), warnings], [1, 1, []])
+  })
+}
+
 for (const database of databases) {
   for (const [name, open] of Object.entries(APPLICATIONS)) {
     if (name === 'Sequelize 7' && database.dialect === 'mysql') continue
@@ -271,6 +331,7 @@ for (const database of databases) {
       const setup = useApplication(database, open)
       joinTests(setup)
       eachTests(setup, name)
+      if (!/Sequelize|MikroORM/.test(name)) openWithTests(setup)
       if (!/inject/i.test(name)) plainTests(setup, name)
     })
   }

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import * as fencing from '../../../src/fencing/index.js'
 import { ROOT } from '../host/packaging.js'
 import { CLIENTS, openMikroOrm } from './guarded.js'
-import { joinArgument } from './manual.js'
+import { guardWithOpener, joinArgument } from './manual.js'
 
 export interface Application {
   /** What to pass to `postgresGuard()` or `mysqlGuard()`. */
@@ -13,6 +13,8 @@ export interface Application {
   method(work)
   /** Returns the argument of `join()`. */
   current()
+  /** The guide's option `openWith`, if the library needs it. */
+  readonly openWith?
   /** Adds 1 to a balance as a service does, without being given a transaction. */
   add(id: number): PromiseLike<unknown>
   /** Adds 1 to a balance through `tx`. */
@@ -26,6 +28,12 @@ export const load = createRequire(join(ROOT, 'tools/orms/package.json'))
 const fromGuide = (library: string, scope: object) => () =>
   new Function(...Object.keys(scope), `return ${joinArgument(library).replace(/!$/, '')}`)(...Object.values(scope))
 
+/** Evaluates the options of the guide's guard. */
+function openerFromGuide(library, scope: object) {
+  const [options] = guardWithOpener(library).match(/\{\n {2}openWith:.*?\n\}/s)
+  return new Function(...Object.keys(scope), `return ${options}`)(...Object.values(scope)).openWith
+}
+
 const NEST_ADAPTERS = {
   'Prisma 7': () =>
     new (load('@nestjs-cls/transactional-adapter-prisma').TransactionalAdapterPrisma)({ prismaInjectionToken: 'db' }),
@@ -38,7 +46,7 @@ const NEST_ADAPTERS = {
 }
 
 async function nestjsCls(orm: string, url: string, enableTransactionProxy = false): Promise<Application> {
-  const { ClsPluginTransactional, getTransactionToken, Transactional, TransactionHost } =
+  const { ClsPluginTransactional, getTransactionToken, Propagation, Transactional, TransactionHost } =
     load('@nestjs-cls/transactional')
   const client = await CLIENTS[orm](url)
   const database = { module: class {}, providers: [{ provide: 'db', useFactory: () => client.root }], exports: ['db'] }
@@ -56,6 +64,7 @@ async function nestjsCls(orm: string, url: string, enableTransactionProxy = fals
   const current = proxy ? () => proxy : fromGuide('nestjs-cls', { txHost: app.get(TransactionHost) })
   return {
     source: client.source,
+    openWith: openerFromGuide('nestjs-cls', { txHost: app.get(TransactionHost), Propagation }),
     method(value) {
       const descriptor = { value }
       Transactional()({}, 'method', descriptor)
@@ -79,6 +88,11 @@ export async function typeormTransactional(url: string, isInjected = false) {
   return {
     source,
     accounts,
+    openWith: openerFromGuide('typeorm-transactional', {
+      dataSource,
+      runInTransaction: library.runInTransaction,
+      Propagation: library.Propagation,
+    }),
     method: library.runInTransaction,
     current: isInjected ? () => manager : fromGuide('typeorm-transactional', { dataSource }),
     add: (id) => accounts.increment({ id }, 'balance', 1),

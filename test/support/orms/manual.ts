@@ -60,6 +60,10 @@ export function checkedWrite(name: string, dialect: string): string {
 export const joinArgument = (library: string): string =>
   codeFor(library, section('guides/orms', 'Transactional methods'))
 
+/** The guide's guard with `openWith`, for this library. */
+export const guardWithOpener = (library: 'nestjs-cls' | 'typeorm-transactional'): string =>
+  example('guides/orms', 'Transactional methods', 'ts', library === 'nestjs-cls' ? 0 : 1)
+
 const CHECK_FENCE = exampleFile('src/fencing/sql/check-fence.ts')
 /** The statement and the listener that the comment of `checkFence()` prescribes. */
 export const IDLE_TIMEOUT = CHECK_FENCE.match(/SET LOCAL [^`]+/)[0]

@@ -1,0 +1,92 @@
+/** Encloses a guarded call in a transaction that the guard has not opened, and notices if that transaction ends. */
+import { assertNotLost } from '../../ended.js'
+import { forbidCommit } from '../early-commit.js'
+import { wrapDriverError } from '../errors.js'
+import type { FenceTable } from '../fence-table.js'
+import { classifyError, hasState } from '../orm/errors.js'
+import {
+  explainMysqlSavepoint,
+  isSavepointGone,
+  type OrmSession,
+  postgresSession,
+  type Query,
+  release,
+} from '../orm/sessions.js'
+import type { Run, Statement } from '../statement.js'
+import { type Call, watchOf } from '../transaction.js'
+import { inTurn } from './turns.js'
+
+/** A transaction that the application or its library has opened. */
+export interface Borrowed<Client> {
+  readonly transaction: Client
+  readonly query: Query
+  /** Returns the same object for all calls in one transaction, if `transaction` can stand for several. */
+  identity?(): object | undefined
+  /** Writes the changes that the ORM has only noted. */
+  flush?(): Promise<void> | undefined
+}
+
+/** On PostgreSQL, this is a cursor that keeps the transaction from committing. On MySQL, it is a savepoint. */
+export interface Bracket {
+  readonly name: string
+  /** Unset on MySQL, which has no timeout for one transaction. A session's timeout would outlast it. */
+  readonly session: OrmSession | undefined
+  /** Sends a statement of the guard's own. */
+  send(statement: Statement): Promise<unknown>
+  /** Like `send`, for a statement that uses the fence table. */
+  readonly run: Run
+  /** Ends the call. Rejects if the transaction has ended or failed, or if a lease is lost. */
+  close(call: Call): Promise<void>
+}
+
+interface Settings {
+  readonly table: FenceTable
+  readonly idleMs: number
+  /** Creates the error for a client that is in no transaction. */
+  outsideError(cause: unknown): Error
+}
+
+/** On PostgreSQL, a guard's statement fails with this error if another branch has ended the transaction. */
+const DIVISION_BY_ZERO = /^22012$/
+/** MySQL refuses a table that is newer than the transaction's snapshot. */
+const TABLE_IS_NEWER = /^(?:1412|ER_TABLE_DEF_CHANGED)$/
+
+function explain(error: unknown, { table, outsideError }: Settings): unknown {
+  if (table.dialect === 'postgres') return hasState(error, DIVISION_BY_ZERO) ? outsideError(error) : error
+  if (!hasState(error, TABLE_IS_NEWER)) return error
+  const message =
+    `the fence table ${table.tableName.table} was created after this transaction's first read, so MySQL cannot use ` +
+    'it here. Roll back and try again. To prevent this, create the table in a migration'
+  return wrapDriverError(message, error)
+}
+
+/** Opens a bracket after the transaction's earlier calls have ended. If `work` fails, the bracket stays open. */
+export function inBracket<T>(
+  borrowed: Borrowed<unknown>,
+  settings: Settings,
+  work: (bracket: Bracket) => Promise<T>,
+): Promise<T> {
+  const { transaction, query } = borrowed
+  const { table, idleMs, outsideError } = settings
+  const isMysql = table.dialect === 'mysql'
+  const watch = watchOf(table, classifyError)
+  // A proxy that stands for the current transaction answers valueOf() with the real one.
+  const identity: object = borrowed.identity?.() ?? Object(transaction).valueOf?.() ?? transaction
+  return inTurn(identity, async (name) => {
+    const savepoint = `SAVEPOINT ${name}`
+    const session = isMysql ? undefined : postgresSession(query, idleMs, { requiredCursor: name })
+    const send = (statement: Statement) =>
+      (session?.run ?? query)(statement).catch((error: unknown) => Promise.reject(explain(error, settings)))
+    const run: Run = (statement) => watch.observe(`${table.dialect}Guard`, statement.sql, send(statement))
+    async function close({ claims }: Call): Promise<void> {
+      for (const { lease } of claims) assertNotLost(lease)
+      await release(query, isMysql ? `RELEASE ${savepoint}` : `CLOSE ${name}`)
+    }
+    // Outside a transaction, the cursor fails at once, and a savepoint ends with its own statement.
+    for (const each of isMysql ? [savepoint, `RELEASE ${savepoint}`, savepoint] : [forbidCommit(name)])
+      await query(each).catch((error: unknown) => {
+        throw hasState(error, /^22P02$/) || isSavepointGone(error) ? outsideError(error) : explainMysqlSavepoint(error)
+      })
+    return work({ name, session, send, run, close })
+  })
+}
