@@ -7,6 +7,9 @@
  * lease, which is in the same database and has connections of its own, and inserting pg-boss's jobs. A retry repeats
  * the whole job, and must skip every item. The relay counts the server's ReadyForQuery messages as round trips.
  *
+ * A second table has items that call a `@Transactional()` service, also with transactions of 300 ms. It has a tenth of
+ * the items, because joined transactions take turns.
+ *
  * The run fails unless each item is done once. It reports a missed goal without failing.
  *
  * - `--items N` sets the number of items.
@@ -29,6 +32,7 @@ export const summary = 'each() beside plain transactions and pg-boss: [--items 2
 
 const ROUND_TRIP_MS = 20
 const GOAL_RATIO = 2
+const GOAL_OPEN_WITH_RATIO = 4
 const GOAL_RETRY_ROUND_TRIPS = 30
 const READY_FOR_QUERY = 'Z'.charCodeAt(0)
 
@@ -137,17 +141,44 @@ function printGoals(results: ReadonlyMap<BatchContestantId, Result>, items: numb
   )
 }
 
+function printServices(results: ReadonlyMap<BatchContestantId, Result>, items: number): void {
+  console.log(
+    `\n${items.toLocaleString('en')} items, which \`each()\` passes to a service of nestjs-cls on Prisma 7.\n`,
+  )
+  const rows = [...results].map(([id, { first, retry }]) => [
+    BATCH_CONTESTANTS[id].name,
+    `${BATCH_CONTESTANTS[id].serviceMs} ms`,
+    (items / first.seconds).toFixed(1),
+    (first.roundTrips / items).toFixed(1),
+    String(retry?.roundTrips),
+  ])
+  console.log(
+    table(['Method', "Service's time", 'Items a second', 'Round trips an item', 'Round trips of a retry'], rows),
+  )
+  const [opened, joined] = [results.get('open-with-300ms'), results.get('join-300ms')]
+  if (!opened || !joined) return
+  const ratio = joined.first.seconds / opened.first.seconds
+  console.log(
+    `\n- goal: at 300 ms, \`openWith\` has ${GOAL_OPEN_WITH_RATIO} times the rate of \`join()\`; ` +
+      `goal met: ${ratio >= GOAL_OPEN_WITH_RATIO ? 'yes' : 'no'}, with ${ratio.toFixed(1)} times`,
+  )
+}
+
 export async function run(args: readonly string[]): Promise<void> {
   const options = { items: { type: 'string', default: '2000' }, only: { type: 'string' } } as const
   const { values } = parseArgs({ args: [...args], options })
   const items = parseItems(values.items, 1)
   const ids = parseOnly(values.only, Object.keys(BATCH_CONTESTANTS) as BatchContestantId[])
   if (ids.some((id) => id.startsWith('pg-boss'))) installSchedulers()
+  const serviceItems = Math.ceil(items / 10)
   const results = new Map<BatchContestantId, Result>()
+  const serviceResults = new Map<BatchContestantId, Result>()
   for (const id of ids) {
     console.error(id)
-    results.set(id, await measure(id, items))
+    if (BATCH_CONTESTANTS[id].serviceMs === undefined) results.set(id, await measure(id, items))
+    else serviceResults.set(id, await measure(id, serviceItems))
   }
-  printResults(results, items)
+  if (results.size > 0) printResults(results, items)
   printGoals(results, items)
+  if (serviceResults.size > 0) printServices(serviceResults, serviceItems)
 }

@@ -22,6 +22,8 @@ export interface BatchContestant {
   readonly name: string
   /** How many items share a transaction. */
   readonly size: number
+  /** Set for the comparison of services, which has fewer items. Each INSERT then lasts this much longer. */
+  readonly serviceMs?: number | undefined
   /** False if nothing records which items are done. */
   readonly canRetry: boolean
   /** Connects, and creates the library's tables. */
@@ -45,7 +47,8 @@ const CLIENT_NAMES = { 'the driver': '`pg`', Drizzle: 'Drizzle', 'Prisma 7': 'Pr
 type ClientName = keyof typeof CLIENT_NAMES
 
 const idsOf = (items: number): number[] => Array.from({ length: items }, (_, id) => id)
-const insertOf = (id: number): string => `INSERT INTO invoices VALUES (${id})`
+const insertOf = (id: number, ms = 0): string =>
+  ms > 0 ? `INSERT INTO invoices SELECT ${id} FROM pg_sleep(${ms / 1_000})` : `INSERT INTO invoices VALUES (${id})`
 /** The queries overlap, so the pool opens all its connections. */
 const fillPool = (query: (text: string) => PromiseLike<unknown>) =>
   Promise.all(Array.from({ length: POOL_SIZE }, () => query('DO $$ BEGIN PERFORM pg_sleep(0.3); END $$')))
@@ -85,6 +88,35 @@ const each = (clientName: ClientName, size: number): BatchContestant => ({
   },
 })
 
+/** Each item calls a `@Transactional()` service of nestjs-cls, on Prisma 7. */
+const services = (way: 'openWith' | 'join', serviceMs: number): BatchContestant => ({
+  name: way === 'openWith' ? '`each()` with `openWith`' : '`each()` with `join()` and a bare `commit()`',
+  size: 1,
+  serviceMs,
+  canRetry: true,
+  async start({ url, items }) {
+    const { connect } = await import('../../src/connect/index.js')
+    const { postgresGuard } = await import('../../src/fencing/index.js')
+    const { APPLICATIONS } = await import('../../test/support/orms/ambient.js')
+    const leases = await connect(`${url}?locks=table`)
+    const { source, openWith, method, current } = await APPLICATIONS['nestjs-cls with Prisma 7'](url)
+    await fillPool((text) => current().$executeRawUnsafe(text))
+    const guard = postgresGuard(source, way === 'openWith' ? { openWith } : {})
+    await leases.run('warm-up', (lease) => guard.advance(lease))
+    const run = { plannedAt: new Date() }
+    const service = (id: number) => method(async () => current().$executeRawUnsafe(insertOf(id, serviceMs)))
+    const options = { step: (id: number) => id, concurrency: CONCURRENCY }
+    return () =>
+      leases.run('billing', (lease) =>
+        guard.each(lease, run, idsOf(items), options, async (id, commit) => {
+          if (way === 'openWith') return commit(() => service(id))
+          await method(() => guard.join(current()).once(lease, { ...run, step: id }, () => service(id)))
+          return commit()
+        }),
+      )
+  },
+})
+
 const plain = (clientName: ClientName): BatchContestant => ({
   name: `Plain transactions, ${CLIENT_NAMES[clientName]}`,
   size: 1,
@@ -99,9 +131,10 @@ const plain = (clientName: ClientName): BatchContestant => ({
   },
 })
 
-const pgBoss = (size: number): BatchContestant => ({
+const pgBoss = (size: number, serviceMs?: number): BatchContestant => ({
   name: `pg-boss ${versionOf('pg-boss')}`,
   size,
+  serviceMs,
   canRetry: true,
   async start({ url, items, untilCommitted }) {
     const { PgBoss } = load<{ PgBoss: new (options: object) => PgBoss }>('pg-boss')
@@ -120,7 +153,7 @@ const pgBoss = (size: number): BatchContestant => ({
       pollingIntervalSeconds: 0.5,
     }
     const work = async (batch: Job[], tx: Executor) => {
-      for (const { data } of batch) await tx.executeSql(insertOf(data.id))
+      for (const { data } of batch) await tx.executeSql(insertOf(data.id, serviceMs))
     }
     let isWorking = false
     return async () => {
@@ -142,6 +175,12 @@ export const BATCH_CONTESTANTS = {
   'each-pg-20': each('the driver', 20),
   'each-drizzle-20': each('Drizzle', 20),
   'pg-boss-20': pgBoss(20),
+  'open-with': services('openWith', 0),
+  join: services('join', 0),
+  'pg-boss-0ms': pgBoss(1, 0),
+  'open-with-300ms': services('openWith', 300),
+  'join-300ms': services('join', 300),
+  'pg-boss-300ms': pgBoss(1, 300),
 } satisfies Record<string, BatchContestant>
 
 export type BatchContestantId = keyof typeof BATCH_CONTESTANTS
