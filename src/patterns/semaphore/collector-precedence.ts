@@ -1,3 +1,11 @@
+/**
+ * Keeps callers of one permit from starving a collector. The collector is the one caller of `acquireMany()` or
+ * `runMany()` that may keep some permits while it waits for the rest (see `permit-group.ts`).
+ *
+ * On some stores, a collector has to poll for its permits. Each permit that becomes free would then go to a process
+ * that is closer to the store, or that waits in the store's queue. So once a collector has waited for a while, other
+ * processes stop asking for permits until it has finished.
+ */
 import { ActiveLease } from '../../core/active-lease.js'
 import { PartObservers } from '../../core/events.js'
 import type { PatternHost } from '../../core/host.js'
@@ -6,14 +14,21 @@ import { sleep } from '../../runtime/environment.js'
 import { acquirePart, type CompositeCall, partRequest } from '../composite-call.js'
 import { collectorKey, precedenceKey } from '../shared-keys.js'
 
-/** How often a waiting process looks for a collector, and how long that collector must have waited. */
+/**
+ * How often a process checks whether another process has a collector. It is also how long a collector must have waited
+ * before callers of one permit let it go first.
+ */
 const INTERVAL_MS = 1_000
-/** How often it looks while it defers to a collector. */
+/** Once a process has found a collector, it checks this often whether that collector is still waiting. */
 export const PRECEDENCE_POLL_MS = 250
 
 /**
- * On a store with a limited queue, holds the precedence key from one interval into `collect` until its end. Such a
- * store may not tell one holder of the collector key from the next, but this key is free for an interval between them.
+ * Runs `collect`, the collector's wait for its permits. On a store with `hasLimitedQueue` (MySQL named locks), it also
+ * holds the precedence key, from `INTERVAL_MS` after the start of that wait until its end.
+ *
+ * Other processes normally inspect the collector key to see how long its holder has waited. Such a store may not tell
+ * one holder of a key from the next, so a series of collectors would look like one that waits for ever. The processes
+ * therefore inspect the precedence key, which is free for `INTERVAL_MS` between two collectors.
  */
 export async function withPrecedence<T>(call: CompositeCall, collect: () => Promise<T>): Promise<T> {
   const { host, key } = call
@@ -33,9 +48,10 @@ export async function withPrecedence<T>(call: CompositeCall, collect: () => Prom
 }
 
 /**
- * Decides when callers of one permit defer to a caller of `acquireMany()` in another process. A collector
- * that has to poll would otherwise lose every permit to processes that are closer to the store, or in its queue. Only
- * later callers defer to it, so a series of collectors cannot starve them in turn.
+ * Decides when this process's callers of one permit must stand back for a collector in another process.
+ *
+ * Only callers that began to wait after the collector stand back. If earlier ones did too, a series of collectors could
+ * keep them waiting for ever.
  */
 export class CollectorPrecedence {
   readonly #host: PatternHost
@@ -55,7 +71,10 @@ export class CollectorPrecedence {
     return this.#collector !== undefined && this.#collector.since < Math.min(startedAt, this.#now() - INTERVAL_MS)
   }
 
-  /** Looks for a collector in the background, if that is due. */
+  /**
+   * Asks the store whether a collector is waiting, unless it was asked recently. The answer arrives in the background,
+   * and affects later calls of `isAheadOf`.
+   */
   refresh(): void {
     const sentAt = this.#now()
     if (this.#isInspecting || sentAt < this.#inspectedAt + (this.#collector ? PRECEDENCE_POLL_MS : INTERVAL_MS)) return

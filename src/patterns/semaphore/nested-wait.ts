@@ -11,16 +11,22 @@ import { formatMs } from '../../util/message-style.js'
 interface Holder {
   readonly host: PatternHost
   readonly key: string
-  /** Unset when the work ends, because a timer or socket that the work has created can keep this object for long. */
+  /**
+   * The lease on the holder's permits. It is unset when the work ends, because a timer or socket that the work has
+   * created keeps this object alive, and would otherwise keep the lease in memory too.
+   */
   lease: RunnableLease | undefined
 }
 
-/** The holders whose work encloses the running code. */
+/** The permit holders from whose work the current code was called. Nested `run()` calls add one holder each. */
 const context = new AsyncLocalStorage<readonly Holder[]>()
 
 const isHolding = ({ lease }: Holder): boolean => (lease?.remainingMs() ?? 0) > 0
 
-/** Calls `run` in a context that shows that its caller holds permits of the semaphore `key`. */
+/**
+ * Calls `run`, and records in its async context that it holds permits of the semaphore `key`. If the work later waits
+ * for the same semaphore, `watchNestedWait` finds that record.
+ */
 export async function runAsHolder<T>(
   host: PatternHost,
   key: string,
@@ -35,7 +41,10 @@ export async function runAsHolder<T>(
   }
 }
 
-/** Settles as `wait` does. Warns if that takes longer than a TTL while the enclosing work holds a permit. */
+/**
+ * Returns the result of `wait`, a caller's wait for permits. If the caller is work that already holds a permit of the
+ * same semaphore, and the wait lasts longer than a TTL, it warns of a possible deadlock.
+ */
 export function watchNestedWait<T>(
   host: PatternHost,
   key: string,
