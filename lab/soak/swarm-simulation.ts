@@ -1,12 +1,13 @@
 /** Runs every pattern in virtual time, with a store, options and faults that each seed draws. */
 import { inspect, parseArgs } from 'node:util'
+import { runFleets } from '../../test/support/swarm-simulation/fleet-seeds.js'
 import { findMutants, MUTANTS } from '../../test/support/swarm-simulation/mutants.js'
 import { drawPlan } from '../../test/support/swarm-simulation/plan.js'
 import type { Violation } from '../../test/support/swarm-simulation/records.js'
 import { type Coverage, count, playAndCheck, runSwarm } from '../../test/support/swarm-simulation/swarm.js'
 
 export const summary =
-  '[--seeds 2000] [--first 1] [--seed N] [--mutants]: simulates drawn stores, patterns, options and faults'
+  '[--seeds 2000] [--first 1] [--seed N] [--mutants] [--fleets]: simulates drawn stores, patterns, options and faults'
 
 const OPTIONS = {
   seeds: { type: 'string', default: '2000' },
@@ -15,6 +16,8 @@ const OPTIONS = {
   seed: { type: 'string' },
   /** Makes each pattern ignore each of its options in turn, and fails unless a check notices. */
   mutants: { type: 'boolean' },
+  /** Plays minutes in the life of a distribution for each seed, in place of a few seconds of every pattern. */
+  fleets: { type: 'boolean' },
 } as const
 const BATCH = 500
 const MUTANT_LIMIT = 1_000
@@ -22,12 +25,13 @@ const MUTANT_LIMIT = 1_000
 const DETAILED_FAILURES = 3
 
 export async function run(args: readonly string[]): Promise<void> {
-  const { mutants, ...values } = parseArgs({ args: [...args], options: OPTIONS }).values
+  const { mutants, fleets, ...values } = parseArgs({ args: [...args], options: OPTIONS }).values
   if (mutants) return runMutants()
   for (const [name, value] of Object.entries(values))
     if (!/^[1-9]\d{0,14}$/.test(value)) throw new Error(`--${name} must be a positive integer, but got "${value}"`)
   if (values.seed) return replay(Number(values.seed))
   const [first, seeds] = [Number(values.first), Number(values.seeds)]
+  if (fleets) return reportFleets(first, seeds)
   const coverage: Coverage = {}
   let failures = 0
   for (let done = 0; done < seeds; done += BATCH) {
@@ -47,6 +51,13 @@ export async function run(args: readonly string[]): Promise<void> {
   const { user, system } = process.cpuUsage()
   const cpuMs = ((user + system) / 1_000 / seeds).toFixed(1)
   console.log(`\nSeeds ${first} to ${first + seeds - 1}: ${failures} failed, ${cpuMs} ms of CPU per seed`)
+}
+
+async function reportFleets(first: number, seeds: number): Promise<void> {
+  const failures = await runFleets({ first, seeds })
+  for (const failure of failures) console.log(`FAIL ${failure}`)
+  console.log(`Fleets ${first} to ${first + seeds - 1}: ${failures.length} broken promises`)
+  if (failures.length > 0) process.exitCode = 1
 }
 
 async function runMutants(): Promise<void> {

@@ -14,11 +14,13 @@ export const NAMES_INFIX = '#holdfast-names-'
 export const INBOX_KEY = '#holdfast-inbox'
 /** Begins the key of a replica's record. A number follows. */
 export const REPLICA_PREFIX = '#holdfast-replica-'
+/** Ends the key of a distribution's roster. With a hyphen and a number, it ends the key of a replica's seat. */
+export const ROSTER_SUFFIX = '#holdfast-roster'
 
 /** Matches the keys that end in one of `endings`, which are regular expressions. */
 export const endingIn = (...endings: string[]): RegExp => new RegExp(`(?:${endings.join('|')})$`)
 
-/** Matches the keys of the records that jobs keep. The application never receives their tokens. */
+/** Matches the keys of the records that jobs and distributions keep. The application never receives their tokens. */
 export const JOB_RECORD_KEY = /* @__PURE__ */ endingIn(
   HISTORY_SUFFIX,
   ARCHIVE_SUFFIX,
@@ -27,6 +29,7 @@ export const JOB_RECORD_KEY = /* @__PURE__ */ endingIn(
   `${NAMES_INFIX}\\d+`,
   INBOX_KEY,
   `${REPLICA_PREFIX}\\d+`,
+  ROSTER_SUFFIX,
 )
 
 /** The label of a reader that holds the key of a read-write lease only while it takes its place. */

@@ -12,6 +12,7 @@ import { ONCE_OPTIONS } from '../../../src/jobs/run/once.js'
 import { NEXT_RUNS_OPTIONS } from '../../../src/jobs/schedule/next-runs.js'
 import { SCHEDULE_OPTIONS } from '../../../src/jobs/schedule/options.js'
 import { REVOKE_OPTIONS } from '../../../src/leases.js'
+import { DISTRIBUTE_OPTIONS } from '../../../src/patterns/distribution/options.js'
 import { ELECT_OPTIONS } from '../../../src/patterns/election/election.js'
 import { LEADERS_OPTIONS } from '../../../src/patterns/election/leaders.js'
 import { READ_WRITE_OPTIONS } from '../../../src/patterns/read-write/read-write.js'
@@ -36,6 +37,7 @@ export const OPTION_NAMES = {
   clearHistory: CLEAR_HISTORY_OPTIONS,
   reportProgress: PROGRESS_FIELDS,
   elect: ELECT_OPTIONS,
+  distribute: DISTRIBUTE_OPTIONS,
   leaders: LEADERS_OPTIONS,
   semaphore: SEMAPHORE_OPTIONS,
   readWrite: READ_WRITE_OPTIONS,

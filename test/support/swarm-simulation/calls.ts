@@ -187,6 +187,17 @@ const PERFORMERS: Record<string, (context: Context) => Promise<Call['result']>> 
     world.tally.expect('exclusion', call, !election.isLeader, () => 'isLeader is true after the election stopped')
   },
 
+  async distribute(context) {
+    const { world, call, options } = context
+    const keys = call.action.keys.map((key) => key.replace('spread:', ''))
+    const distribution = call.client.leases.distribute('spread', keys, options, (_key, lease) =>
+      work(world, call, lease).then(() => void lease.release()),
+    )
+    await new Promise((resolve) => stopLater(context, () => distribution.stop().then(resolve)))
+    const held = distribution.heldKeys()
+    world.tally.expect('exclusion', call, held.length === 0, () => `it has ${held} after it stopped`)
+  },
+
   async adopt({ world, call, options, token }) {
     await workAndRelease(world, call, await call.client.leases.adopt(token as string, options))
   },

@@ -1,5 +1,5 @@
 /** The promises about waiting, cancellation and `close()`. */
-import { atLeast, atMost, revocationsOf, sharesKey } from './check-holds.js'
+import { atLeast, atMost, hasTerms, revocationsOf, sharesKey } from './check-holds.js'
 import type { Client } from './client.js'
 import { CANCELLED, type Call, ms } from './records.js'
 import { freedAt, HISTORY_MS, isHistoryShared, overrunMs, pollMs, storeCallMs } from './timing.js'
@@ -128,7 +128,7 @@ function checkStop(world: World, call: Call): void {
     (promise !== 'close ends calls' || !(client.closing?.options.acceptCalls || mayDrainJob(world, client)))
   )
     tally.expect(promise, call, settledAt <= stoppedAt, () => `it was stopped at ${ms(stoppedAt)}, but went on`)
-  if (action.pattern !== 'elect') return
+  if (!hasTerms(call)) return
   const term = holds.find((hold) => hold.from <= stoppedAt && hold.until() > stoppedAt)
   if (term) tally.expect(promise, call, term.signalledAt <= stoppedAt, () => 'the leader was not told to stop')
   for (const hold of holds) {
@@ -143,6 +143,8 @@ function checkStop(world: World, call: Call): void {
       () => `it drained for ${ms(drainedMs)}`,
     )
   }
+  // A distribution has no promise that shows when a signal or close() has ended it.
+  if (action.pattern === 'distribute') return
   const lastAt = Math.max(stoppedAt, ...holds.map((hold) => hold.doneAt ?? 0))
   const lingersMs = action.work.step === 'release' ? action.work.ms : 0
   tally.expect(promise, call, settledAt <= lastAt + lingersMs + storeMs, () => `it stopped only at ${ms(settledAt)}`)
@@ -224,7 +226,7 @@ function checkClose(world: World, client: Client): void {
   for (const hold of holds) {
     const { call, loss } = hold
     const isLate = hold.until() > Math.max(at + atMost(drainMs), hold.from)
-    const isEarly = loss?.reason === 'closed' && loss.at < at + atLeast(drainMs) && call.action.pattern !== 'elect'
+    const isEarly = loss?.reason === 'closed' && loss.at < at + atLeast(drainMs) && !hasTerms(call)
     const describe = () => `close() began at ${ms(at)}, and the lease ended at ${ms(hold.until())}`
     tally.expect(drainMs > 0 ? 'drainMs' : 'close ends calls', call, !isLate && !isEarly, describe)
   }

@@ -9,6 +9,8 @@ const ROUNDING_MS = 1e-6
 export const atLeast = (durationMs: number) => durationMs * (1 - 2 * DRIFT) - 1
 export const atMost = (durationMs: number) => durationMs * (1 + 2 * DRIFT) + 1
 
+export const hasTerms = ({ action }: Call): boolean => /^(elect|distribute)$/.test(action.pattern)
+
 export const sharesKey = (a: Call, b: Call): boolean =>
   a.options.namespace === b.options.namespace && a.action.keys.some((key) => b.action.keys.includes(key))
 
@@ -104,7 +106,7 @@ function checkLoss(world: World, hold: Hold): void {
   if (!world.isCalm) return
   const isRevoked =
     revocationsOf(world, { call, key: action.pattern === 'permits' ? action.keys[0] : hold.key }).length > 0
-  const isDrained = action.pattern === 'elect' && (call.stoppedAt !== undefined || action.work.step === 'resign')
+  const isDrained = hasTerms(call) && (call.stoppedAt !== undefined || action.work.step === 'resign')
   const excuses = {
     expired: !options.heartbeat,
     'max-hold': options.maxHoldMs !== undefined,

@@ -79,6 +79,8 @@ const MIXES: readonly [weight: number, ...Pattern[]][] = [
   [3, 'elect', 'elect', 'elect', 'leaders'],
   [2, 'adopt', 'lease'],
 ]
+/** A distribution has keys of its own, so it runs beside the other patterns in some of the seeds. */
+const DISTRIBUTES_EVERY = 12
 const WEIGHTED_MIXES = MIXES.flatMap(([weight, ...mix]) => Array<Pattern[]>(weight).fill(mix))
 const KEYS: Partial<Record<Pattern, string>> = { permit: 'pool', permits: 'pool', read: 'doc', write: 'doc' }
 
@@ -174,6 +176,9 @@ export function drawPlan(seed: number): Plan {
       case 'elect':
       case 'leaders':
         return { ...action, stopAfterMs }
+      case 'distribute':
+        // A replica takes its first key after three seconds.
+        return { ...action, keys: ['spread:a', 'spread:b'], stopAfterMs: 3_000 + stopAfterMs }
       case 'revoke': {
         const target = pick(actions)
         return { ...action, at: target.at + pick([5, 200, 600]) * random.next(), keys: [pick(target.keys)] }
@@ -226,6 +231,7 @@ export function drawPlan(seed: number): Plan {
   const faults = [...new Set(kinds)].flatMap((kind) =>
     times(kind === 'minority-down' ? 1 : 1 + random.below(2), () => drawFault(kind)),
   )
+  if (seed % DISTRIBUTES_EVERY === 0) actions.push(...times(2, () => drawAction('distribute')))
   actions.sort((a, b) => a.at - b.at)
   return { seed, store, servers, delayMs, ttlMs, clients, actions, faults }
 }

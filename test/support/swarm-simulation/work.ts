@@ -128,8 +128,8 @@ async function takeStep(world: World, call: Call, handle: Handle, finish: () => 
 /** Asks for the work's own key again. */
 async function nest(world: World, call: Call, lease: Lease): Promise<void> {
   const { client, action, options } = call
-  if (!/^(run|tryRun|runAll|once|elect)$/.test(action.method) || !lease.held) return
-  const isRefused = !options.reentrant && /^(once|elect)$/.test(action.method)
+  if (!/^(run|tryRun|runAll|once|elect|distribute)$/.test(action.method) || !lease.held) return
+  const isRefused = !options.reentrant && /^(once|elect|distribute)$/.test(action.method)
   const nested = await client.leases
     .tryRun(lease.key, ({ owner }) => owner === lease.owner)
     .catch((error) => {
