@@ -1,8 +1,16 @@
-/** How `guard.each()` shares a pool, and what it does if the database restarts. Neither depends on the client. */
+/** What `guard.each()` does with a real pool and a slow or restarting server. None of it depends on the client. */
 import assert from 'node:assert/strict'
+import { createReadStream } from 'node:fs'
+import { mkdtempDisposable, open, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { PassThrough } from 'node:stream'
 import { after, before, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import pg from 'pg'
 import { postgresGuard } from '../../../src/fencing/index.js'
+import { testLeases } from '../../../src/verification/testing/index.js'
 import { type PostgresServer, postgresServer } from '../../support/servers/postgres.js'
 import { until } from '../../support/waiting/until.js'
 
@@ -89,4 +97,132 @@ test('goes on after a restart if its items have repeated their commits until the
   }
   const result = await guard.each(lease('restart'), run, range(4), { ...options, concurrency: 1 }, work)
   assert.deepEqual(result, { done: 4, skipped: 0 })
+})
+
+/** Resolves with the call's error, and fails instead of hanging. */
+async function failure(call) {
+  let outcome: unknown[] | undefined
+  Promise.allSettled([call]).then((results) => {
+    outcome = results
+  })
+  await until('the call ends', async () => outcome !== undefined)
+  assert.equal(outcome[0].status, 'rejected')
+  return outcome[0].reason
+}
+
+/** A source that is already running gets well ahead while this guard records the token. */
+function slowGuard(t) {
+  const pool = openPool(t, 9)
+  let delay: Promise<void> | undefined
+  async function connect() {
+    delay ??= sleep(200)
+    return delay.then(() => pool.connect())
+  }
+  return postgresGuard({ totalCount: 0, options: pool.options, connect })
+}
+
+async function* wrapped(source) {
+  for await (const item of source) yield item
+}
+
+test('no line of a file is lost while the token is recorded', { timeout: 60_000 }, async (t) => {
+  await using folder = await mkdtempDisposable(join(tmpdir(), 'holdfast-'))
+  const file = join(folder.path, 'rows.csv')
+  // readline pauses its input once 1,024 lines are waiting.
+  await writeFile(
+    file,
+    range(1_500).map((id) => `${id},${'x'.repeat(100)}\n`),
+  )
+  const lines = () => createInterface({ input: createReadStream(file) })
+  const sources = [async () => (await open(file)).readLines(), lines, () => wrapped(lines())]
+  for (const [index, source] of sources.entries()) {
+    const byId = { ...options, step: (line) => line.split(',')[0] }
+    const result = await slowGuard(t).each(lease('file'), run, await source(), byId, (_, commit) => commit())
+    assert.deepEqual(result, index === 0 ? { done: 1_500, skipped: 0 } : { done: 0, skipped: 1_500 })
+  }
+})
+
+test('no error of a source is lost while the token is recorded', async (t) => {
+  const missing = () => createReadStream(new URL('no such file', import.meta.url))
+  const lines = () => createInterface({ input: missing() })
+  for (const source of [lines, () => wrapped(lines()), () => wrapped(missing())]) {
+    const error = await failure(slowGuard(t).each(lease('missing'), run, source(), options, assert.fail))
+    assert.equal(error.code, 'ENOENT')
+  }
+})
+
+for (const [when, reason, end] of [
+  ['the lease is lost', /./, (lose) => lose('waiting')],
+  ['another branch of the work throws', 'work-failed', () => Promise.reject(new Error('another branch'))],
+])
+  test(`the wait for a connection ends if ${when}`, async (t) => {
+    const [pool, stream] = [openPool(t, 1), new PassThrough()]
+    const { leases, lose, close } = testLeases()
+    t.after(close)
+    const taken = await pool.connect()
+    let call: Promise<unknown>
+    function work(lease) {
+      call = postgresGuard(pool).each(lease, run, stream, options, assert.fail)
+      return Promise.all([call, until('it waits', async () => pool.waitingCount > 0).then(() => end(lose))])
+    }
+    const ended = failure(leases.run('waiting', work)).then(() => failure(call))
+    const error = await ended.finally(() => taken.release())
+    assert.throws(() => assert.fail(error), { code: 'ERR_LEASE_LOST', reason })
+    assert.equal(stream.destroyed, true)
+  })
+
+test('an abort closes a cursor whose connection a running item is waiting for', async (t) => {
+  const pool = openPool(t, 1)
+  const stop = new AbortController()
+  let client: pg.PoolClient
+  let committedItems = 0
+  async function* cursor() {
+    try {
+      yield* range(2_000)
+    } finally {
+      client.release()
+    }
+  }
+  async function work(_item, commit) {
+    client = await pool.connect()
+    const committed = commit()
+    await until('the step waits', async () => pool.waitingCount > 0)
+    stop.abort()
+    await committed
+    committedItems++
+  }
+  const holder = { ...lease('closing'), signal: stop.signal }
+  const error = await failure(postgresGuard(pool).each(holder, run, cursor(), { ...options, concurrency: 1 }, work))
+  assert.deepEqual([error, committedItems], [stop.signal.reason, 1])
+})
+
+test('deleting old markers reads each of them only a few times', async (t) => {
+  const pool = openPool(t, 1)
+  const guard = postgresGuard(pool, { table: 'pruned' })
+  const night = (time) =>
+    guard.each(lease('nightly'), { plannedAt: new Date(time) }, [1], options, (_, commit) => commit())
+  const daysAgo = (days) => Date.now() - days * 86_400_000
+  const insert = (days, count, committedAt = daysAgo(days)) =>
+    pool.query(`INSERT INTO pruned SELECT $1::text || n, '', $2 FROM generate_series(1, $3::int) AS n`, [
+      `holdfast:once:["default","nightly"]:time:${new Date(daysAgo(days)).toISOString()}:`,
+      committedAt,
+      count,
+    ])
+  await night(daysAgo(93))
+  // The markers of a recent backfill stay, and come before those to delete.
+  await insert(93, 3_000, Date.now())
+  await insert(92, 10_000)
+  for (const days of range(89)) await insert(days, 1_000)
+  // With the default costs, PostgreSQL prefers to scan a table that is this small.
+  await pool.query('ANALYZE pruned; SET random_page_cost = 1.1')
+  async function counters() {
+    await pool.query('SELECT pg_stat_force_next_flush()')
+    const columns = '(seq_tup_read + idx_tup_fetch)::int AS read, n_tup_del::int AS deleted'
+    return (await pool.query(`SELECT ${columns} FROM pg_stat_user_tables WHERE relname = 'pruned'`)).rows[0]
+  }
+  const start = await counters()
+  await night(Date.now())
+  const { read, deleted } = await counters()
+  assert.equal(deleted, 10_000)
+  assert.ok(read - start.read <= 4 * deleted, `${read - start.read} rows were read`)
 })

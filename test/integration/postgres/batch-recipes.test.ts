@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { after, describe, type TestContext, test } from 'node:test'
-import { between, max, sql } from 'drizzle-orm'
+import { between, gt, max, sql } from 'drizzle-orm'
 import { drizzle } from 'drizzle-orm/node-postgres'
 import { integer, pgTable, text } from 'drizzle-orm/pg-core'
 import pg from 'pg'
@@ -112,6 +112,30 @@ describe('billing every customer', () => {
     await job.assertBilledOnce()
     assert.deepEqual([job.repeated().length, Math.min(...job.repeated())], [16, 11])
   })
+})
+
+test("the generator of pages reads every row, and sees a former holder's last update", async (t) => {
+  const { resource } = await setUp(t, 'CREATE TABLE customers AS SELECT generate_series(1, 501) AS id, 0 AS balance')
+  const customers = pgTable('customers', { id: integer('id'), balance: integer('balance') })
+  const guard = postgresGuard(drizzleTransactions(db), { resource })
+  const code = example('guides/batch-jobs', 'Long lists and files', 'js')
+  const allCustomers = await runExample(code, { guard, db, customers, gt }, 'allCustomers')
+  const [written, lease, balances] = [deferred(), { key: 'billing', fence: 2n }, []]
+  const former = guard.write({ ...lease, fence: 1n }, async (tx) => {
+    await tx.update(customers).set({ balance: 100 })
+    written.resolve()
+    await until(
+      'the next holder waits',
+      async () => (await column('SELECT 1 FROM pg_locks WHERE NOT granted')).length > 0,
+    )
+  })
+  await written.promise
+  const work = ({ balance }, commit) => balances.push(balance) && commit()
+  await Promise.all([
+    former,
+    guard.each(lease, 'pages', allCustomers(lease), { step: ({ id }) => id, concurrency: 8 }, work),
+  ])
+  assert.deepEqual(balances, Array(501).fill(100))
 })
 
 test('a backfill that has failed updates only the remaining range, and shows its progress', async (t) => {

@@ -59,6 +59,30 @@ export function eachContract(context) {
     )
   })
 
+  if (!isSerializable)
+    test('after a deadlock, the steps of each() take turns until a call under that name has succeeded', async () => {
+      const { guard, lease } = await setUp()
+      const accounts = [await setUp(), await setUp()]
+      const each = (items, work) => guard.each({ ...lease }, 'transfers', items, { step, concurrency: 2 }, work)
+      let [locked, open, most] = [0, 0, 0]
+      async function transfer(tx, item) {
+        await accounts[item % 2].add(tx)
+        // The first two steps each hold one account before they ask for the other.
+        if (++locked < 2) await until('both have a lock', async () => locked >= 2)
+        await accounts[1 - (item % 2)].add(tx)
+      }
+      const work = (item, commit) =>
+        commit(async (tx) => {
+          most = Math.max(most, ++open)
+          await transfer(tx, item).finally(() => open--)
+        })
+      await assert.rejects(each(range(8), work), { done: 7, failed: 1 })
+      most = 0
+      assert.deepEqual([await each(range(12), work), most], [{ done: 5, skipped: 7 }, 1])
+      assert.deepEqual(await Promise.all(accounts.map(({ balance }) => balance())), [12, 12])
+      await each([12, 13], (_, commit) => commit((_tx) => ++open && until('both are open', async () => open === 2)))
+    })
+
   test("no step of each() commits after a later holder's advance(), and the later holder does the rest", async () => {
     const { guard, lease, next, add, balance } = await setUp()
     const inStep = Promise.withResolvers<void>()

@@ -1,6 +1,9 @@
 /** Counts the outcomes of the items of `each()`, and reports them as progress. */
-import { BATCH, type BatchReport } from '../../../core/progress.js'
+import type { BatchReport } from '../../../core/progress.js'
 import { type EachResult, type FailedStep, FailedStepsError, MAX_FAILURES } from './types.js'
+
+/** The key under which a job's history finds the {@link BatchReport}. */
+const BATCH = Symbol.for('holdfast.batch')
 
 export class Tally {
   readonly counts = { done: 0, skipped: 0, failed: 0 }
