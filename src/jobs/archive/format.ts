@@ -46,10 +46,11 @@ const isValid = objectOf(
 export const parseArchive = (key: string, values: readonly string[], skipsDamaged = false): Archive =>
   latestValue<Archive>(archiveRecord(key), values, { kind: 'archive', isValid, skipsDamaged }) ?? NO_ARCHIVE
 
-/** Drops old runs until the value fits. */
+/** Drops old runs until the value fits. A list of failed items is left out, because it would displace them. */
 export function encodeArchive(archive: Archive): string {
+  const failure = archive.failure && { ...archive.failure, failedSteps: undefined }
   for (let count = MAX_RECENT_RUNS; ; count--) {
-    const value = stringify({ archive: 1, ...archive, runs: archive.runs.slice(0, count) })
+    const value = stringify({ archive: 1, ...archive, failure, runs: archive.runs.slice(0, count) })
     if (value.length <= MAX_VALUE_LENGTH || count === 0) return value
   }
 }

@@ -21,9 +21,13 @@ export interface JobFailure extends JobRun {
   /**
    * With `recordErrors` or `--record-output`: the error's message or the end of the output.
    *
-   * An error's message is cut to about 2,000 ASCII characters, or 325 of a script such as Japanese. Passwords in URLs
-   * are masked. If the work throws an object without a message, holdfast stores its fields, except those with names
-   * such as `token`. The message stays in the store until another replaces it or you clear the history.
+   * An error's message is cut to about 2,000 ASCII characters, or 325 of a script such as Japanese. If the work throws
+   * an object without a message, holdfast stores its fields, except those with names such as `token`. The message stays
+   * in the store until another replaces it or you clear the history.
+   *
+   * holdfast removes passwords in URLs, and the parameters in an error of Drizzle. It also masks the value of an
+   * environment variable that has at least 12 characters, and a name such as `API_TOKEN`, `DB_PASSWORD`, `APP_SECRET`
+   * or `STRIPE_KEY`. Other secrets remain.
    */
   readonly message?: string
   /** With `recordErrors`: the first five frames of the error's stack, one on each line. */
