@@ -1,5 +1,5 @@
 /** Warnings are printed even with `--quiet`: each one describes a setup that can give wrong results. */
-import { explainHorizon, NOTICE_MS } from '../display/horizon.js'
+import { explainHorizon, NOTICE_MS, RESTORING, RESTORING_MS } from '../display/horizon.js'
 import type { StoreCheck } from '../jobs/store-problems.js'
 import { systemEnvironment } from '../runtime/environment.js'
 import type { LeaseWarning, WarningListener } from '../store.js'
@@ -18,12 +18,14 @@ export function printWarning({ code, message }: LeaseWarning): void {
 }
 
 /** Prints what the dashboard shows above the jobs. The store may report a mismatch as a warning too. */
-export function printStoreCheck({ problems, dataLoss }: StoreCheck): void {
+export function printStoreCheck({ problems, dataLoss }: StoreCheck, isForList = false): void {
   for (const { hidesLeases, message } of problems)
     if (hidesLeases) printWarning({ name: 'HoldfastWarning', code: 'HOLDFAST_CONFIG_MISMATCH', message })
     else say(`warning: ${message}`)
   const agoMs = dataLoss?.agoMs ?? 0
-  if (dataLoss && agoMs < NOTICE_MS) say(explainHorizon({ ...dataLoss, at: systemEnvironment().clock.wall() - agoMs }))
+  if (!dataLoss || agoMs >= NOTICE_MS) return
+  const horizon = explainHorizon({ ...dataLoss, at: systemEnvironment().clock.wall() - agoMs })
+  say(isForList && agoMs < RESTORING_MS ? `${horizon}; ${RESTORING}` : horizon)
 }
 
 /** Whether the warning explains why the store grants nothing yet, which `run` and `doctor` report themselves. */

@@ -4,6 +4,12 @@ import { fullTime } from './wall-time.js'
 /** Nothing may ever replace a lost record, so its notice ends after this time. */
 export const NOTICE_MS = 86_400_000
 
+/** For this long after an event, replicas may still be writing their jobs back. */
+export const RESTORING_MS = 300_000
+
+export const RESTORING =
+  'the list may be incomplete; if the store has lost its data, running replicas restore their jobs within about a minute'
+
 /** An event within the last day, before which the store may lack failures and pauses. */
 export type Horizon = Readonly<{ cause: keyof typeof EVENTS; at: number }>
 

@@ -1,7 +1,7 @@
 import { hasFailed as isFailure } from '../jobs/archive/status.js'
 import type { JobStatus } from '../jobs/history/status.js'
 import { currentOrLastRun } from './job-fields.js'
-import { isAbandoned, isScheduled } from './job-reasons.js'
+import { isAbandoned, isOfCommand, isScheduled } from './job-reasons.js'
 import { isUndone, lastEnded, mayOfferRerun, timeToRerun, undoneTimes, unfinishedRunNow } from './undone.js'
 import { isoTime } from './wall-time.js'
 
@@ -21,9 +21,7 @@ export function remedies(job: JobStatus, suggest: Suggest, wall: number): Remedy
     .sort((a, b) => Number(+b.slot === first) - Number(+a.slot === first))
     .map(({ slot }) => rerun(slot))
   const hasFailed = problem === 'failed' || problem === 'overdue' || (pause && isScheduled(job) && lastHasFailed(job))
-  // A run by hand counts only if it has a slot.
-  if (hasFailed && !isScheduled(job))
-    reruns.push(['to rerun', suggest('run', '--slot', `rerun-${isoTime(wall)}`, '-c', 'COMMAND')])
+  if (hasFailed && !isScheduled(job)) reruns.push(rerunOfSlot(job, suggest, wall))
   else if (hasFailed && !job.runs.some(isUndone) && !job.triggers) reruns.push(['to rerun', suggest('trigger')])
   else if (hasFailed && reruns.length === 0 && hasFailedTrigger(job)) {
     // Under a new time, `guard.once()` would repeat the steps that have committed.
@@ -35,6 +33,17 @@ export function remedies(job: JobStatus, suggest: Suggest, wall: number): Remedy
   if (isAbandoned(job, wall))
     return [['to continue', 'make sure that a scheduler is running and can take the key'], retire]
   return [...reruns, retire]
+}
+
+/**
+ * A run by hand counts only if it has a slot. But inside `holdfast run`, a program that calls `once()` would find its key
+ * held and do nothing, and the job would count as done. The command is therefore offered only after a command has failed.
+ */
+function rerunOfSlot({ runs }: JobStatus, suggest: Suggest, wall: number): Remedy {
+  const failure = runs.find(isFailure)
+  if (failure && isOfCommand(failure) && failure.stoppedBy === undefined)
+    return ['to rerun', suggest('run', '--slot', `rerun-${isoTime(wall)}`, '-c', 'COMMAND')]
+  return ['to retry', 'run the program that calls the job again; if its slot is used up, give that call a new slot']
 }
 
 /** A "Run now" is no planned time, but the operator may want to repeat it, unless it was stopped. */

@@ -101,7 +101,7 @@ async function addExpected(
 async function reportStore(leases: Leases, all: readonly JobStatus[], isCheck = false): Promise<Set<JobStatus>> {
   const { problems, dataLoss } = await checkStore(leases[JOBS], keysToCheck(all))
   // cron mails whatever a check prints to stderr, and the horizon lasts for a day.
-  printStoreCheck({ problems, dataLoss: isCheck ? undefined : dataLoss })
+  printStoreCheck({ problems, dataLoss: isCheck ? undefined : dataLoss }, true)
   return new Set(all.filter((job) => mayBeRunning(job, problems)))
 }
 

@@ -56,8 +56,10 @@ export function commands(all: readonly (readonly [string, string | undefined])[]
   const copyable = (purpose: string, line: string) =>
     html`<div class="command"><code>${line}</code><button class="copy"
       aria-label="Copy: ${purpose}${/ --planned-at( [\d:.TZ-]+)/.exec(line)?.[1]}">Copy</button></div>`
+  // Some advice is a sentence, because no command would be safe.
+  const show = (purpose: string, line: string) => (purpose === 'to retry' ? sentence(line) : copyable(purpose, line))
   return card('Commands', [
-    fields(all.map(([purpose, line]) => [purpose, line && copyable(purpose, line)])),
+    fields(all.map(([purpose, line]) => [purpose, line && show(purpose, line)])),
     all.some(([, line]) => line?.includes(STORE_PLACEHOLDER)) &&
       note(`Replace ${STORE_PLACEHOLDER} with the store's URL. Add --namespace if the application has one.`),
   ])
