@@ -85,7 +85,7 @@ describe('replicas', () => {
   })
 
   test('rest, a deploy, and a key that is revoked, added or removed need no scan by every replica', async () => {
-    const options = { ttlMs: 600_000, onError() {} }
+    const options = { ttlMs: 600_000, rebalanceAfterMs: Infinity }
     const fleet = await Fleet.of(10, 500, options)
     const callsAfter = async (act) => (await fleet.during(() => Promise.all([act(), fleet.run(20_000)]))).calls
     const idle = await callsAfter(() => {})
