@@ -15,6 +15,9 @@ export function peersIn(path: string) {
     /** Loads a peer library. The caller supplies the type, so that the benchmarks compile without the peers. */
     load: <T>(name: string): T => fromPeers(name) as T,
 
+    /** Returns the path of a file that a peer exports. */
+    pathOf: (name: string): string => fromPeers.resolve(name),
+
     /** Installs the peer libraries if any is missing or outdated. */
     installPeers(): void {
       if (hasPinnedPackages(directory)) return
@@ -29,4 +32,4 @@ export function peersIn(path: string) {
   }
 }
 
-export const { load, installPeers, versionOf } = peersIn('bench/peers')
+export const { load, pathOf, installPeers, versionOf } = peersIn('bench/peers')
