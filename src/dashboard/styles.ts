@@ -61,7 +61,7 @@ main { padding-bottom: 24px }
 
 input, select, button, .button { max-width: 100%; height: 34px; padding: 5px 12px; border: 1px solid var(--line);
   border-radius: 7px; background: var(--card); color: inherit; font: inherit; white-space: nowrap }
-button { cursor: pointer; font-weight: 600 }
+button, .primary { cursor: pointer; font-weight: 600 }
 button:hover, .button:hover { border-color: var(--muted); text-decoration: none }
 .primary, .button[aria-current=true] { border-color: var(--text); background: var(--text); color: var(--card) }
 .command { display: flex; align-items: start; gap: 8px; padding: 6px 8px; border-radius: 6px; background: var(--page) }

@@ -137,6 +137,7 @@ describe('the verdict', { concurrency: 3 }, () => {
     }
     const calls = ['jobs', 'history backup', 'jobs --check', 'jobs --json', 'history --json backup']
     assert.deepEqual(await Promise.all(calls.map(countNotices)), [1, 1, 0, 0, 0])
+    assert.match((await cli.run(['jobs', '--store', trusting(server)])).stderr, /the list may be incomplete/)
     server.stepClock(DAY_MS + 5_000)
     assert.equal(await countNotices('jobs'), 0)
   })
