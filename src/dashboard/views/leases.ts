@@ -3,8 +3,10 @@ import { groupPermits, type Row } from '../../display/permits.js'
 import type { Entry } from '../../display/read-write.js'
 import { keyCommand } from '../../display/shell.js'
 import { formatDuration } from '../../util/format-duration.js'
+import { belongsTo } from '../distributions.js'
 import { type Content, html, link } from '../html.js'
-import type { Checked, Listing } from '../snapshots.js'
+import type { Checked, LeaseListing, Listing } from '../snapshots.js'
+import { distributionTable } from './distributions.js'
 import type { View, ViewContext } from './layout.js'
 import { badge, card, commands, empty, filterForm, gapNotice, matches, note, paged, plural, table } from './parts.js'
 
@@ -68,10 +70,13 @@ function leaseTable(rows: readonly Content[][], all: readonly Entry[]): Content 
   return html`<div class="card flush">${table(heads, cells)}</div>`
 }
 
-export function leasesView(listing: Listing<Entry> & Checked, { query }: ViewContext): View {
+export function leasesView(listing: LeaseListing, { query }: ViewContext): View {
   const { items, gap, problems, hasOtherClients } = listing
   const filter = { view: 'leases', q: query.get('q')?.trim() ?? '' }
-  const found = groupPermits(items).filter(({ entries }) =>
+  // A filter shows a distribution's own leases in place of its row.
+  const distributions = filter.q ? [] : listing.distributions
+  const others = items.filter((entry) => !distributions.some((each) => belongsTo(entry, each)))
+  const found = groupPermits(others).filter(({ entries }) =>
     entries.some(({ key, label, waiters = [] }) => matches(filter.q, [key, label, ...waiters])),
   )
   const render = (page: Row[]) =>
@@ -96,7 +101,8 @@ export function leasesView(listing: Listing<Entry> & Checked, { query }: ViewCon
       hasOtherClients &&
         html`<p class="muted">Other clients of this database use session locks. If they have the same namespace, they
           may hold keys that are not listed here.</p>`,
-      found.length > 0 ? paged(found, query.get('page'), filter, render) : nothing,
+      distributionTable(distributions),
+      found.length > 0 ? paged(found, query.get('page'), filter, render) : distributions.length === 0 && nothing,
     ],
   }
 }
