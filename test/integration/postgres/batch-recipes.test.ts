@@ -32,8 +32,8 @@ async function setUp(t: TestContext, tables: string) {
   t.after(() => here.close())
   const outcomes: string[] = []
   for (const replica of [here.leases, here.other]) replica.observeJobs(({ outcome }) => outcomes.push(outcome))
-  const advanceUntil = (what: string, condition: () => boolean) =>
-    until(what, async () => condition() || here.advance(1_000).then(condition), 60_000)
+  const advanceUntil = (what: string, condition: () => boolean, stepMs = 1_000) =>
+    until(what, async () => condition() || here.advance(stepMs).then(condition), 60_000)
   return { ...here, outcomes, advanceUntil, resource: t.name }
 }
 
@@ -60,7 +60,8 @@ describe('billing every customer', () => {
     const start = (leases) => runExample(code, { leases, schedule, guard, db, customers, invoices, pay })
     await start(here.leases)
     async function assertBilledOnce() {
-      await here.advanceUntil('the run succeeds', () => here.outcomes.includes('succeeded'))
+      // The job waits five minutes before a retry.
+      await here.advanceUntil('the run succeeds', () => here.outcomes.includes('succeeded'), 15_000)
       const counts = await column('SELECT count(*)::int, count(DISTINCT id)::int FROM invoices')
       assert.deepEqual([keys.size, ...counts], [COUNT, COUNT, COUNT])
     }

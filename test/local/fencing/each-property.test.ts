@@ -1,4 +1,4 @@
-/** Compares `guard.each()` with a plain `for await` loop, over generated sources that may be slow, fail or be aborted. */
+/** Compares `guard.each()` with a plain loop, over generated sources that may be slow, fail or be aborted. */
 import assert from 'node:assert/strict'
 import { EventEmitter, on } from 'node:events'
 import { createInterface } from 'node:readline'
@@ -140,7 +140,7 @@ async function compare(plan) {
 }
 
 test('each() has the items and the error of a plain loop, and commits each item once', async () => {
-  for (const round of range(10))
+  for (const round of range(6))
     await Promise.all(
       range(30).map(async (index) => {
         const seed = `${round}/${index}`

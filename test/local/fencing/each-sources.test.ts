@@ -22,7 +22,7 @@ test('a slow source does not hold back its items, and its error follows them', a
   assert.deepEqual(paid(), [1, 2])
 })
 
-test('a stream is destroyed if the token is refused ', async () => {
+test('a stream is destroyed if the token is refused', async () => {
   const { guard, each } = setUp()
   guard.advance(lease({ fence: 2n }))
   const stream = Readable.from([1])
