@@ -7,7 +7,7 @@
  * unless holdfast is even in half the time of either strategy after the leave and the kill, with the fewest moves.
  *
  * - `--only peers` or `--only sizes` runs one of the two parts.
- * - `--sizes 10x5000,50x10000` sets the numbers of replicas and keys for the second.
+ * - `--sizes 10x5000,50x10000` sets the numbers of replicas and keys for the second. The default is `10x5000`.
  */
 import { parseArgs } from 'node:util'
 import { withoutStacks } from '../lab/simulation/without-stacks.js'
@@ -83,7 +83,7 @@ async function comparePeers(): Promise<void> {
   const timed = EVENTS.filter((event) => event !== 'deploy')
   const rows = [
     ...timed.map((event) => row(`Seconds until even after a ${event}`, 1, (run) => run[event].seconds)),
-    ...EVENTS.map((event) => row(`Starts in a ${event}, over the fewest possible`, 2, (run) => run[event].moves)),
+    ...EVENTS.map((event) => row(`Keys started in a ${event}, over the fewest possible`, 2, (run) => run[event].moves)),
     row('Keys taken from a running owner', 0, (run) => sum(EVENTS.map((event) => run[event].stolen))),
     row('Idle store calls a second, with renewals', 1, (run) => run.idleCalls),
   ]
@@ -98,11 +98,12 @@ async function comparePeers(): Promise<void> {
 }
 
 async function countCalls(replicas: number, keys: number): Promise<string[]> {
-  // Renewals are not counted, and a long TTL spares the simulation most of them.
-  const options = { ttlMs: 3_000_000 }
+  // Renewals and calls of the list are not counted, so long intervals spare the simulation most of them.
+  const options = { ttlMs: 3_000_000, refreshMs: 600_000 }
   const fleet = await Fleet.of(replicas, keys, options)
   const callsOf = async (act: () => Promise<void>) => {
     const { calls } = await fleet.during(act)
+    console.error(`${replicas} replicas: ${calls} calls`)
     if (!fleet.isEven || fleet.overlaps > 0) throw new Error(`loads ${fleet.loads()}, ${fleet.overlaps} overlaps`)
     return calls
   }
@@ -112,7 +113,9 @@ async function countCalls(replicas: number, keys: number): Promise<string[]> {
   const added = await callsOf(async () => {
     for (const key of range(10, keys)) {
       fleet.keys = [...fleet.keys, key]
-      await fleet.run(20_000)
+      // By default, each replica would ask within ten seconds.
+      for (const { handle } of fleet.replicas) await Promise.all([handle.refresh(), fleet.run(10_000 / replicas)])
+      await fleet.run(10_000)
     }
   })
   const deploy = await callsOf(() => fleet.deploy(options))
@@ -122,7 +125,7 @@ async function countCalls(replicas: number, keys: number): Promise<string[]> {
 }
 
 export async function run(args: readonly string[]): Promise<void> {
-  const options = { only: { type: 'string' }, sizes: { type: 'string', default: '10x5000,50x10000' } } as const
+  const options = { only: { type: 'string' }, sizes: { type: 'string', default: '10x5000' } } as const
   const { only, sizes } = parseArgs({ args: [...args], options }).values
   if (only && only !== 'peers' && only !== 'sizes') throw new Error('--only must be peers or sizes')
   if (!/^\d+x\d+(?:,\d+x\d+)*$/.test(sizes)) throw new Error('--sizes must look like 10x5000,50x10000')

@@ -1,4 +1,4 @@
-/** Runs the guide's example of sockets. The arguments are the store's URL, the mock's port and the number of tenants. */
+/** Runs the guide's example of sockets. It takes the store's URL, the mock's port and the number of tenants. */
 import net from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from '../../../src/connect/index.js'
