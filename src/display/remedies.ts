@@ -36,8 +36,8 @@ export function remedies(job: JobStatus, suggest: Suggest, wall: number): Remedy
 }
 
 /**
- * A run by hand counts only if it has a slot. But inside `holdfast run`, a program that calls `once()` would find its key
- * held and do nothing, and the job would count as done. The command is therefore offered only after a command has failed.
+ * A run by hand counts only if it has a slot. But inside `holdfast run`, a program that calls `once()` would find its
+ * key held and do nothing, and the job would count as done. So that is offered only if a command has failed.
  */
 function rerunOfSlot({ runs }: JobStatus, suggest: Suggest, wall: number): Remedy {
   const failure = runs.find(isFailure)
