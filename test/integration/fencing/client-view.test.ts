@@ -250,7 +250,7 @@ for (const [name, finish] of Object.entries({
       await finish(client, table)
       await client.query(insert)
     }
-    const [working] = await write((client) => [work(client)])
+    const { working } = await write((client) => ({ working: work(client) }))
     await working
     assert.equal(await count(), name === 'COPY' ? 2 : 1)
   })
