@@ -139,7 +139,9 @@ const PROGRAMS = {
     guard.join(txHost.tx)
     guard.join(source.manager)
     const { runInTransaction } = await import('typeorm-transactional')
-    mysqlGuard(fencing.typeormTransactions(source), { openWith: (work) => runInTransaction(() => work(source.manager)) })
+    mysqlGuard(fencing.typeormTransactions(source), {
+      openWith: (work) => runInTransaction(() => work(source.manager)),
+    })
     // @ts-expect-error The function must return the result.
     postgresGuard(fencing.typeormTransactions(source), { openWith: async (work) => void (await work(source.manager)) })
     // @ts-expect-error
