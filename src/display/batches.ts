@@ -1,9 +1,11 @@
 /** What the history and the dashboard say about a batch of `guard.each()`, and about a run that would repeat work. */
-import { unfinishedTime } from '../jobs/control/unfinished.js'
+import { repeatedTime, unfinishedTime } from '../jobs/control/unfinished.js'
 import type { JobRun, JobStatus } from '../jobs/history/status.js'
 import { describeFailures, isFailedSteps } from '../jobs/run/failed-steps.js'
 import { zoneOf } from './job-fields.js'
 import { exactTime, fullTime } from './wall-time.js'
+
+export { repeatedTime, unfinishedTime }
 
 /** Returns the newest run that lists failed items, unless a later one for its time or name has succeeded. */
 function runWithFailedItems({ runs }: JobStatus): JobRun | undefined {
