@@ -31,7 +31,8 @@ test(`${previous.name} obeys and changes a record that has the names`, async () 
   assert.deepEqual(await wait(old.history('job')), await wait(leases.history('job')))
   await wait(old.pauseJob('job'))
   await wait(old.resumeJob('job'))
-  assert.equal((await wait(api.control('job'))).resume, undefined, 'bob is not named for a later resume')
+  const later = await wait(api.control('job'))
+  assert.deepEqual([later.resume.by, later.withdrawal.by], ['replica 2', 'cleo'])
 })
 
 test(`a record that is full of the longest names can still be written, and ${previous.name} opens it`, async () => {
