@@ -95,8 +95,9 @@ async function batchJob(lease, scheduled: { plannedAt: Date; attempt: number }):
     await report({ point: 'insert', attempt })
   }
   let committed = new Set<number>()
-  /** Starts once the token has been recorded. */
   async function* steps(): AsyncGenerator<number> {
+    // each() starts to read before it has recorded the token.
+    await guard.advance(holder)
     const rows = await select(`SELECT planned_at, step FROM steps WHERE job = '${key}' AND fence < ${fence}`)
     sight({ type: 'advanced', fence: String(fence), rows: rows.length })
     committed = new Set(rows.filter((row) => Number(row.planned_at) === at).map((row) => row.step))
@@ -104,7 +105,6 @@ async function batchJob(lease, scheduled: { plannedAt: Date; attempt: number }):
   }
   await report({ point: 'start', attempt })
   if (config.isRelease) {
-    await guard.advance(holder)
     for await (const step of steps()) await guard.once(holder, { ...scheduled, step }, insert(step))
   } else
     await guard.each(holder, scheduled, steps(), { step: Number, concurrency: 6 }, async (step: number, commit) => {
