@@ -192,8 +192,9 @@ test('every suggested command works when it is pasted', async (t) => {
   let work: (lease) => unknown = () => assert.fail()
   schedule(app, key, { ...RARELY, idlePollMs: 1_000 }, (lease) => work(lease))
   await failOnce(app, key)
-  await app.once('manual', { slot: 's' }, () => assert.fail()).catch(() => {})
   const [target, env] = [['--store', TABLE, '--namespace', 'paste'], { HOLDFAST_STORE: TABLE }]
+  // Only a job whose command has failed is offered holdfast run.
+  assert.equal((await cli.run(['run', ...target, '--slot', 's', 'manual', '--', 'false'], { env })).code, 1)
   const get = await standalone(t, target, env)
   const offered = new Set<string>()
   const pasted = new Set<string>()
