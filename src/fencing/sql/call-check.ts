@@ -1,9 +1,9 @@
 /** The statements with which a guard's call begins, on a pool, in an ORM and in a joined transaction. */
 import { raiseFences } from './check-fence.js'
-import { shareTokens } from './each/shared-check.js'
 import type { FenceTable } from './fence-table.js'
 import { certifyTokens, hasSeveralWriters, locateTable } from './mysql-servers.js'
 import { finishMarker } from './once/unfinished.js'
+import { shareTokens } from './shared-check.js'
 import type { Run } from './statement.js'
 import type { Call, Checked } from './transaction.js'
 

@@ -1,7 +1,7 @@
 /** Which SQL makes a failed write close its connection. `integration/fencing/client-view` uses real servers. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { mayChangeMysqlSession, mayChangePostgresSession } from '../../../src/fencing/sql/view/session-changes.js'
+import { mayChangeMysqlSession, mayChangePostgresSession } from '../../../src/fencing/sql/session-changes.js'
 
 const LONG = `'${'x'.repeat(10_000_000)}'`
 

@@ -1,9 +1,9 @@
 /** Encloses a guarded call in a transaction that the guard has not opened, and notices if that transaction ends. */
 import { assertNotLost } from '../../ended.js'
+import { classifyError, hasState } from '../classify.js'
 import { forbidCommit } from '../early-commit.js'
 import { wrapDriverError } from '../errors.js'
 import type { FenceTable } from '../fence-table.js'
-import { classifyError, hasState } from '../orm/errors.js'
 import {
   explainMysqlSavepoint,
   isSavepointGone,
@@ -11,7 +11,7 @@ import {
   postgresSession,
   type Query,
   release,
-} from '../orm/sessions.js'
+} from '../sessions.js'
 import type { Run, Statement } from '../statement.js'
 import { type Call, watchOf } from '../transaction.js'
 import { inTurn } from './turns.js'

@@ -1,9 +1,9 @@
 /** Keeps `each()` from waiting for a transaction that its own caller has joined, and cannot end before it returns. */
 import { sleep, systemEnvironment } from '../../../runtime/environment.js'
 import { quoteInput } from '../../../util/redact.js'
+import { hasState } from '../classify.js'
 import { qualifiedName, sqlString } from '../fence-table.js'
 import type { Marker } from '../once/marker.js'
-import { hasState } from '../orm/errors.js'
 import { hasRows } from '../results.js'
 import { sql, text, toStatement } from '../statement.js'
 import type { Transact } from '../transaction.js'

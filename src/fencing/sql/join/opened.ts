@@ -3,9 +3,9 @@
  * else. The guard can therefore undo a failure, share the token's lock, and try again if the check fails.
  */
 import { checkCall } from '../call-check.js'
+import { explainFailure } from '../classify.js'
 import type { FenceTable } from '../fence-table.js'
-import { explainFailure } from '../orm/errors.js'
-import type { OrmSession } from '../orm/sessions.js'
+import type { OrmSession } from '../sessions.js'
 import { enclose, type Transact } from '../transaction.js'
 import { type Borrowed, inBracket } from './bracket.js'
 import { openerError } from './opener.js'

@@ -4,7 +4,7 @@
  * counts too, because a rollback to it would close a cursor that was declared later. A needless match refuses nothing.
  */
 import { forbidCommit, OWN_CURSOR } from '../early-commit.js'
-import { mayControlTransaction } from '../view/session-changes.js'
+import { mayControlTransaction } from '../session-changes.js'
 import type { Any } from './clients.js'
 
 export interface Tap {

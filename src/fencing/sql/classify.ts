@@ -1,7 +1,7 @@
 /** Reads the server's error out of an ORM's. Each ORM wraps it in its own way. */
-import { errorMessage } from '../../../util/error-message.js'
-import { connectionLostError, withCauses } from '../errors.js'
-import type { ErrorKind } from '../transaction.js'
+import { errorMessage } from '../../util/error-message.js'
+import { connectionLostError, withCauses } from './errors.js'
+import type { ErrorKind } from './transaction.js'
 
 // These are SQLSTATEs, and the numbers of MySQL's errors, because Prisma reports only those.
 const MISSING_TABLE = /^(?:42P01|42S02|1146)$/

@@ -1,5 +1,5 @@
 /** The statements of one callback that the server has yet to answer. */
-import { nextRealLoopIteration, systemEnvironment } from '../../../runtime/environment.js'
+import { nextRealLoopIteration, systemEnvironment } from '../../runtime/environment.js'
 
 export class RunningStatements {
   /** How many statements the callback has sent. */

@@ -2,16 +2,16 @@
  * The check of a step of `each()`. It locks the tokens' rows in shared mode, so steps overlap, but the statement with
  * which every release of holdfast raises a token waits for them. It changes no token, and accepts only an equal one.
  */
-import { assertNotLost } from '../../ended.js'
-import type { PresentedFence, StoredFence } from '../../fenced.js'
-import type { Claim } from '../../group.js'
-import { raiseFences } from '../check-fence.js'
-import { type FenceTable, qualifiedName, sqlInteger, sqlString, storedFences } from '../fence-table.js'
-import { hasSeveralWriters, locateTable } from '../mysql-servers.js'
-import { finishMarker } from '../once/unfinished.js'
-import { hasRows } from '../results.js'
-import { type Fragment, list, quoteName, type Run, sql, text, toStatement } from '../statement.js'
-import type { Call, Checked } from '../transaction.js'
+import { assertNotLost } from '../ended.js'
+import type { PresentedFence, StoredFence } from '../fenced.js'
+import type { Claim } from '../group.js'
+import { raiseFences } from './check-fence.js'
+import { type FenceTable, qualifiedName, sqlInteger, sqlString, storedFences } from './fence-table.js'
+import { hasSeveralWriters, locateTable } from './mysql-servers.js'
+import { finishMarker } from './once/unfinished.js'
+import { hasRows } from './results.js'
+import { type Fragment, list, quoteName, type Run, sql, text, toStatement } from './statement.js'
+import type { Call, Checked } from './transaction.js'
 
 /** A global symbol, because the adapter and the guard can come from different builds of this package. */
 const NOT_SHARED = Symbol.for('holdfast.notShared')

@@ -1,12 +1,12 @@
 /** The statements that a guard sends in an ORM's transaction, on each kind of database. */
-import { systemEnvironment } from '../../../runtime/environment.js'
-import { errorMessage } from '../../../util/error-message.js'
-import { forbidCommit, OWN_CURSOR } from '../early-commit.js'
-import { unknownOutcomeError, withCauses, wrapDriverError } from '../errors.js'
-import { extractRows } from '../results.js'
-import { type Fragment, type Statement, sql, text, toStatement } from '../statement.js'
-import { hasState, isRefusedCommit } from './errors.js'
-import type { Tap } from './taps.js'
+import { systemEnvironment } from '../../runtime/environment.js'
+import { errorMessage } from '../../util/error-message.js'
+import { hasState, isRefusedCommit } from './classify.js'
+import { forbidCommit, OWN_CURSOR } from './early-commit.js'
+import { unknownOutcomeError, withCauses, wrapDriverError } from './errors.js'
+import type { Tap } from './orm/taps.js'
+import { extractRows } from './results.js'
+import { type Fragment, type Statement, sql, text, toStatement } from './statement.js'
 
 /** Sends a statement. If the client cannot pass parameters for free, they are written into the text. */
 export type Query = (statement: Statement | string) => Promise<unknown>
