@@ -8,7 +8,7 @@ data:
   crontab: |
     CRON_TZ=Europe/Berlin
     # name: backup
-    # holdfast: retries=2 max-hold=1h
+    # holdfast: retries=2 retry-delay=5m max-hold=1h
     30 2 * * *    /usr/local/bin/backup
     # name: invoices
     */15 * * * *  /usr/local/bin/send-invoices

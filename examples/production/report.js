@@ -9,6 +9,7 @@ export function scheduleReport() {
     cron: process.env.REPORT_CRON || '30 2 * * *',
     timeZone: 'Europe/Berlin',
     retries: 3,
+    retryDelayMs: 300_000,
     maxHoldMs: 600_000,
     recordErrors: true,
     onError: (err, { plannedAt, attempt }) =>
