@@ -88,6 +88,20 @@ function ourImport(path: string, { specifier, kind }: Import, rule: (typeof DIRE
   return `imports ${target}${kind === 'type' ? ' (types)' : ''}; allowed: ${allowed.join(', ')}`
 }
 
+/** A directory of `src/fencing/sql` may import only those that come before it here. */
+const SQL_GUARD_ORDER = ['migration', 'view', 'once', 'join', 'each', 'orm']
+
+export const sqlGuardOrder: Rule = (files) =>
+  shippedSources(files).flatMap(([path, text]) => {
+    const directoryOf = (file: string) => /^src\/fencing\/sql\/([^/]+)\//.exec(file)?.[1]
+    const own = directoryOf(path)
+    return (own ? importsOf(text) : []).flatMap(({ specifier = '', line }) => {
+      const other = directoryOf(posix.join(posix.dirname(path), specifier))
+      const isLater = other && SQL_GUARD_ORDER.indexOf(other) > SQL_GUARD_ORDER.indexOf(own)
+      return isLater ? [`${path}:${line}: ${own}/ imports ${other}/`] : []
+    })
+  })
+
 /** Only stores and the CLI may load packages, and only dynamically. */
 function foreignImport(part: string, { specifier, kind }: Import): string | null {
   if (specifier?.startsWith('node:') && specifier !== 'node:sqlite') return null

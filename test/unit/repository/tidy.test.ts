@@ -11,6 +11,7 @@ import {
   noMachinePaths,
   noStoreBranches,
   type Rule,
+  sqlGuardOrder,
   storesComplete,
   timeOnlyInEnvironment,
 } from '../../support/repository/tidy-rules.js'
@@ -56,6 +57,15 @@ function rule(
     }
   })
 }
+
+rule("the SQL guards' directories import each other in one order", sqlGuardOrder, {
+  invalid: [
+    ['src/fencing/sql/join/planted.ts', "import { Gate } from '../orm/gate.js'"],
+    ['src/fencing/sql/join/planted.ts', "import type { Steps } from '../each/batch.js'"],
+    ['src/fencing/sql/planted/x.ts', "import { Gate } from '../orm/gate.js'"],
+  ],
+  valid: [['src/fencing/sql/orm/planted.ts', "import { runOpener } from '../join/opener.js'"]],
+})
 
 rule('imports go one way', importDirections, {
   invalid: [
