@@ -10,15 +10,34 @@ const IS_OWN = Symbol.for('holdfast.ownListener')
 export const ownListener = (listener: Listener): Listener => Object.assign(listener, { [IS_OWN]: true })
 
 /**
- * Removes every abort listener that {@link ownListener} has not marked. workerd does not list the listeners of a
- * signal, so they stay there.
+ * Removes every abort listener that {@link ownListener} has not marked. Returns a function that puts them back, or
+ * nothing if there were none. workerd does not list the listeners of a signal, so they stay there.
  */
-export function removeOtherListeners(signal: AbortSignal): void {
-  // Bun does not list this one.
-  signal.onabort = null
-  for (const listener of getEventListeners(signal, 'abort') as Listener[]) {
-    if (IS_OWN in listener) continue
+export function removeOtherListeners(signal: AbortSignal): (() => void) | undefined {
+  const listeners = listenersOf(signal)
+  // On Bun, only an assignment removes this one.
+  const { onabort } = signal
+  const others = listeners.filter((listener) => !(IS_OWN in listener) && listener !== onabort)
+  if (others.length === 0 && !onabort) return undefined
+  if (onabort) signal.onabort = null
+  // Node.js miscounts the listeners once `onabort` has been cleared, and drops all of them when its count reaches 0.
+  // holdfast's own are therefore removed too, and then added again.
+  for (const listener of listeners) {
     signal.removeEventListener('abort', listener)
     signal.removeEventListener('abort', listener, { capture: true })
+  }
+  for (const listener of listeners) if (IS_OWN in listener) signal.addEventListener('abort', listener)
+  return () => {
+    for (const listener of others) signal.addEventListener('abort', listener)
+    if (onabort) signal.onabort = onabort
+  }
+}
+
+function listenersOf(signal: AbortSignal): Listener[] {
+  try {
+    return getEventListeners(signal, 'abort') as Listener[]
+  } catch {
+    // A test environment such as jsdom replaces `AbortController`, and Node.js cannot list the listeners of its signals.
+    return []
   }
 }
