@@ -37,7 +37,7 @@ function listenersOf(signal: AbortSignal): Listener[] {
   try {
     return getEventListeners(signal, 'abort') as Listener[]
   } catch {
-    // A test environment such as jsdom replaces `AbortController`, and Node.js cannot list the listeners of its signals.
+    // Test environments such as jsdom replace `AbortController`, and Node.js cannot list the listeners of theirs.
     return []
   }
 }
