@@ -79,6 +79,51 @@ test('a cursor on the same pool does not take the free connection, and later cal
   )
 })
 
+async function* cursorOver(pool, length: number) {
+  const client = await pool.connect()
+  try {
+    yield* range(length)
+  } finally {
+    client.release()
+  }
+}
+
+for (const max of [1, 4])
+  test(`cursors over short lists can take all connections of a pool of ${max}`, { timeout: 60_000 }, async (t) => {
+    const pool = openPool(t, max)
+    const call = (id) =>
+      postgresGuard(pool).each(lease(`short ${max} ${id}`), run, cursorOver(pool, 3), options, (_, commit) => commit())
+    assert.deepEqual(await Promise.all(range(max).map(call)), Array(max).fill({ done: 3, skipped: 0 }))
+  })
+
+test('a warning names the cause if a cursor over a long list has the only connection', async (t) => {
+  const pool = openPool(t, 1)
+  const stop = new AbortController()
+  const warn = t.mock.method(process, 'emitWarning', () => stop.abort())
+  const holder = { ...lease('long'), signal: stop.signal }
+  const error = await failure(postgresGuard(pool).each(holder, run, cursorOver(pool, 2_000), options, assert.fail))
+  assert.equal(error, stop.signal.reason)
+  assert.match(warn.mock.calls[0].arguments[0], /cursors.*hold all of its connections/)
+})
+
+test('a source gets only its first read before the token if the pool has room', async (t) => {
+  const pool = openPool(t, 4)
+  const guard = postgresGuard(pool)
+  let reads = 0
+  async function* source() {
+    while (reads < 3) yield reads++
+  }
+  const isLocked = Promise.withResolvers<void>()
+  const former = guard.write(lease('room'), async (_client) => {
+    isLocked.resolve()
+    await sleep(400)
+    return reads
+  })
+  await isLocked.promise
+  await guard.each({ key: 'room', fence: 2n }, run, source(), options, (_, commit) => commit())
+  assert.equal(await former, 1)
+})
+
 test('a call inside a step does not wait for the place of that step', async (t) => {
   const guard = postgresGuard(openPool(t, 2))
   const inner = (item) => guard.each(lease(`inner ${item}`), run, range(2), options, (_, commit) => commit())

@@ -63,6 +63,19 @@ for (const database of [postgres, mariadb])
       assert.match(outcome, /transaction that this item has joined was rolled back/)
     })
 
+    test('that has a marker of the same name in another table allows a bare commit()', async (t) => {
+      const client = await openClient(t, 'the driver', database.url)
+      const [guard, tenant] = [{}, { table: 'tenant_fences' }].map((table) => guardOn(database, client.source, table))
+      const { lease, id } = await newAccount(database)
+      await tenant.advance(lease)
+      const method = (tx) => tenant.join(tx).once(lease, 'billing:1', () => client.add(tx, id))
+      const result = await guard.each(lease, 'billing', [1], { step }, async (_item, commit) => {
+        await plainTransaction('the driver', client, method)
+        await commit()
+      })
+      assert.deepEqual(result, { done: 1, skipped: 0 })
+    })
+
     test('whose failure the function has handled allows a bare commit()', async (t) => {
       assert.deepEqual(await closeAfterFailure(t, false), { outcome: { done: 1, skipped: 0 }, hasMarker: true })
     })

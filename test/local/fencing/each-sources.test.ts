@@ -22,6 +22,14 @@ test('a slow source does not hold back its items, and its error follows them', a
   assert.deepEqual(paid(), [1, 2])
 })
 
+test("the token is recorded before the first read, because better-sqlite3 cannot write during a source's query", async () => {
+  const { database, each, bill } = setUp()
+  async function* source() {
+    yield Number(database.prepare('SELECT fence FROM holdfast_fences').get().fence)
+  }
+  assert.deepEqual(await each(source(), bill), { done: 1, skipped: 0 })
+})
+
 test('a stream is destroyed if the token is refused', async () => {
   const { guard, each } = setUp()
   guard.advance(lease({ fence: 2n }))

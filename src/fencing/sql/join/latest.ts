@@ -1,6 +1,7 @@
 /** Remembers which leases may have a joined transaction that is still open. */
 import type { Claim } from '../../group.js'
-import { type FenceTable, qualifiedName } from '../fence-table.js'
+import type { FenceTable } from '../fence-table.js'
+import { isSameTable } from '../once/joined-markers.js'
 
 export interface Join {
   readonly table: FenceTable
@@ -16,12 +17,10 @@ export function noteJoin(holder: object, table: FenceTable, [claim]: readonly Cl
   if (claim) joins.set(holder, { table, resource: claim.presented.resource, id })
 }
 
-const nameOf = ({ dialect, tableName }: FenceTable): string => qualifiedName(dialect, tableName)
-
 /** Returns the holder's latest joined call, if it has locked one of these tokens. */
 export function joinOf(holder: object, table: FenceTable, claims: readonly Claim[]): Join | undefined {
   const join = joins.get(holder)
-  if (join?.table.pool !== table.pool || nameOf(join.table) !== nameOf(table)) return undefined
+  if (!join || !isSameTable(join.table, table)) return undefined
   return claims.some(({ presented }) => presented.resource === join.resource) ? join : undefined
 }
 
