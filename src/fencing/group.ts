@@ -1,4 +1,4 @@
-/** Lets a guard that keeps a token for each key check all the keys of a group. */
+/** Lets a guard accept a group of leases, as from `runAll()`, and check the token of each key in it. */
 import type { AllowUndefined } from '../util/allow-undefined.js'
 import { type Fenced, type GuardOptions, isGroup, type PresentedFence, presentFence } from './fenced.js'
 
@@ -16,7 +16,10 @@ export interface Claim {
   readonly presented: PresentedFence
 }
 
-/** Validates a lease or a group. The result is sorted, so that two groups lock their tokens in the same order. */
+/**
+ * Validates a lease, or each lease of a group. The result is sorted by resource, so that two transactions lock the
+ * stored tokens in the same order and cannot deadlock on them.
+ */
 export function presentAll(
   given: Fenced | FencedGroup,
   options: AllowUndefined<GuardOptions & { readonly fenceKey?: string }>,

@@ -1,6 +1,7 @@
 /**
- * Lets a read lease advance a guard. Its `fence` is `0n`, so every write rejects it, and only `advance` looks at its
- * `readFence`. A guard never lowers its token, so a reader cannot affect a later writer.
+ * Lets a read lease call a guard's `advance()`, so that a former writer cannot change the data while it is being read.
+ * A read lease's `fence` is `0n`, which every write rejects; `advance()` records its `readFence` instead. A guard never
+ * lowers its stored token, so a late reader cannot affect a later writer.
  */
 import { StaleFenceError } from '../errors.js'
 import { assertNotLost, withStateOf } from './ended.js'
@@ -15,8 +16,9 @@ export function readerToken(given: Fenced | FencedGroup): Fenced | null {
 }
 
 /**
- * A higher token already shuts out every earlier writer, and is usually that of another reader. That of another key
- * proves nothing, because it cannot be compared.
+ * Handles an error from a reader's `advance()`. If the guard has stored a higher token, usually another reader's,
+ * earlier writers are already refused, so the error is ignored. It is rethrown if that token is known to belong to
+ * another key, because the tokens of different keys cannot be compared.
  */
 function ignoreHigherToken(error: unknown, token: Fenced): void {
   if (!(error instanceof StaleFenceError) || error.otherKey !== undefined) throw error

@@ -1,6 +1,7 @@
 /**
- * Remembers which key each recent token belongs to. A resource stores only its highest token, so this is the only way
- * to tell a former holder from the holder of another key, such as a second semaphore permit.
+ * Remembers which key each recent token in this process belongs to. A resource stores its highest token, but not the
+ * key. When a write is refused, this lets the error point out that the resource is being guarded with two different
+ * keys, such as two permits of a semaphore, instead of suggesting that the caller's lease is outdated.
  */
 import { StaleFenceError } from '../errors.js'
 import { BoundedMap } from '../util/bounded-map.js'

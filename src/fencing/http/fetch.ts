@@ -24,7 +24,7 @@ import { fencingToken, HEADER, readFencingToken } from './header.js'
 export function fencedFetch(lease: Fenced, fetch: typeof globalThis.fetch = globalThis.fetch): typeof globalThis.fetch {
   const token = fencingToken(lease)
   return async (input, init) => {
-    // The Request of a package such as undici is not an instance of the global class.
+    // `input` may be a Request with headers. `instanceof Request` would miss one from a package such as undici.
     const headers = new Headers(init?.headers ?? (input as Partial<Request> | undefined)?.headers)
     headers.set(HEADER, token)
     const response = await fetch(input, { ...init, headers })
@@ -38,7 +38,7 @@ export function fencedFetch(lease: Fenced, fetch: typeof globalThis.fetch = glob
 
 /** Frees a response's connection. The body is a web stream, or with node-fetch a stream of Node.js. */
 function discard(body: { cancel?(): Promise<void>; resume?(): unknown } | null): void {
-  // Cancelling fails if the body has broken off, and waits for the other reader if the response was cloned.
+  // cancel() is not awaited: it rejects if the connection broke, and waits for the clone's reader if there is one.
   if (body?.cancel) Promise.resolve(body.cancel()).catch(() => {})
   else body?.resume?.()
 }

@@ -4,9 +4,9 @@ import { readerToken } from '../reader.js'
 /** In lower case, as Node.js reports header names. */
 export const HEADER = 'fencing-token'
 
-/** The limits of a lease's key and of `fenceScope`. */
+/** The longest key and scope that a header may carry. They equal the limits on a lease's key and on `fenceScope`. */
 export const MAX_BYTES = { key: 1_024, scope: 255 }
-/** Above any valid header, and far below the length at which the pattern would overflow the stack. */
+/** Longer headers are refused unread, because matching a huge one against `HEADER_PATTERN` would overflow the stack. */
 const MAX_LENGTH = 4_096
 
 /** One character or escape sequence of `encodeURIComponent` output. */

@@ -69,7 +69,10 @@ export function azureObjects(container: AzureContainerLike): Objects {
   }
 }
 
-/** Whether another write came first. Azure also uses 409 and 412 for lasting conditions, such as a legal hold. */
+/**
+ * Whether a request failed because another write came first. The status is not enough to tell, because Azure also uses
+ * 409 and 412 for conditions that a retry cannot fix, such as a legal hold.
+ */
 function isConflict(error: unknown): boolean {
   if (![409, 412].includes(statusOf(error))) return false
   const code = codeOf(error)

@@ -155,7 +155,11 @@ class Readers {
     return this.#inspection
   }
 
-  /** A file can show a lease from before a reboot. Only the answer to an attempt tells it from a live writer. */
+  /**
+   * Returns the lease of the writer that holds the key, if any. A store on one host, such as SQLite, can still list a
+   * lease from before a reboot, and only an attempt to acquire the key shows whether it is live. On such a store, no
+   * writer is reported while the leading reader's attempt is unanswered.
+   */
   async #findWriter({ host, key }: CompositeCall): Promise<Holding | null> {
     this.#writerSearch ??= findWriter(host, key).finally(() => {
       this.#writerSearch = undefined

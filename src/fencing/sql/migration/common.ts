@@ -29,7 +29,8 @@ export interface MigrationTarget {
 export const TRIGGER_PREFIX = 'holdfast_fence_'
 
 /**
- * Identifies a column that a migration added, so that an application's column of the same name is never adopted or
- * dropped. It is compared with the stored comment and must not change.
+ * The SQL comment that a migration puts on the column that it adds. A column of the same name without this comment
+ * belongs to the application, and is never used for tokens or dropped. Existing databases contain this text, so it must
+ * not change.
  */
 export const COLUMN_COMMENT = 'the fence of the last write, kept by holdfast'

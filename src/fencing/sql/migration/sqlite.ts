@@ -25,10 +25,12 @@ END`,
       `${STALE_PREFIX} for ${table}: a later one came after; nothing was written`,
     ),
   ]
-  // No IF EXISTS: without the triggers, the column belongs to the application and `down` must fail.
+  // IF EXISTS is left out on purpose. If the triggers are missing, the column belongs to the application, and `down`
+  // must fail before it drops that column.
   const drops = triggers.map((each) => `DROP TRIGGER ${each.name}`)
-  // The triggers of a renamed table have other names. Only a trigger can call RAISE, so an invalid JSON path serves as
-  // the message.
+  // If the table was renamed, its triggers have names that `down` does not expect, so fail with a message that lists
+  // them. SQLite allows RAISE only in a trigger, so the message is passed as an invalid JSON path, which the error
+  // quotes.
   const renamedMessage =
     `${literal(`holdfast: ${table} was renamed, so nothing was changed. Drop the triggers `)} || ` +
     `group_concat(name, ', ') || ${literal(`, and then the column ${column}`)}`
