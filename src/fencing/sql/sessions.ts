@@ -189,7 +189,7 @@ export function mysqlSession(query: Query, idleMs: number, hasCallback: boolean)
     async commit() {
       hasSentCommit = true
       await query('COMMIT').catch((cause: unknown) => {
-        throw isRefusedCommit(cause) ? cause : unknownOutcomeError(cause)
+        throw isRefusedCommit('mysql', cause) ? cause : unknownOutcomeError(cause)
       })
     },
     status: async () => (isAborted ? 'aborted' : undefined),
