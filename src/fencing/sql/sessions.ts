@@ -104,7 +104,7 @@ export function postgresSession(query: Query, idleMs: number, options: PostgresO
     },
     // In a transaction that has failed, COMMIT rolls back without an error, and most ORMs report a success.
     async verify() {
-      tap?.remove()
+      await tap?.remove()
       // A tap may not know that the idle timeout has ended the connection, and COMMIT would leave the outcome unknown.
       if (tap?.isIntact() && clock.now() < earliestTimeout) return
       if (!hasCursor) {
@@ -126,9 +126,11 @@ export function postgresSession(query: Query, idleMs: number, options: PostgresO
       return extractRows(result)[0]?.value ?? 'unknown'
     },
     async restore() {
-      tap?.remove()
+      const removing = tap?.remove()
       // Sequelize calls this before a rollback, which the tap then misses.
       tap = undefined
+      // A client without a query queue would refuse the ORM's ROLLBACK while the tap's statement is running.
+      await removing
     },
   }
 }

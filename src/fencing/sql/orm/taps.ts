@@ -3,6 +3,7 @@
  * costs a round trip through an ORM, so a tap declares it only before a statement that could need it. A savepoint
  * counts too, because a rollback to it would close a cursor that was declared later. A needless match refuses nothing.
  */
+import { isRejection } from '../classify.js'
 import { forbidCommit, OWN_CURSOR } from '../early-commit.js'
 import { mayControlTransaction } from '../session-changes.js'
 import type { Any } from './clients.js'
@@ -10,7 +11,8 @@ import type { Any } from './clients.js'
 export interface Tap {
   /** Whether the transaction is known to be the same, to have had no failure, and to have no cursor of the guard's. */
   isIntact(): boolean
-  remove(): void
+  /** Stops watching at once. The result settles when the tap's own statement, if any, has been answered. */
+  remove(): Promise<unknown> | undefined
 }
 
 /** Replaces a method until the result is called. The connection outlives the transaction, so it must be restored. */
@@ -29,28 +31,40 @@ function replace(target: Any, name: string, replacement: (send: Any, args: Any[]
 
 /** Taps a client of `pg`, which also shows the statements of a helper that has taken the client from its ORM. */
 export function tapPg(client: Any): Tap | undefined {
-  if (typeof client?.query !== 'function') return undefined
+  // The tap sends two statements at once, which needs the query queue that pg 9 will drop. Without a tap, the guard
+  // declares the cursor before the callback.
+  if (typeof client?.query !== 'function' || !Array.isArray(client._queryQueue ?? client.queryQueue)) return undefined
   let isDoubtful = false
+  let isRemoved = false
+  let declaring: Promise<unknown> | undefined
   // The replies also show a statement that was sent through a reference to `query` from before the tap.
   function onComplete({ text }: Any): void {
     isDoubtful ||= /^(?:COMMIT|ROLLBACK|BEGIN|START)/.test(text)
   }
-  function remove(): void {
+  function remove(): Promise<unknown> | undefined {
+    isRemoved = true
     stopQueries()
     client.connection?.off?.('commandComplete', onComplete)
+    return declaring
   }
   client.connection?.on?.('commandComplete', onComplete)
-  const stopQueries = replace(client, 'query', (send, args) => {
+  // If the server refuses the cursor, the transaction has failed. If the driver refuses it, or drops it after
+  // `query_timeout`, the transaction can still commit, so the tap must watch the next statement too.
+  function onFailure(error: unknown): void {
+    if (!isRemoved && !isRejection('postgres', error)) stopQueries = replace(client, 'query', onQuery)
+  }
+  function onQuery(send: Any, args: Any[]): unknown {
     const [query] = args
     if (mayControlTransaction(typeof query === 'string' ? query : (query?.text ?? query?.cursor?.text))) {
       isDoubtful = true
+      // The driver keeps the order. If this throws, the statement is not sent, and the tap stays.
+      declaring = Promise.resolve(send(forbidCommit(OWN_CURSOR))).catch(onFailure)
       // After a ROLLBACK, the connection may soon have another user.
-      remove()
-      // The driver keeps the order. If this fails, so does the transaction.
-      send(forbidCommit(OWN_CURSOR), () => {})
+      stopQueries()
     }
     return send(...args)
-  })
+  }
+  let stopQueries = replace(client, 'query', onQuery)
   // In a pipeline, the status may not yet include the last statement.
   const isSettled = () => client.readyForQuery && client._queryable && !client.pipeline
   return { remove, isIntact: () => !isDoubtful && isSettled() === true && client.getTransactionStatus?.() === 'T' }
@@ -68,5 +82,5 @@ export async function tapKysely(transaction: Any): Promise<Tap> {
     }
     return send(...args)
   })
-  return { remove, isIntact: () => false }
+  return { remove: () => void remove(), isIntact: () => false }
 }
