@@ -73,12 +73,19 @@ export function tapPg(client: Any): Tap | undefined {
 /** Taps the connection of a Kysely transaction, which hides the driver's replies. Kysely sends its own COMMIT there. */
 export async function tapKysely(transaction: Any): Promise<Tap> {
   const connection = await transaction.getExecutor().provideConnection(async (each: unknown) => each)
+  let declaring: Promise<unknown> | undefined
+  // As in `tapPg()`, only a refusal by the server makes the transaction fail.
+  function onFailure(error: unknown): void {
+    if (isRejection('postgres', error)) return
+    declaring = undefined
+    throw error
+  }
   const remove = replace(connection, 'executeQuery', async (send, args) => {
     const [query] = args
     if (mayControlTransaction(query.sql)) {
+      declaring ??= send({ ...query, sql: forbidCommit(OWN_CURSOR), parameters: [] }).catch(onFailure)
+      await declaring
       remove()
-      // If this fails, so does the transaction.
-      await send({ ...query, sql: forbidCommit(OWN_CURSOR), parameters: [] }).catch(() => {})
     }
     return send(...args)
   })
