@@ -49,7 +49,7 @@ const MYSQL_UNCONFIRMED = /^(?:1053|1180|1317|1927|2\d{3})$/
 function isPostgresRejection({ code, sqlState, originalCode, severity, routine }: Record<string, unknown>): boolean {
   // RAISE can give any SQLSTATE, but no function runs once its transaction has committed.
   if (routine === 'exec_stmt_raise') return true
-  // Only the server's errors have a severity. Without one, `code` can be a system's, like EPIPE, or Prisma's, like P1017.
+  // Only the server's errors have a severity. Without one, `code` can also be EPIPE, or Prisma's P1017.
   const isFromServer = severity !== undefined || /^(?!P[1-9]).*\d/.test(String(code))
   const state = String(originalCode ?? sqlState ?? (isFromServer ? code : ''))
   return /^[0-9A-Z]{5}$/.test(state) && !POSTGRES_UNCONFIRMED.test(state)
@@ -70,13 +70,13 @@ export const hasHadNoEffect = (error: unknown): boolean =>
 const MYSQL_REFUSED_COMMIT = /^(?:1213|1020|3101|1205|4031)$/
 
 /**
- * Whether the error of a COMMIT shows that nothing was committed. PostgreSQL runs deferred triggers then, which can fail
- * in any way. MySQL has none, and its replication can fail after the commit, so only its known refusals count.
+ * Whether the error of a COMMIT shows that nothing was committed. PostgreSQL runs deferred triggers then, which can
+ * fail in any way. MySQL has none, and its replication can fail after the commit, so only its known refusals count.
  */
 export const isRefusedCommit = (dialect: SqlDialect, error: unknown): boolean =>
   dialect === 'postgres' ? isRejection(dialect, error) : hasState(error, MYSQL_REFUSED_COMMIT) || isReadOnlyError(error)
 
-/** Prisma drops the field that shows a RAISE. Its error still shows that the server has replied and kept the session. */
+/** Whether to ask the server about a failed commit. Prisma drops the field that shows a RAISE, but keeps `severity`. */
 export const mayBeRefusedCommit = (dialect: SqlDialect, error: unknown): boolean =>
   isRefusedCommit(dialect, error) || layersOf(error).some(({ severity }) => severity === 'ERROR')
 

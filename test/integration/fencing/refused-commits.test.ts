@@ -14,9 +14,9 @@ await sql(`CREATE TABLE orders (state text);
   END $$;
   CREATE CONSTRAINT TRIGGER refuse AFTER INSERT ON orders INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION refuse()`)
 
-/** A failed statement, RAISE's default, standard states, and the application's own, one of which looks like Prisma's. */
+/** A failed statement, RAISE's default, standard states, and the application's own. P1234 resembles Prisma's. */
 const STATES = ['22012', 'P0001', '42501', '55000', '40001', 'U0001', 'MYERR', 'P1234']
-/** The server also reports its own failures with these, so only the other fields of the error show who has raised it. */
+/** The server also reports its own failures with these, so the SQLSTATE alone does not show a refusal. */
 const AMBIGUOUS = ['XX000', '08006', '57P01']
 
 for (const name of clientsOf('postgres'))
