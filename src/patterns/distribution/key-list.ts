@@ -2,14 +2,17 @@
 import type { Clock } from '../../runtime/environment.js'
 import { HASHED_PREFIX } from '../../util/derived-keys.js'
 import { errorMessage } from '../../util/error-message.js'
+import { formatDuration } from '../../util/format-duration.js'
 import * as check from '../../util/validate.js'
 import { MAX_KEYS } from './roster-format.js'
 
 /** The keys of `distribute()`, or a function that returns the current ones. */
 export type KeySource = Iterable<string> | (() => Iterable<string> | PromiseLike<Iterable<string>>)
 
-/** A function that has not answered is called again after this time, in addition to `refreshMs`. */
+/** A function that has not answered within this time is reported, and called again. */
 const PATIENCE_MS = 30_000
+/** After an error or a first empty answer, the function is called again within this time, whatever `refreshMs` is. */
+const RETRY_MS = 10_000
 
 interface Settings {
   readonly name: string
@@ -28,6 +31,8 @@ export class KeyList {
   /** `undefined` until the first answer. */
   keys: ReadonlySet<string> | undefined
   dueAt = Number.NEGATIVE_INFINITY
+  /** Set from a call of the function until the next answer. */
+  waitingSince: number | undefined
   readonly #source: () => unknown
   readonly #settings: Settings
   /** The requests are numbered, so that a late answer cannot replace a newer one. */
@@ -46,23 +51,29 @@ export class KeyList {
   async refresh(): Promise<void> {
     const { clock, refreshMs, onError } = this.#settings
     const request = ++this.#asked
-    this.dueAt = clock.now() + refreshMs + PATIENCE_MS
+    const retryMs = Math.min(refreshMs, RETRY_MS)
+    this.waitingSince ??= clock.now()
+    this.dueAt = clock.now() + PATIENCE_MS
+    if (clock.now() >= this.waitingSince + PATIENCE_MS)
+      onError(new Error(`the function has not answered for ${formatDuration(clock.now() - this.waitingSince)}`))
     try {
       const { keys, problem } = this.#parse(await this.#source())
-      if (request > this.#answered) this.#accept(keys)
+      if (request > this.#answered) this.#accept(keys, retryMs)
       this.#answered = Math.max(this.#answered, request)
+      this.dueAt = clock.now() + (keys.size === 0 && this.keys?.size ? retryMs : refreshMs)
       if (problem) onError(problem)
     } catch (error) {
+      this.dueAt = clock.now() + retryMs
       onError(error)
     }
-    this.dueAt = clock.now() + refreshMs
+    this.waitingSince = undefined
   }
 
-  #accept(keys: ReadonlySet<string>): void {
-    const { clock, refreshMs, onChange } = this.#settings
+  #accept(keys: ReadonlySet<string>, retryMs: number): void {
+    const { clock, onChange } = this.#settings
     // An empty answer would stop everything, and may come from a cache that is being filled, so it must be repeated.
     this.#emptySince = keys.size === 0 ? (this.#emptySince ?? clock.now()) : undefined
-    if (this.keys && this.#emptySince !== undefined && clock.now() - this.#emptySince < refreshMs) return
+    if (this.keys && this.#emptySince !== undefined && clock.now() - this.#emptySince < retryMs) return
     const added = keys.difference(this.keys ?? keys)
     this.keys = keys
     onChange(added)

@@ -12,7 +12,7 @@ export interface DistributeOptions extends Pick<TryAcquireOptions, 'ttlMs' | 'la
   readonly maxKeys?: number
   /**
    * How often the function that returns the keys is called. Default 10,000. While other replicas report changes, it
-   * can be called once a second.
+   * can be called once a second. After an error or a first empty answer, it is called again within ten seconds.
    */
   readonly refreshMs?: number
   /**

@@ -9,6 +9,15 @@ import type { FreeKey } from './decide.js'
 const GRACE_MS = 3_000
 /** The pause between scans is `share` of the time for which keys have been missing, up to a limit. */
 const RESCAN = { share: 0.3, capMs: 30_000, capMsPerKey: 1_000 }
+/** A shortage of keys is over when none has been missing for this long. */
+const CALM_MS = 60_000
+
+interface Suspect {
+  readonly notBefore: number
+  freeSince?: number
+  /** Why the last store call for the key failed. */
+  readonly error?: unknown
+}
 
 export interface Situation {
   readonly keys: ReadonlySet<string>
@@ -25,7 +34,7 @@ export class Search {
   readonly #name: string
   readonly #signal: AbortSignal
   /** The keys that may be free. Each round inspects them from `notBefore` on, until they are held. */
-  readonly #suspects = new Map<string, { readonly notBefore: number; freeSince?: number }>()
+  readonly #suspects = new Map<string, Suspect>()
   #audit: Iterator<string, undefined> | undefined
   #lastScan: { readonly at: number; readonly tookMs: number } | undefined
   /** How many owned keys the last scan did not find in this replica's list, as when a deploy changes the list. */
@@ -33,6 +42,8 @@ export class Search {
   /** How many keys are missing for no known reason, and when that number last rose. */
   #unexplained = 0
   #roseAt = 0
+  /** The most keys that have been missing in the current shortage, since when, and when any were last missing. */
+  #shortage = { peak: 0, since: 0, seenAt: 0 }
 
   constructor(host: PatternHost, name: string, signal: AbortSignal) {
     this.#host = host
@@ -42,6 +53,21 @@ export class Search {
 
   suspect(key: string, afterMs = 0): void {
     this.#suspects.set(key, { notBefore: this.#now + afterMs })
+  }
+
+  /** A replica that has no room does not search, so removed keys would otherwise pile up. */
+  onListChange(keys: ReadonlySet<string>, added: ReadonlySet<string>): void {
+    for (const key of this.#suspects.keys()) if (!keys.has(key)) this.#suspects.delete(key)
+    for (const key of added) this.suspect(key)
+  }
+
+  onReplicasChange(): void {
+    this.#shortage.peak = 0
+  }
+
+  /** Returns the keys for which the last store call failed, with its error. */
+  storeErrors(): Map<string, unknown> {
+    return new Map([...this.#suspects].flatMap(([key, { error }]) => (error ? [[key, error]] : [])))
   }
 
   /** Returns the free keys in an order on which all replicas agree. */
@@ -58,6 +84,7 @@ export class Search {
     const countMissing = () => keys.size - totalLoad - failing.union(this.#suspects).size
     if (countMissing() + this.#unlisted > Math.max(this.#unexplained, 0)) this.#roseAt = this.#now
     this.#unexplained = countMissing() + this.#unlisted
+    this.#trackShortage()
     if (this.#isScanDue(situation)) {
       const at = this.#now
       await this.#inspect([...keys].filter((key) => !own.has(key) && !this.#suspects.has(key)))
@@ -73,29 +100,42 @@ export class Search {
       .sort((a, b) => (a.key < b.key ? -1 : 1))
   }
 
+  #trackShortage(): void {
+    const shortage = this.#shortage
+    if (this.#now - shortage.seenAt >= CALM_MS) shortage.peak = 0
+    if (this.#unexplained > shortage.peak) Object.assign(shortage, { peak: this.#unexplained, since: this.#now })
+    if (this.#unexplained > 0) shortage.seenAt = this.#now
+  }
+
   #isScanDue({ keys, lacksKeys }: Situation): boolean {
     if (!this.#lastScan) return true
     const missingMs = this.#now - this.#roseAt
     if (this.#unexplained <= 0 || (!lacksKeys && missingMs < this.#graceMs)) return false
     const capMs = Math.max(RESCAN.capMs, lacksKeys ? 0 : keys.size * RESCAN.capMsPerKey)
-    return this.#now - this.#lastScan.at >= Math.min(missingMs * RESCAN.share, capMs)
+    // A key that keeps failing elsewhere goes missing again and again, which must not make every replica start over.
+    const lastedMs = lacksKeys ? missingMs : Math.max(missingMs, this.#now - this.#shortage.since)
+    return this.#now - this.#lastScan.at >= Math.min(lastedMs * RESCAN.share, capMs)
   }
 
   /** Works in batches, so that the application's own calls do not queue behind a whole scan. */
   async #inspect(keys: readonly string[]): Promise<void> {
     const inspect = async (key: string) => {
-      if (await this.#host.isPermitHeld(`${this.#name}:${key}`, 0)) this.#suspects.delete(key)
-      else this.#suspects.getOrInsert(key, { notBefore: 0 }).freeSince ??= this.#now
+      try {
+        if (await this.#host.isPermitHeld(`${this.#name}:${key}`, 0)) this.#suspects.delete(key)
+        else this.#suspects.getOrInsert(key, { notBefore: 0 }).freeSince ??= this.#now
+      } catch (error) {
+        this.postpone(key, error)
+      }
     }
     const due = keys.filter((key) => !(Number(this.#suspects.get(key)?.notBefore) > this.#now))
     const { maxCalls } = this.#host
     for (let from = 0; from < due.length && !this.#signal.aborted; from += maxCalls)
-      await Promise.all(due.slice(from, from + maxCalls).map((key) => inspect(key).catch(() => this.postpone(key))))
+      await Promise.all(due.slice(from, from + maxCalls).map(inspect))
   }
 
   /** Sets a key aside after a store call for it has failed, so that one shard's outage does not hold up the rest. */
-  postpone(key: string): void {
-    this.suspect(key, GRACE_MS)
+  postpone(key: string, error: unknown): void {
+    this.#suspects.set(key, { notBefore: this.#now + GRACE_MS, error })
   }
 
   get #graceMs(): number {

@@ -135,6 +135,32 @@ describe('replicas', () => {
     assert.ok(fleet.isEven)
   })
 
+  test('a key that the store keeps refusing causes a warning with the error, and so does a later one', async () => {
+    const fleet = new Fleet(range(4))
+    let refused = 't:k3'
+    const { open } = fleet
+    fleet.open = (environment) => {
+      const store = open(environment)
+      return { ...store, acquire: (ref, call) => (ref.key.name === refused ? refuse() : store.acquire(ref, call)) }
+    }
+    fleet.join({ ttlMs: 600_000 })
+    await fleet.run(2 * MINUTE)
+    assert.deepEqual(fleet.codes, ['HOLDFAST_DISTRIBUTION_UNOWNED'])
+    assert.match(fleet.warnings[0].message, /1 of its 4 keys.*refused/)
+    refused = 't:new'
+    await fleet.run(60 * MINUTE)
+    fleet.keys.push('new')
+    await fleet.run(2 * MINUTE)
+    assert.deepEqual([fleet.loads(), fleet.codes], [[4], Array(2).fill('HOLDFAST_DISTRIBUTION_UNOWNED')])
+  })
+
+  test('while a surplus is slow to stop, no further keys are given up', async () => {
+    const fleet = await Fleet.of(1, 20, { stopMs: 90_000 })
+    fleet.join()
+    await fleet.run(3 * MINUTE)
+    assert.deepEqual([fleet.loads(), fleet.counts.stops], [[10, 10], 10])
+  })
+
   test('after the store has lost its data, no key starts while its former owner runs', async () => {
     const fleet = await Fleet.of(5, 50, { ttlMs: 30_000 })
     fleet.server.forget()
@@ -202,6 +228,14 @@ describe('functions that fail', () => {
     )
   })
 
+  test('a key that fails slowly everywhere does not keep the replicas scanning', async () => {
+    const work = (key, _lease, clock) => key === 'k7' && sleep(clock, 10_000).then(refuse)
+    const fleet = await Fleet.of(5, 300, { work, ttlMs: 600_000, onError() {} })
+    await fleet.run(2 * MINUTE)
+    const { calls, stops } = await fleet.during(() => fleet.run(10 * MINUTE))
+    assert.ok(stops === 0 && calls <= 10 * 5 * 600, `${calls} calls, ${stops} stops`)
+  })
+
   test('the keys of a replica on which all fail go to the others', async () => {
     const fleet = await Fleet.of(2, 12)
     fleet.join({ work: refuse, onError() {} })
@@ -254,6 +288,31 @@ describe('the list', () => {
     fleet.keys = []
     await fleet.run(MINUTE)
     assert.deepEqual(handle.heldKeys(), [])
+  })
+
+  test('a list that hangs is reported, and the changes of other replicas do not call it again', async () => {
+    let calls = 0
+    const list = () => (calls++ === 0 ? range(4) : new Promise(() => {}))
+    const fleet = await Fleet.of(1, 4, { refreshMs: 1_000 })
+    fleet.join({ list })
+    for (const key of range(50, 4)) {
+      fleet.keys.push(key)
+      await fleet.run(1_000)
+    }
+    assert.equal(calls, 3)
+    const neverAnswered = await Fleet.of(1, 4, { list })
+    await neverAnswered.run(MINUTE)
+    for (const { warnings } of [fleet, neverAnswered]) assert.match(warnings[0].message, /has not answered for/)
+  })
+
+  test('after an error or an empty answer, the list is asked again soon, whatever refreshMs is', async () => {
+    const answers = [refuse, () => range(2)]
+    const fleet = await Fleet.of(1, 2, { list: () => answers.shift()?.() ?? [], refreshMs: 60 * MINUTE })
+    await fleet.run(10_000)
+    assert.deepEqual(fleet.loads(), [2])
+    await fleet.replicas[0].handle.refresh()
+    await fleet.run(12_000)
+    assert.deepEqual(fleet.loads(), [0])
   })
 
   test('a late answer does not replace a newer one', async () => {
