@@ -10,7 +10,7 @@ import { MAX_KEYS } from './roster-format.js'
 export type KeySource = Iterable<string> | (() => Iterable<string> | PromiseLike<Iterable<string>>)
 
 /** A function that has not answered within this time is reported, and called again. */
-const PATIENCE_MS = 30_000
+export const PATIENCE_MS = 30_000
 /** After an error or a first empty answer, the function is called again within this time, whatever `refreshMs` is. */
 const RETRY_MS = 10_000
 
@@ -89,6 +89,8 @@ export class KeyList {
     for (const key of answer as Iterable<unknown>) {
       if (given.add(key).size > MAX_KEYS) throw new RangeError(`a distribution can have at most ${MAX_KEYS} keys`)
       try {
+        if (typeof key === 'number' || typeof key === 'bigint')
+          throw new TypeError(`each key must be a string, but got the number ${key}. Convert it with String()`)
         checkKeyPart('each key', key, maxBytes)
         keys.add(key)
       } catch (error) {

@@ -148,7 +148,7 @@ describe('replicas', () => {
     assert.deepEqual(fleet.codes, ['HOLDFAST_DISTRIBUTION_UNOWNED'])
     assert.match(fleet.warnings[0].message, /1 of its 4 keys.*refused/)
     refused = 't:new'
-    await fleet.run(60 * MINUTE)
+    await fleet.run(10 * MINUTE)
     fleet.keys.push('new')
     await fleet.run(2 * MINUTE)
     assert.deepEqual([fleet.loads(), fleet.codes], [[4], Array(2).fill('HOLDFAST_DISTRIBUTION_UNOWNED')])
@@ -313,6 +313,26 @@ describe('the list', () => {
     await fleet.replicas[0].handle.refresh()
     await fleet.run(12_000)
     assert.deepEqual(fleet.loads(), [0])
+  })
+
+  test('refresh() stops waiting for a list that hangs, after 30 seconds or at stop()', async () => {
+    const fleet = await Fleet.of(1, 2, { list: () => new Promise(() => {}), onError() {} })
+    const [{ handle }] = fleet.replicas
+    let settled = 0
+    void handle.refresh().then(() => settled++)
+    await fleet.run(31_000)
+    assert.equal(settled, 1)
+    void handle.refresh().then(() => settled++)
+    await fleet.root.runUntil(handle.stop())
+    assert.equal(settled, 2)
+  })
+
+  test('a passing error does not hide a later one, which is repeated every ten minutes', async () => {
+    const answers = [refuse, () => range(2)]
+    const fleet = await Fleet.of(1, 2, { list: () => answers.shift()?.() ?? [1, 2] })
+    await fleet.run(25 * MINUTE)
+    const errors = fleet.warnings.map(({ message }) => /refused|the number 1. Convert it/.exec(message)?.[0])
+    assert.deepEqual(errors, ['refused', 'the number 1. Convert it', 'the number 1. Convert it'])
   })
 
   test('a late answer does not replace a newer one', async () => {
