@@ -7,11 +7,11 @@ import { exactTime, fullTime } from './wall-time.js'
 
 export { repeatedTime, unfinishedTime }
 
-/** Returns the newest run that lists failed items, unless a later one for its time or name has succeeded. */
+/** Returns the newest run that lists failed items, unless a later one for its time or name has replaced the list. */
 function runWithFailedItems({ runs }: JobStatus): JobRun | undefined {
-  const isResolved = ({ slot }: JobRun, index: number) =>
-    runs.slice(0, index).some((later) => later.outcome === 'succeeded' && later.slot?.valueOf() === slot?.valueOf())
-  return runs.find((run, index) => run.failedSteps && !isResolved(run, index))
+  const replaces = (later: JobRun, { slot }: JobRun) =>
+    (later.outcome === 'succeeded' || later.failedSteps) && later.slot?.valueOf() === slot?.valueOf()
+  return runs.find((run, index) => run.failedSteps?.[0] && !runs.slice(0, index).some((later) => replaces(later, run)))
 }
 
 /** Returns the lines of each cause, and a note on which run they come from and where the rest can be found. */

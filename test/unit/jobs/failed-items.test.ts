@@ -119,6 +119,30 @@ test('attempts that fail before each() inherit the mark and the list, until one 
   assert.doesNotMatch(await history(), /failed items|exchange rate/)
 })
 
+test('items that a later attempt has committed are no longer listed, although it then fails', async (t) => {
+  const alerts = []
+  const { fleet, hooks, status, history } = stageBilling(t, { retries: 2, onAlert: (alert) => alerts.push(alert) })
+  hooks.run = async (bill, _lease, { attempt }) => {
+    if (attempt === 2) hooks.item = () => {}
+    if (attempt < 3) await bill()
+    throwing('the summary was not sent')
+  }
+  await fleet.until(NIGHT + HOUR)
+  const { runs } = await status()
+  assert.deepEqual([runs.map((run) => run.failedSteps), runs[0].committed], [[[], [], GROUPS], true])
+  assert.deepEqual([alerts.length, alerts[0].failedSteps], [1, undefined])
+  assert.doesNotMatch(await history(), /failed items|exchange rate/)
+})
+
+test('a failure is recorded although the environment cannot be listed', async (t) => {
+  const { fleet, status } = stageBilling(t)
+  const { env } = process
+  process.env = new Proxy(env, { ownKeys: () => throwing('Requires env access') })
+  await fleet.until(NIGHT + MINUTE).finally(() => Object.assign(process, { env }))
+  const [{ outcome, failedSteps }] = (await status()).runs
+  assert.deepEqual([outcome, failedSteps], ['failed', GROUPS])
+})
+
 test('causes are told apart by code, status and innermost message, and otherwise by their place', async (t) => {
   const word = (id: number) => String(id).replace(/\d/g, (digit) => 'abcdefghij'[digit])
   for (const [fail, expected] of [
@@ -177,12 +201,14 @@ test('a batch writes its history once more than other jobs, which store nothing 
 
 test("recordErrors stores neither Drizzle's parameters nor a secret of the environment", async (t) => {
   const token = `${randomUUID()}/+`
-  Object.assign(process.env, { BILLING_API_TOKEN: token, SHORT_PASSWORD: 'insert' })
+  Object.assign(process.env, { BILLING_API_TOKEN: `${token}\n`, SHORT_PASSWORD: 'insert' })
   t.after(() => ['BILLING_API_TOKEN', 'SHORT_PASSWORD'].map((name) => delete process.env[name]))
   const query = () => throwing('Failed query: insert $1\nparams: row\nvalue', { cause: new Error('duplicate key') })
   const request = () => throwing(`curl -H "Bearer ${token}" /rates?k=${encodeURIComponent(token)} failed`)
   for (const [fail, expected] of [
     [query, /Failed query: insert \$1\ncaused by: duplicate key$/],
+    [() => throwing(JSON.stringify({ reason: 'Failed query: insert $1\nparams: value' })), /insert \$1$/],
+    [() => Promise.reject({ reason: new Error('Failed query: insert $1\nparams: value') }), /insert \$1$/],
     [request, /Bearer \*\*\*" \/rates\?k=\*\*\* failed$/],
   ] as const)
     for (const place of ['run', 'item']) {
