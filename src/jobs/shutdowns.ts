@@ -8,7 +8,10 @@ import type { SlotRecord } from './slot-record.js'
 /** Further shutdowns count as failures, so that a job which outlasts every process ends with an alert. */
 export const MAX_FREE_SHUTDOWNS = 5
 
-/** 0.11.0 does not store `interrupted`. Once its count is at the limit, a shutdown may have cost a retry. */
+/**
+ * The entries that 0.11.0 has stored lack `interrupted`, so their error decides. If their count is at the limit, the
+ * shutdown may have cost a retry.
+ */
 export const wasInterrupted = ({ retry, interrupted, outcome, error, shutdowns = 0 }: StoredRun): boolean =>
   !!retry && (interrupted === 1 || (shutdowns < MAX_FREE_SHUTDOWNS && wasShutDown(outcome, error)))
 

@@ -20,7 +20,7 @@ const KINDS = {
   replica: /^#holdfast-replica-/,
 }
 /** Readers test these only for truth, so that no value is wrong. */
-const FLAGS = ['stoppable', 'old']
+const FLAGS = ['old']
 const REQUIRED = ['v', 'history', 'control', 'alerts', 'archive', 'replica', 'order', 'times', 'names', 'runs', 'id']
 const fail = () => Promise.reject(new Error('failed'))
 
