@@ -66,6 +66,30 @@ test('ten attempts that fail before each() leave Continue the main button', asyn
   assert.equal(invoices.length, 200)
 })
 
+test('a later trigger that fails before its first item leaves the batch unfinished', async (t) => {
+  const { fleet, hooks, leases, invoices, page, press, confirm } = stageBilling(t, { cron: '0 12 * * *' })
+  await fleet.until(NIGHT)
+  await confirm(await press('Run now'))
+  hooks.run = () => Promise.reject(new Error('down'))
+  await fleet.env.runUntil(leases.triggerJob('job', { waitMs: MINUTE }))
+  Object.assign(hooks, { run: (bill) => bill(), item() {} })
+  assert.match(mainButton(await page()), /^Continue/)
+  assert.equal(mainButton(await press('Run now')), 'Continue that run')
+  const question = await press('Continue')
+  assert.doesNotMatch(question, /twice/)
+  await confirm(question)
+  assert.equal(invoices.length, 200)
+  assert.equal(mainButton(await page()), undefined)
+})
+
+test('after Do every item again, Continue warns that the other items would be done twice', async (t) => {
+  const { fleet, hooks, press, confirm } = stageBilling(t)
+  await fleet.until(NIGHT + MINUTE)
+  hooks.item = () => {}
+  await confirm(await press('Run now'))
+  assert.match(await press('Continue'), /has done the other items, this does them twice/)
+})
+
 test('the latest time is continued first, and an older failure keeps its button but asks nothing', async (t) => {
   const { fleet, hooks, page, press } = stageBilling(t)
   await fleet.until(NIGHT + DAY + HOUR)
