@@ -38,8 +38,12 @@ export function isFailureListed(job: JobStatus): boolean {
   return isFailedSteps(error) && !!failedSteps && !!runWithFailedItems(job)
 }
 
-export const describeUnfinished = (job: JobStatus, time: Date | undefined = unfinishedTime(job)): string | undefined =>
+const describeBatch = (job: JobStatus, time: Date | undefined = unfinishedTime(job)): string | undefined =>
   time && `the run for ${exactTime(+time, zoneOf(job))} is unfinished, and a new run would repeat its committed items`
+
+/** A batch that is running needs no caution until someone asks for a new run. */
+export const describeUnfinished = (job: JobStatus): string | undefined =>
+  job.runs.some(({ outcome }) => outcome === 'running') ? undefined : describeBatch(job)
 
 /** Says why a run for a new planned time would do work twice. */
 export function describeRepeats(job: JobStatus): string[] {
@@ -48,5 +52,5 @@ export function describeRepeats(job: JobStatus): string[] {
     job.retry &&
     `the run for ${at(job.retry.plannedAt)} will be retried from ${at(job.retry.from)}, ` +
       'even after a new run, so the work would be done twice'
-  return [describeUnfinished(job), retry].filter((text) => text !== undefined)
+  return [describeBatch(job), retry].filter((text) => text !== undefined)
 }

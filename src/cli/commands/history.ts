@@ -2,6 +2,7 @@ import { DEFAULTS } from '../../core/options.js'
 import { describePause, mayBeRunning, UNVERIFIED } from '../../display/job-reasons.js'
 import { remedies } from '../../display/remedies.js'
 import { commandLine } from '../../display/shell.js'
+import { unfinishedTime } from '../../jobs/control/unfinished.js'
 import { JOBS } from '../../jobs/shared.js'
 import { checkStore } from '../../jobs/store-problems.js'
 import { systemEnvironment } from '../../runtime/environment.js'
@@ -67,13 +68,20 @@ async function report(key: string, target: Target, json: boolean): Promise<boole
 
 async function clear(key: string, target: Target, json: boolean, futureSlots: boolean): Promise<boolean> {
   assertNamespaceConfirmed(target)
-  const { cleared, pause } = await withLeases(target, async (leases) => ({
+  const { time, cleared, pause } = await withLeases(target, async (leases) => ({
+    time: await leases.history(key).then(
+      (job) => job && unfinishedTime(job),
+      () => undefined,
+    ),
     cleared: await leases.clearHistory(key, { futureSlots }),
     pause: (await leases.history(key).catch(() => null))?.pause,
   }))
   if (json) await print(`${JSON.stringify({ key, cleared, pause })}\n`)
   else if (cleared)
     say(`cleared the history of ${JSON.stringify(key)}; ${futureSlots ? 'past ' : ''}slots that have run stay used`)
+  const rerun = time && suggestCommand(target, 'trigger', key, '--planned-at', time.toJSON())
+  if (rerun)
+    say(`warning: a batch was unfinished, and a new run repeats its items without asking; to continue: ${rerun}`)
   if (pause && !json)
     say(`${JSON.stringify(key)} stays ${describePause(pause)}; to resume: ${suggestCommand(target, 'resume', key)}`)
   return cleared

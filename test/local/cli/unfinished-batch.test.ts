@@ -1,5 +1,7 @@
 /** Tests that the commands neither start nor suggest a run that would repeat work or skip it. */
 import assert from 'node:assert/strict'
+import { mkdirSync } from 'node:fs'
+import { dirname } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { describe } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
@@ -34,6 +36,24 @@ describe('after a failure', { concurrency: 2 }, () => {
     assert.equal((await cli.run([...adviceOf(await trigger()).split(' '), '--wait', '1m'])).code, 0)
     assert.deepEqual(invoices, [1, 3, 1, 3, 2])
     assert.equal((await trigger()).code, 0)
+  })
+
+  isolatedTest('a running batch and a time without its milliseconds are refused, and clearing warns', async (cli) => {
+    mkdirSync(dirname(cli.db), { recursive: true, mode: 0o700 })
+    await using leases = await open(cli)
+    const [guard, end] = [sqliteGuard(new DatabaseSync(':memory:')), Promise.withResolvers()]
+    schedule(leases, 'k', { cron: '0 0 29 2 *', idlePollMs: 1_000 }, (lease, run) =>
+      guard.each(lease, run, [1, 2], { step: (id) => id }, (id, commit) => (id === 1 ? commit() : end.promise)),
+    )
+    const { plannedAt } = await leases.triggerJob('k')
+    await waitForStatus(cli, 'k', ({ runs }) => runs[0]?.committed)
+    const early = await cli.run(['trigger', 'k']).finally(end.resolve)
+    assert.match(early.stderr, /did not trigger.*is unfinished.*wait for that run to end/)
+    await waitForStatus(cli, 'k', ({ runs }) => runs[0].outcome === 'failed')
+    const rounded = await cli.run(['trigger', '--planned-at', `${plannedAt.toJSON().slice(0, 19)}Z`, 'k'])
+    assert.match(rounded.stderr, /did not trigger.*the unfinished one is for \S+ \S+\.\d{3} /)
+    const { stderr } = await cli.run(['history', '--clear', 'k'])
+    assert.ok(stderr.includes(`to continue: holdfast trigger --planned-at ${plannedAt.toJSON()} k`), stderr)
   })
 
   isolatedTest('trigger refuses a new time while a retry is pending', async (cli) => {

@@ -21,11 +21,15 @@ for (const starter of ['the schedule', 'Run now'])
       await fleet.until(NIGHT + MINUTE)
       if (starter === 'Run now') await confirm(await press('Run now'))
       if (ending === 'was stopped') {
-        assert.match(await press('Run now'), /a new run would repeat its committed items/)
+        assert.doesNotMatch(await page(), /is unfinished/)
+        assert.match(await press('Run now'), /repeat its committed items.*primary"[^>]*>Cancel.*Do every item again/s)
         await fleet.env.runUntil(leases.stopJob('job', { waitMs: MINUTE }))
       }
       hooks.item = () => {}
-      assert.match(mainButton(await page()), /^Continue 2030-01-01 02:3/)
+      assert.match(
+        mainButton(await page()),
+        starter === 'Run now' ? /^Continue \S+ 02:31:00\.\d{3} / : /^Continue \S+ 02:30:00 /,
+      )
       assert.doesNotMatch(await page(), /Copy: to trigger/)
       const question = await press('Run now')
       assert.equal(mainButton(question), 'Continue that run')
@@ -88,6 +92,14 @@ test('after Do every item again, Continue warns that the other items would be do
   hooks.item = () => {}
   await confirm(await press('Run now'))
   assert.match(await press('Continue'), /has done the other items, this does them twice/)
+})
+
+test('Run now says that a run has been requested already', async (t) => {
+  const { fleet, replica, leases, press } = stageBilling(t)
+  await fleet.until(NIGHT - 30 * SECOND)
+  void replica.kill()
+  await fleet.env.runUntil(leases.triggerJob('job'))
+  assert.match(await press('Run now'), /has been requested already/)
 })
 
 test('the latest time is continued first, and an older failure keeps its button but asks nothing', async (t) => {

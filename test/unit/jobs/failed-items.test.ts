@@ -15,7 +15,10 @@ const GROUPS = [
 
 function assertListed(text: string) {
   for (const { count, error, message, steps } of GROUPS)
-    assert.ok(text.replace(/\s+/g, ' ').includes(`${count} × ${error}: ${message} ${steps.join(', ')}`), text)
+    assert.ok(
+      text.replace(/\s+/g, ' ').includes(`${count} × ${error}, for example: ${message} steps: ${steps.join(', ')}`),
+      text,
+    )
 }
 
 const hangAt = (last: number) => (id, lease, self) =>
@@ -34,6 +37,7 @@ test('every place lists the causes with their items, and none repeats them with 
     assertListed(text)
     assert.doesNotMatch(text, /steps failed|\.[jt]s:\d+|message is stored/)
   }
+  assert.doesNotMatch((await status()).lastFailure.message, /caused by/)
   const entry = fleet.messages.at(-1)
   assertListed(entry)
   assert.match(entry, /^The job "job" failed: 30 of 200 steps failed.*\n +at check /)
