@@ -18,7 +18,7 @@ const step = (item) => item
 
 for (const database of [postgres, mariadb])
   describe(`a joined call on ${database.title}`, () => {
-    test('is never counted as done if another branch rolls back before one of its statements', async (t) => {
+    test('leaves no marker if another branch rolls back before one of its statements', async (t) => {
       const client = await openClient(t, 'the driver', database.url)
       const guard = guardOn(database, client.source)
       for (let before = 1, hasRolledBack = true; hasRolledBack; before++) {
@@ -34,10 +34,8 @@ for (const database of [postgres, mariadb])
         })
         await joined.catch(() => {})
         hasRolledBack = sent >= before
-        const retry = await guard.once(next, 'event', (_client) => {}).catch(({ code }) => ({ code }))
-        // MySQL cannot refuse the insert of a marker outside a transaction, but that marker stays unfinished.
-        if (database === mariadb && retry.code) assert.equal(retry.code, 'ERR_ONCE_UNFINISHED')
-        else assert.equal(retry.ran, hasRolledBack, `with a rollback before statement ${before}`)
+        const retry = await guard.once(next, 'event', (_client) => {})
+        assert.equal(retry.ran, hasRolledBack, `with a rollback before statement ${before}`)
       }
     })
 

@@ -22,7 +22,7 @@ test('a slow source does not hold back its items, and its error follows them', a
   assert.deepEqual(paid(), [1, 2])
 })
 
-test("the token is recorded before the first read, because better-sqlite3 cannot write during a source's query", async () => {
+test('the token precedes the first read, because better-sqlite3 cannot write during a query', async () => {
   const { database, each, bill } = setUp()
   async function* source() {
     yield Number(database.prepare('SELECT fence FROM holdfast_fences').get().fence)

@@ -35,6 +35,8 @@ export interface Bracket {
   send(statement: Statement): Promise<unknown>
   /** Like `send`, for a statement that uses the fence table. */
   readonly run: Run
+  /** On MySQL, rejects if the transaction has ended. */
+  assertOpen(): Promise<void>
   /** Ends the call. Rejects if the transaction has ended or failed, or if a lease is lost. */
   close(call: Call): Promise<void>
 }
@@ -82,11 +84,16 @@ export function inBracket<T>(
       for (const { lease } of claims) assertNotLost(lease)
       await release(query, isMysql ? `RELEASE ${savepoint}` : `CLOSE ${name}`)
     }
-    // Outside a transaction, the cursor fails at once, and a savepoint ends with its own statement.
-    for (const each of isMysql ? [savepoint, `RELEASE ${savepoint}`, savepoint] : [forbidCommit(name)])
-      await query(each).catch((error: unknown) => {
+    const mark = (statement: string) =>
+      query(statement).catch((error: unknown) => {
         throw hasState(error, /^22P02$/) || isSavepointGone(error) ? outsideError(error) : explainMysqlSavepoint(error)
       })
-    return work({ name, session, send, run, close })
+    async function assertOpen(): Promise<void> {
+      for (const statement of [`RELEASE ${savepoint}`, savepoint]) await mark(statement)
+    }
+    // Outside a transaction, the cursor fails at once, and a savepoint ends with its own statement.
+    await mark(isMysql ? savepoint : forbidCommit(name))
+    if (isMysql) await assertOpen()
+    return work({ name, session, send, run, assertOpen, close })
   })
 }
