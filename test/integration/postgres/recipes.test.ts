@@ -48,6 +48,20 @@ function pausePoint() {
   }
 }
 
+test("the README's refund commits once, also after a crash before its commit", async () => {
+  await server.sql('TRUNCATE accounts, holdfast_fences; INSERT INTO accounts VALUES (7, 0)')
+  const code = edited(example('../README', 'A guarded write', 'js'), /postgres:\/\/[^']+/, url)
+  const printed: string[] = []
+  const scope = { connect, postgresGuard, pg, console: { log: (line) => printed.push(line), error() {} } }
+  const crashing = edited(code, /WHERE id = 7/, '$&; SELECT pg_terminate_backend(pg_backend_pid())')
+  await runExample(edited(crashing, /\),\n\)/, '$&.catch(() => ({ ran: false }))'), scope)
+  assert.deepEqual(await server.sql('SELECT balance FROM accounts'), ['0'])
+  await runExample(code, scope)
+  await runExample(code, scope)
+  assert.deepEqual(printed.slice(1), ['credited', 'already credited'])
+  assert.deepEqual(await server.sql('DELETE FROM accounts RETURNING balance'), ['5'])
+})
+
 describe('recording a payment', () => {
   const code = example('../examples/recipes', 'Recording a payment', 'ts')
   const lease = (fence: bigint, key = 'customer:1') => ({ key, fence })

@@ -10,6 +10,7 @@ const root = fileURLToPath(new URL('../../../..', import.meta.url))
 /** Each page, and the directory to which its paths are relative. */
 const PAGES = {
   'src/core/README.md': 'src/core',
+  'src/fencing/sql/README.md': 'src/fencing/sql',
   'docs/internals/run.md': 'src/cli',
   'docs/internals/stores/redis.md': 'src/stores/redis',
   'docs/internals/stores/sql-session.md': 'src/stores/sql-session',

@@ -24,11 +24,18 @@ export class Tally {
     return this.#failedInARow >= MAX_FAILURES
   }
 
-  add(outcome: keyof Tally['counts'], step: FailedStep['step'], error: unknown): void {
+  add(outcome: keyof Tally['counts'], step: FailedStep['step'], error: unknown, marker: BatchReport['marker']): void {
+    this.#batch.marker = marker
     this.counts[outcome]++
     // A skipped item ends a series too. Otherwise a retry would see only the failures, and never get past them.
     this.#failedInARow = outcome === 'failed' ? this.#failedInARow + 1 : 0
     if (outcome === 'failed' && this.#failures.length < MAX_FAILURES) this.#failures.push({ step, error })
+    this.report()
+  }
+
+  noteCommit(): void {
+    if (this.#batch.hasCommitted) return
+    this.#batch.hasCommitted = true
     this.report()
   }
 
