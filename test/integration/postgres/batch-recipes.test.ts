@@ -1,6 +1,9 @@
 /** Runs the manual's batch jobs under the failures that they handle. The database is real, and time is virtual. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { mkdtempDisposable, open, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { after, describe, type TestContext, test } from 'node:test'
 import { between, gt, max, sql } from 'drizzle-orm'
 import { drizzle } from 'drizzle-orm/node-postgres'
@@ -119,7 +122,7 @@ test("the generator of pages reads every row, and sees a former holder's last up
   const { resource } = await setUp(t, 'CREATE TABLE customers AS SELECT generate_series(1, 501) AS id, 0 AS balance')
   const customers = pgTable('customers', { id: integer('id'), balance: integer('balance') })
   const guard = postgresGuard(drizzleTransactions(db), { resource })
-  const code = example('guides/batch-jobs', 'Long lists and files', 'js')
+  const code = example('guides/batch-jobs', 'Long lists', 'js')
   const allCustomers = await runExample(code, { guard, db, customers, gt }, 'allCustomers')
   const [written, lease, balances] = [deferred(), { key: 'billing', fence: 2n }, []]
   const former = guard.write({ ...lease, fence: 1n }, async (tx) => {
@@ -137,6 +140,24 @@ test("the generator of pages reads every row, and sees a former holder's last up
     guard.each(lease, 'pages', allCustomers(lease), { step: ({ id }) => id, concurrency: 8 }, work),
   ])
   assert.deepEqual(balances, Array(501).fill(100))
+})
+
+test('a file as Windows saves it imports the same records as a clean one', async (t) => {
+  const { resource } = await setUp(t, 'SELECT 1')
+  const guard = postgresGuard(drizzleTransactions(db), { resource })
+  const recordsOf = await runExample(example('guides/batch-jobs', 'Import a file', 'js'), { open }, 'recordsOf')
+  await using directory = await mkdtempDisposable(join(tmpdir(), 'holdfast-import-'))
+  const path = join(directory.path, 'customers.ndjson')
+  const lines = ['{"id":"a"}', '{"id":"b"}']
+  const load = async (text) => {
+    await writeFile(path, text)
+    return guard.each({ key: 'import', fence: 1n }, 'file', recordsOf(path), { step: ({ id }) => id }, (_, commit) =>
+      commit(),
+    )
+  }
+  assert.deepEqual(await load(`\ufeff${lines.join('\r\n')}\r\n\r\n`), { done: 2, skipped: 0 })
+  assert.deepEqual(await load(lines.join('\n')), { done: 0, skipped: 2 })
+  await assert.rejects(load(`${lines[0]}\n{"id":""}`), /1 of 2 steps failed: item 2\./)
 })
 
 test('a backfill that has failed updates only the remaining range, and shows its progress', async (t) => {

@@ -10,8 +10,8 @@ const repeatError = (step: string, isFromSameCall: boolean): Error =>
   new RangeError(
     `each: this run has already had the step ${quoteInput(step)}, so the item was left out. ` +
       (isFromSameCall
-        ? 'Give each item its own step. Items are read ahead of their commits, so a query for pages must continue ' +
-          'after the last ID, instead of asking again for the rows that are not done'
+        ? 'Remove the duplicate, or give each item its own step. If you read pages from a database, continue after ' +
+          'the last ID, instead of asking again for the rows that are not done'
         : "If the run calls each() twice, give the steps different prefixes, as in step: (user) => 'mail:' + user.id"),
   )
 

@@ -24,12 +24,19 @@ export class Tally {
     return this.#failedInARow >= MAX_FAILURES
   }
 
-  add(outcome: keyof Tally['counts'], step: FailedStep['step'], error: unknown, marker: BatchReport['marker']): void {
+  add(
+    outcome: keyof Tally['counts'],
+    item: Omit<FailedStep, 'error'>,
+    error: unknown,
+    marker: BatchReport['marker'],
+  ): void {
+    const { step, position } = item
     this.#batch.marker = marker
     this.counts[outcome]++
     // A skipped item ends a series too. Otherwise a retry would see only the failures, and never get past them.
     this.#failedInARow = outcome === 'failed' ? this.#failedInARow + 1 : 0
-    if (outcome === 'failed' && this.#failures.length < MAX_FAILURES) this.#failures.push({ step, error })
+    if (outcome === 'failed' && this.#failures.length < MAX_FAILURES)
+      this.#failures.push(position === undefined ? { step, error } : { step, position, error })
     this.report()
   }
 

@@ -4,15 +4,15 @@
  * each callback.
  */
 import { extractRows } from '../results.js'
-import { plainStatement, type Run, type SqlDialect, text, toStatement } from '../statement.js'
+import { plainStatement, type Run, type SqlDialect } from '../statement.js'
 import type { Call } from '../transaction.js'
 
 /** The source of each callback that has been watched. A callback is usually a new function for each call. */
 const watched = new Set<string>()
 
 /** PostgreSQL locks each table that a transaction reads or changes, until the transaction ends. */
-const COUNT_LOCKS = toStatement('postgres', text('SELECT count(*) AS value FROM pg_locks WHERE pid = pg_backend_pid()'))
-const COUNT_STATEMENTS = plainStatement("SHOW SESSION STATUS LIKE 'Questions'")
+const COUNT_LOCKS = 'SELECT count(*) AS value FROM pg_locks WHERE pid = pg_backend_pid()'
+const COUNT_STATEMENTS = "SHOW SESSION STATUS LIKE 'Questions'"
 
 /** Call this before the callback. The returned function calls `onUnused` if the callback has sent nothing since. */
 export async function watchUse(
@@ -22,7 +22,8 @@ export async function watchUse(
 ): Promise<(() => Promise<void>) | undefined> {
   if (!onUnused || watched.has(String(callback))) return undefined
   const isMysql = dialect === 'mysql'
-  const count = async () => Number(extractRows(await send(isMysql ? COUNT_STATEMENTS : COUNT_LOCKS))[0]?.value)
+  const question = plainStatement(isMysql ? COUNT_STATEMENTS : COUNT_LOCKS)
+  const count = async () => Number(extractRows(await send(question))[0]?.value)
   // MySQL also counts the second question.
   const countIfUnused = (await count()) + (isMysql ? 1 : 0)
   return async () => {

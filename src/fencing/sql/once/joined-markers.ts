@@ -13,7 +13,7 @@ export interface ItemMarker {
   isJoined?: true
 }
 
-export const currentItem = new AsyncLocalStorage<ItemMarker>()
+export const currentItem = /* @__PURE__ */ new AsyncLocalStorage<ItemMarker>()
 
 export const isSameTable = (a: FenceTable, b: FenceTable): boolean =>
   a.pool === b.pool && qualifiedName(a.dialect, a.tableName) === qualifiedName(b.dialect, b.tableName)
