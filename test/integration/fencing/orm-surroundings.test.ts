@@ -79,6 +79,29 @@ for (const database of [postgres, mariadb])
     })
   })
 
+test('a joined call on MySQL leaves no marker, whenever another branch makes the ORM roll back', async (t) => {
+  for (const name of ['TypeORM', 'Knex']) {
+    const { root, source } = await openClient(t, name, mariadb.url)
+    const guard = guardOn(mariadb, source)
+    for (let before = 0; before < 7; before++) {
+      const { lease, next } = await newAccount(mariadb)
+      await guard.advance(lease)
+      let joined: Promise<unknown>
+      async function fail(tx) {
+        for (let sent = 0; sent < before; sent++) await (tx.raw ?? tx.query).call(tx, 'SELECT 1')
+        throw new Error('another branch')
+      }
+      function both(tx) {
+        joined = guard.join(tx).once(lease, 'event', (_tx) => {})
+        return Promise.all([joined, fail(tx)])
+      }
+      await assert.rejects(root.transaction(both), /another branch/)
+      await Promise.allSettled([joined])
+      assert.equal((await guard.once(next, 'event', (_tx) => {})).ran, true, `${name}, after ${before} statements`)
+    }
+  }
+})
+
 test('the first join() on MySQL names the fence table if that is newer than its snapshot', async (t) => {
   const client = await openClient(t, 'the driver', mariadb.url)
   const guard = guardOn(mariadb, client.source, { table: 'new_fences' })
