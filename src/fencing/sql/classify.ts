@@ -2,7 +2,6 @@
 import { errorMessage } from '../../util/error-message.js'
 import { connectionLostError, withCauses } from './errors.js'
 import type { SqlDialect } from './statement.js'
-import type { ErrorKind } from './transaction.js'
 
 /** Lists an error and those that it wraps. Each ORM wraps in its own way. The depth is limited in case of a cycle. */
 function layersOf(error: unknown, depth = 8): Record<string, unknown>[] {
@@ -30,7 +29,8 @@ const LOCK_TIMEOUT = /^1205$/
 /** A read-only transaction on either server, MySQL's `read_only`, and InnoDB's read-only mode. */
 const READ_ONLY = /^(?:25006|1792|1290|1836)$/
 
-export function classifyError(error: unknown): ErrorKind {
+/** Recognises a missing fence table, and a conflict between transactions that a retry can cure. */
+export function classifyError(error: unknown): 'missing-table' | 'conflict' | null {
   if (hasState(error, MISSING_TABLE)) return 'missing-table'
   return hasState(error, CONFLICT) && !hasState(error, LOCK_TIMEOUT) ? 'conflict' : null
 }

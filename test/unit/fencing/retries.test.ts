@@ -122,7 +122,7 @@ test('a delayed upload is not mistaken for an accepted write of the same holder'
 })
 
 test('an SQL guard backs off between deadlocks, and gives up after 30', async () => {
-  const begin = mock.fn(() => Promise.reject(new Error('deadlock')))
+  const begin = mock.fn(() => Promise.reject(Object.assign(new Error('deadlock'), { errno: 1213 })))
   const session = {
     client: null,
     broken: new Promise<never>(() => {}),
@@ -133,11 +133,7 @@ test('an SQL guard backs off between deadlocks, and gives up after 30', async ()
     isReadOnly: () => false,
     end() {},
   }
-  const guard = pooledGuard(
-    { dialect: 'mysql', pool: {}, schema: undefined, connect: async () => session, classifyError: () => 'conflict' },
-    'test',
-    {},
-  )
+  const guard = pooledGuard({ dialect: 'mysql', pool: {}, schema: undefined, connect: async () => session }, 'test', {})
   await assert.rejects(guard.advance(lease(1n)), /deadlock/)
   assert.deepEqual([begin.mock.callCount(), pauses.length], [30, 28])
 })

@@ -1,6 +1,6 @@
 /** Encloses a guarded call in a transaction that the guard has not opened, and notices if that transaction ends. */
 import { assertNotLost } from '../../ended.js'
-import { classifyError, hasState } from '../classify.js'
+import { hasState } from '../classify.js'
 import { forbidCommit } from '../early-commit.js'
 import { wrapDriverError } from '../errors.js'
 import type { FenceTable } from '../fence-table.js'
@@ -71,7 +71,7 @@ export function inBracket<T>(
   const { transaction, query } = borrowed
   const { table, idleMs, outsideError } = settings
   const isMysql = table.dialect === 'mysql'
-  const watch = watchOf(table, classifyError)
+  const watch = watchOf(table)
   // A proxy that stands for the current transaction answers valueOf() with the real one.
   const identity: object = borrowed.identity?.() ?? Object(transaction).valueOf?.() ?? transaction
   return inTurn(identity, async (name) => {
