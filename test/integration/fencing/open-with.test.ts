@@ -4,6 +4,7 @@ import { describe, type TestContext, test } from 'node:test'
 import pg from 'pg'
 import { watchWarnings } from '../../support/fencing/warnings.js'
 import { guardOn, never, newAccount, openClient } from '../../support/orms/accounts.js'
+import { typeormTransactional } from '../../support/orms/ambient.js'
 import { mysqlWithAccounts, postgresWithAccounts } from '../../support/orms/databases.js'
 
 const databases = await Promise.all([postgresWithAccounts('PostgreSQL'), mysqlWithAccounts('mariadb')])
@@ -103,4 +104,18 @@ test('the option is refused on postgres.js and on a pool, and must be a function
   assert.throws(() => guardOn(postgres, new pg.Pool(), { openWith: never }), /openWith/)
   const { guardWith } = await setUp(t, postgres)
   assert.throws(() => guardWith(true), { name: 'TypeError', message: /openWith/ })
+})
+
+test("a repository of the callback's argument warns only inside a method of typeorm-transactional", async (t) => {
+  const app = await typeormTransactional(postgres.url)
+  t.after(() => app.close())
+  const { id, lease, balance } = await newAccount(postgres)
+  const guard = guardOn(postgres, app.source, { openWith: app.openWith })
+  const warnings = watchWarnings(t)
+  const work = (tx) => tx.getRepository('Account').increment({ id }, 'balance', 1)
+  await guard.write(lease, work)
+  await app.method(() => guard.write(lease, (tx) => app.addThrough(tx, id)))
+  assert.deepEqual([await balance(), warnings], [2, []])
+  await app.method(() => guard.write(lease, work))
+  assert.deepEqual([await balance(), warnings], [3, ['HOLDFAST_OTHER_TRANSACTION']])
 })

@@ -35,6 +35,8 @@ export interface Orm<Transaction> {
   resolve?(transaction: Transaction): Transaction
   /** Returns the transaction that the argument of `join()` stands for at present, if that can change. */
   identity?(transaction: Transaction): object | undefined
+  /** Runs before `openWith`, in its caller's context. May return a function that wraps the callback's argument. */
+  beforeOpener?(): ((transaction: Transaction) => Transaction) | undefined
   readonly items?: ItemCheck<Transaction>
   /** Runs after the callback, for example to write the changes that the ORM has only noted. */
   flush?(transaction: Transaction): Promise<void>
