@@ -7,7 +7,7 @@ import { shareTokens } from './shared-check.js'
 import type { Run } from './statement.js'
 import type { Call, Checked } from './transaction.js'
 
-/** Checks the tokens, presents the markers, and runs the call's query. `hasWork` is false for `advance()`. */
+/** Checks the tokens, inserts missing markers, and runs the call's `read`. `hasWork` is false for `advance()`. */
 export async function checkCall(table: FenceTable, run: Run, call: Call, hasWork: boolean): Promise<Checked> {
   const checked = await (call.isShared ? shareTokens(table, run, call) : lockTokens(table, run, call, hasWork))
   return call.read ? { ...checked, result: await run(call.read) } : checked

@@ -24,7 +24,7 @@ export const hasState = (error: unknown, pattern: RegExp): boolean =>
 const MISSING_TABLE = /^(?:42P01|42S02|1146)$/
 /** A serialization failure (1020 on MariaDB), a deadlock, and the duplicate errors of concurrent CREATE TABLE. */
 const CONFLICT = /^(?:40001|1020|ER_CHECKREAD|40P01|1213|42P07|42710|23505)$/
-/** MySQL has already waited for as long as the application allows, so this is never repeated. */
+/** MySQL has already waited for the lock for as long as the application allows, so the guard does not retry. */
 const LOCK_TIMEOUT = /^1205$/
 /** A read-only transaction on either server, MySQL's `read_only`, and InnoDB's read-only mode. */
 const READ_ONLY = /^(?:25006|1792|1290|1836)$/
@@ -47,9 +47,10 @@ const POSTGRES_UNCONFIRMED = /^(?:08|57P|58|XX|40003)/
 const MYSQL_UNCONFIRMED = /^(?:1053|1180|1317|1927|2\d{3})$/
 
 function isPostgresRejection({ code, sqlState, originalCode, severity, routine }: Record<string, unknown>): boolean {
-  // RAISE can give any SQLSTATE, but no function runs once its transaction has committed.
+  // A deferred trigger's RAISE can give any SQLSTATE, even one in `POSTGRES_UNCONFIRMED`. It is still a refusal,
+  // because no function runs after its transaction has committed.
   if (routine === 'exec_stmt_raise') return true
-  // Only the server's errors have a severity. Without one, `code` can also be EPIPE, or Prisma's P1017.
+  // `code` is an SQLSTATE only if the error comes from the server. It could also be EPIPE, or Prisma's P1017.
   const isFromServer = severity !== undefined || /^(?!P[1-9]).*\d/.test(String(code))
   const state = String(originalCode ?? sqlState ?? (isFromServer ? code : ''))
   return /^[0-9A-Z]{5}$/.test(state) && !POSTGRES_UNCONFIRMED.test(state)
@@ -58,15 +59,21 @@ function isPostgresRejection({ code, sqlState, originalCode, severity, routine }
 /** Whether the server has refused a statement. After any other error, the statement may have succeeded. */
 export function isRejection(dialect: SqlDialect, error: unknown): boolean {
   if (dialect === 'postgres') return layersOf(error).some(isPostgresRejection)
-  // Node.js reports system errors with a negative number.
+  // MySQL's errors have four digits. The `errno` of a system error in Node.js is negative, and does not match.
   return hasState(error, /^\d{4}$/) && !hasState(error, MYSQL_UNCONFIRMED)
 }
 
-/** Whether a statement that PostgreSQL would have committed by itself is known to have changed nothing. */
+/**
+ * Whether the error of a PostgreSQL statement outside a transaction proves that the statement has changed nothing. That
+ * is so if the server has refused it, or could not be reached.
+ */
 export const hasHadNoEffect = (error: unknown): boolean =>
   isRejection('postgres', error) || hasState(error, /^(?:ECONNREFUSED|ENOTFOUND|P1001)$/)
 
-/** A conflict on Galera or in Group Replication, a lock that was not granted, and the end of an idle connection. */
+/**
+ * The errors with which MySQL refuses a COMMIT: a conflict on Galera or in Group Replication, a lock timeout, and the
+ * end of an idle connection.
+ */
 const MYSQL_REFUSED_COMMIT = /^(?:1213|1020|3101|1205|4031)$/
 
 /**
@@ -76,7 +83,10 @@ const MYSQL_REFUSED_COMMIT = /^(?:1213|1020|3101|1205|4031)$/
 export const isRefusedCommit = (dialect: SqlDialect, error: unknown): boolean =>
   dialect === 'postgres' ? isRejection(dialect, error) : hasState(error, MYSQL_REFUSED_COMMIT) || isReadOnlyError(error)
 
-/** Whether to ask the server about a failed commit. Prisma drops the field that shows a RAISE, but keeps `severity`. */
+/**
+ * Whether a failed COMMIT may have been refused, so that it is worth asking the server for the transaction's status.
+ * Prisma drops the field `routine`, which identifies a trigger's RAISE, so any error of severity ERROR counts too.
+ */
 export const mayBeRefusedCommit = (dialect: SqlDialect, error: unknown): boolean =>
   isRefusedCommit(dialect, error) || layersOf(error).some(({ severity }) => severity === 'ERROR')
 
@@ -85,11 +95,14 @@ const CLOSED = /^(?:08...|57P0[125]|25P03|ECONNRESET|EPIPE|PROTOCOL_CONNECTION_L
 const CLOSED_MESSAGE =
   /terminated unexpectedly|connection closed|closed state|not queryable|no longer usable|already released/
 
-/** An ORM can return such a connection to its pool, and hand it out again before the driver has noticed. */
+/** Whether the connection was closed. An ORM's pool can hand out a closed one before the driver has noticed. */
 export const isClosedConnection = (error: unknown): boolean =>
   hasState(error, CLOSED) || withCauses(error).some((each) => CLOSED_MESSAGE.test(errorMessage(each)))
 
-/** Names `idleMs` if the transaction has lost its connection. The callback's error could also concern another one. */
+/**
+ * Returns the error to report for a failed callback. An error about a closed connection could come from any connection
+ * that the callback uses, so this tests the transaction's own. If that is closed, the new error mentions `idleMs`.
+ */
 export async function explainFailure(error: unknown, query: (sql: string) => Promise<unknown>): Promise<unknown> {
   const isLost = isClosedConnection(error) && (await query("SELECT '' AS value").then(() => false, isClosedConnection))
   return isLost ? connectionLostError(error, false) : error

@@ -14,5 +14,5 @@ const escaped = (character: string): string => `\\x${character.charCodeAt(0).toS
 export const inlinePostgres = (statement: Statement): string =>
   inline(statement, (value) => `E'${value.replace(/[^\w\u0080-\uffff-]/g, escaped)}'`)
 
-/** Every parameter of the guard's statements is an integer, or text in hexadecimal. */
+/** Needs no escaping, because on MySQL every parameter of the guard's statements is an integer or hexadecimal text. */
 export const inlineMysql = (statement: Statement): string => inline(statement, (value) => `'${value}'`)

@@ -7,7 +7,7 @@
 export const extractRows = (result: unknown): readonly Record<string, unknown>[] =>
   rowsOf(result).map(withLowerCaseNames)
 
-/** The row itself is kept if possible: some clients expose columns through getters. */
+/** Copies the row only if a name must change, because a copy would lose columns that a client exposes as getters. */
 function withLowerCaseNames(row: Record<string, unknown>): Record<string, unknown> {
   const columns = Object.entries(row ?? {})
   if (columns.every(([name]) => name === name.toLowerCase())) return row

@@ -22,7 +22,8 @@ function describe(value: unknown): string | undefined {
   try {
     if (isGeneratorObject(value) || Object.prototype.isPrototypeOf.call(ITERATOR_HELPER, value))
       return 'a generator or a lazy iterator. Run its statements in the callback'
-    // Such a builder runs each time that it is awaited, so awaiting it here could repeat it.
+    // A thenable that is not a promise is a query builder, as in Knex. It runs each time that it is awaited, and may
+    // have run already, so the guard cannot await it here.
     if (has('then') && !isAnyPromise(value))
       return 'query builders in an array. Return Promise.all(items), or nothing if they have run'
     // The builders of Kysely, and those of TypeORM and MikroORM.
@@ -31,7 +32,7 @@ function describe(value: unknown): string | undefined {
     if (has('build', 'annotate') || (Object.hasOwn(value, 'ast') && Object(value.meta).storageHash))
       return 'a query plan or its builder. Pass the plan to execute()'
   } catch {
-    // A strict proxy refuses unknown members.
+    // The value is a proxy that throws when an unknown member is read, so it is none of these.
   }
   return undefined
 }

@@ -24,7 +24,8 @@ export class RunningStatements {
   async drain(limitMs: number): Promise<void> {
     const { clock } = systemEnvironment()
     const deadline = clock.now() + limitMs
-    // An ORM passes a statement on only after several promise callbacks.
+    // A statement that the callback has just started may not be recorded yet, because an ORM passes it on only after
+    // several promise callbacks.
     await nextRealLoopIteration()
     while (this.#running.size > 0) {
       const { sent } = this

@@ -1,9 +1,9 @@
 /**
- * Recognises SQL that may change a session in a way that a rollback does not undo. A failed write refuses the statement
- * that would undo such a change, so the guard closes the connection instead.
+ * Recognises SQL that may change a session in a way that a rollback does not undo, such as taking an advisory lock.
+ * After a write has failed, the view refuses the callback's own cleanup, so the guard closes such a connection.
  *
- * A needless match costs only a login, so string literals are searched like any other text. Their extent depends on
- * settings of the session, and a wrong guess about it could hide a statement.
+ * String literals are searched like any other text. Where a literal ends depends on the session's settings, and a wrong
+ * guess could hide a statement, whereas a needless match costs only a new connection.
  */
 
 interface Rules {
@@ -24,7 +24,7 @@ const MYSQL: Rules = {
     /(?:SELECT|INSERT|UPDATE|DELETE|REPLACE|WITH|DO|SHOW|EXPLAIN|DESC(?:RIBE)?|SAVEPOINT|RELEASE|ROLLBACK)\b|;|$/iy,
 }
 
-/** A rollback undoes everything else, including `SET`, `LISTEN`, cursors and temporary tables. */
+/** The PostgreSQL commands that can outlast a rollback. `SET`, `LISTEN`, cursors and temporary tables do not. */
 const POSTGRES_EXCEPTIONS = [
   'PREPARE|DEALLOCATE|LOAD',
   // These run SQL that the text does not show.
@@ -33,7 +33,7 @@ const POSTGRES_EXCEPTIONS = [
   String.raw`COMMIT|END|ABORT|ROLLBACK(?!\s+(?:WORK\s+|TRANSACTION\s+)?TO\b)`,
 ]
 
-/** A nested comment does not match, and is then not a harmless start either. */
+/** Does not match nested comments. `harmlessStart` rejects them too, so such SQL is assumed to change the session. */
 const POSTGRES_COMMENT = /--[^\n\r]*|\/\*(?:(?!\/\*).)*?\*\//sy
 
 const POSTGRES: Rules = {
@@ -44,7 +44,7 @@ const POSTGRES: Rules = {
 
 const BLANK = /[\s(]*/y
 
-/** Limits the time that one text takes. With more statements and leading comments than this, it counts as a change. */
+/** SQL with more statements and leading comments than this is not scanned further, and is assumed to be a change. */
 const MAX_PARTS = 10_000
 
 /** Returns the end of a sticky pattern's match at `index`, or -1. */
@@ -60,7 +60,8 @@ function hasHarmlessStarts({ comment, harmlessStart }: Rules, sql: string, mayHa
     const start = endOfMatch(BLANK, sql, index)
     index = endOfMatch(comment, sql, start)
     if (index >= 0) {
-      // If the previous semicolon was part of a string, this is not a comment, and could contain a statement.
+      // The text is split at every semicolon, even one inside a string. What looks like a comment after it may thus be
+      // the rest of that string, and a semicolon in this "comment" could start a real statement.
       if (!isFirst && sql.slice(start, index).includes(';')) return false
       continue
     }
@@ -81,7 +82,7 @@ export const mayChangeMysqlSession = (sql: unknown, mayHaveSeveral: boolean): bo
 
 export const mayChangePostgresSession = (sql: unknown): boolean => mayChange(POSTGRES, sql, true)
 
-/** Inside a transaction, PostgreSQL does not let a procedure or a `DO` block end it. */
+/** `CALL` and `DO` are not listed, because PostgreSQL does not let them end a transaction that BEGIN has opened. */
 const TRANSACTION_CONTROL: Rules = {
   comment: POSTGRES_COMMENT,
   harmlessStart: /(?!(?:COMMIT|END|PREPARE|ABORT|ROLLBACK|SAVEPOINT)\b|\/\*)/iy,

@@ -8,7 +8,7 @@ import type { Tap } from './orm/taps.js'
 import { extractRows } from './results.js'
 import { type Fragment, type Statement, sql, text, toStatement } from './statement.js'
 
-/** Sends a statement. If the client cannot pass parameters for free, they are written into the text. */
+/** Sends a statement. Its parameters are written into the text if passing them could cost an extra round trip. */
 export type Query = (statement: Statement | string) => Promise<unknown>
 
 /** Serves one transaction. */
@@ -17,11 +17,17 @@ export interface OrmSession {
   readonly id?: string | undefined
   /** Runs a statement. The first one also sets the idle timeout. */
   run(statement: Statement): Promise<unknown>
-  /** Keeps a commit in the callback from publishing a marker as finished. On MySQL, `verify` then sends `finish`. */
+  /**
+   * Runs before the callback of `once()`, so that a COMMIT in the callback cannot record the work as done. On
+   * PostgreSQL, it forbids a commit. On MySQL, it keeps `finish`, which `verify` sends to finish the marker.
+   */
   protect(finish: Statement | undefined): Promise<void> | void
   /** Throws unless the transaction that `run` has used is still open, and can commit. */
   verify(): Promise<void>
-  /** Commits, if the idle timeout would otherwise not last until the ORM's own commit. */
+  /**
+   * Only on MySQL, where the guard commits before the ORM does. It must restore the idle timeout before the ORM commits
+   * and releases the connection, and the transaction would be without a timeout in between.
+   */
   commit?(): Promise<void>
   /** Tells after a failed statement whether the transaction is still open. Never rejects. */
   isInTransaction?(): Promise<boolean>
@@ -58,9 +64,12 @@ export const release = (query: Query, statement: Statement | string): Promise<un
   })
 
 interface PostgresOptions {
-  /** Returns nothing if the adapter cannot see every statement of the callback. */
+  /** Starts a tap. Returns nothing if the adapter cannot see every statement of the callback. */
   startTap?(): Promise<Tap | undefined> | Tap | undefined
-  /** Each statement fails unless this cursor is open. After another caller's rollback, it would commit by itself. */
+  /**
+   * The cursor of a bracket. If other code rolls the transaction back, the guard's next statement would commit by
+   * itself. Each statement is therefore written so that it fails unless this cursor is still open.
+   */
   readonly requiredCursor?: string
 }
 
@@ -71,13 +80,16 @@ export function postgresSession(query: Query, idleMs: number, options: PostgresO
   const idle = text(
     `set_config('idle_in_transaction_session_timeout', '${idleMs}', true) AS idle${requiredCursor ? cursorCheck : ''}`,
   )
-  /** Everything arrives in one column, because Prisma 8 must know a result's columns in advance. */
+  /**
+   * Runs `inner`, sets the idle timeout and reads the transaction's ID, all in one statement. The ID and the rows come
+   * back as JSON in one column, because Prisma 8 must know a result's columns in advance.
+   */
   async function select(inner: Fragment): Promise<{ readonly id?: string; readonly rows?: readonly unknown[] | null }> {
     const value = text("json_build_object('id', txid_current()::text, 'rows', json_agg(r))::text AS value")
     const [row] = extractRows(
       await query(toStatement('postgres', sql`WITH r AS (${inner}) SELECT ${value}, ${idle} FROM r`)),
     )
-    // A plugin may have parsed the JSON.
+    // A plugin of the ORM may already have parsed the JSON.
     return (typeof row?.value === 'string' ? JSON.parse(row.value) : row?.value) ?? {}
   }
   const { clock } = systemEnvironment()
@@ -105,7 +117,8 @@ export function postgresSession(query: Query, idleMs: number, options: PostgresO
     // In a transaction that has failed, COMMIT rolls back without an error, and most ORMs report a success.
     async verify() {
       await tap?.remove()
-      // A tap may not know that the idle timeout has ended the connection, and COMMIT would leave the outcome unknown.
+      // If the tap has seen nothing suspicious, the round trip below can be saved. That is not so once the idle timeout
+      // may have closed the connection unnoticed, because a COMMIT would then fail with an unknown outcome.
       if (tap?.isIntact() && clock.now() < earliestTimeout) return
       if (!hasCursor) {
         const cursors = tap ? `FROM pg_cursors WHERE name = '${OWN_CURSOR}'` : 'WHERE false'
@@ -127,15 +140,19 @@ export function postgresSession(query: Query, idleMs: number, options: PostgresO
     },
     async restore() {
       const removing = tap?.remove()
-      // Sequelize calls this before a rollback, which the tap then misses.
+      // The Sequelize adapter calls `restore()` just before a rollback. The removed tap does not see that rollback, so
+      // `verify()` must not rely on it.
       tap = undefined
-      // A client without a query queue would refuse the ORM's ROLLBACK while the tap's statement is running.
+      // Wait for the tap's own statement. A client without a query queue would refuse the ORM's ROLLBACK meanwhile.
       await removing
     },
   }
 }
 
-/** The variable is set until the guard restores the timeout. An ORM may end a transaction before it can. */
+/**
+ * The connection's original `wait_timeout`. If an ORM has ended an earlier transaction before the guard could restore
+ * the setting, the original value is still in the variable, and the session's value is the guard's.
+ */
 const OWN_TIMEOUT = 'CAST(COALESCE(@holdfast_orm_wait, @@SESSION.wait_timeout) AS UNSIGNED)'
 
 const DEADLOCK = /^(?:40001|1213)$/
@@ -179,7 +196,7 @@ export function mysqlSession(query: Query, idleMs: number, hasCallback: boolean)
       await release(query, 'RELEASE SAVEPOINT holdfast')
       if (last) await release(query, last)
     },
-    // Outside a transaction, a savepoint ends with its own statement.
+    // Outside a transaction, a savepoint is gone as soon as its statement ends, so the RELEASE fails.
     isInTransaction: () =>
       query('SAVEPOINT holdfast_probe')
         .then(() => query('RELEASE SAVEPOINT holdfast_probe'))
@@ -200,7 +217,9 @@ export function mysqlSession(query: Query, idleMs: number, hasCallback: boolean)
       isConfigured = false
       await query(restoreSession()).catch(async (error: unknown) => {
         if (!hasState(error, DEADLOCK)) return
-        // Galera reports an abort once, to whichever statement comes next. The ORM's COMMIT would then succeed.
+        // When Galera aborts a transaction, it reports a deadlock only to the next statement, which was this one.
+        // Repeat the statement, and throw if the commit is still to come, because the ORM's COMMIT would report a
+        // success.
         await query(restoreSession()).catch(() => {})
         isAborted = !hasSentCommit
         if (isAborted) throw error

@@ -1,6 +1,7 @@
 /**
- * The check of a step of `each()`. It locks the tokens' rows in shared mode, so steps overlap, but the statement with
- * which every release of holdfast raises a token waits for them. It changes no token, and accepts only an equal one.
+ * The token check for a step of `each()`. It locks the tokens' rows in shared mode, so that steps can overlap, while a
+ * later holder must still wait for them to record its token, whichever release of holdfast it runs. The check changes
+ * no token, and passes only if the stored one equals the lease's.
  */
 import { assertNotLost } from '../ended.js'
 import type { PresentedFence, StoredFence } from '../fenced.js'
@@ -16,16 +17,22 @@ import type { Call, Checked } from './transaction.js'
 /** A global symbol, because the adapter and the guard can come from different builds of this package. */
 const NOT_SHARED = Symbol.for('holdfast.notShared')
 
-/** Whether the step needs the ordinary check, which refuses a stale token, stores a missing one, and works anywhere. */
+/**
+ * Whether the error says that the shared check could not be used. The caller then makes the ordinary check, which
+ * refuses a stale token, stores a missing one, and works with any server settings.
+ */
 export const isNotShared = (error: unknown): boolean => NOT_SHARED in Object(error)
 
-/** The transaction must end, because two that both went on to the exclusive lock would deadlock. */
+/**
+ * A step starts a new transaction after this error. If two steps kept their shared locks and both went on to the
+ * exclusive lock of the ordinary check, they would deadlock.
+ */
 const notShared = (): Error => Object.assign(new Error('the token cannot be shared'), { [NOT_SHARED]: true })
 
 /**
- * At a stricter level, PostgreSQL reports no conflict over a row that was only locked. A later holder's `write()` would
- * then wait for a step, and go on with a snapshot that lacks it. At SERIALIZABLE, the markers' index also makes
- * overlapping steps fail.
+ * The shared check is used only at READ COMMITTED. At a stricter level, a later holder's `write()` would wait for a
+ * step, and go on with a snapshot that lacks the step's work, because PostgreSQL reports no conflict over a row that
+ * was only locked. At SERIALIZABLE, overlapping steps would also conflict over the index of the markers.
  */
 const IS_READ_COMMITTED = "current_setting('transaction_isolation') = 'read committed'"
 
@@ -60,7 +67,7 @@ async function shareOnPostgres(table: FenceTable, run: Run, { claims, markers = 
 async function shareOnMysql(table: FenceTable, run: Run, { claims, markers = [] }: Call): Promise<Checked> {
   const { dialect, tableName } = table
   for (const claim of claims) if (!hasRows(await run(toStatement(dialect, lockOf(table, claim))))) throw notShared()
-  // Other nodes do not see a lock.
+  // In a cluster with several writers, a shared lock would not hold back a later holder on another node.
   if (await hasSeveralWriters(table, run)) throw notShared()
   const marker = markers.at(-1)
   if (!marker) return { stored: [] }

@@ -32,7 +32,7 @@ export type { Fragment }
 export function sql(texts: TemplateStringsArray, ...values: unknown[]): Fragment {
   const strings: string[] = []
   const params: unknown[] = []
-  // Every guarded write runs this many times, so it creates no temporary arrays.
+  // Every guarded write calls this function many times, so the loop avoids temporary arrays.
   let last = texts[0] ?? ''
   for (let index = 0; index < values.length; index++) {
     const value = values[index]

@@ -49,8 +49,9 @@ export class RepeatCheck {
   }
 
   /**
-   * Makes the call's error final after a repeat, because a retry that lists only the remaining items would skip the
-   * repeated one, and succeed. A source that has yielded a row twice and then breaks off still gets its retry.
+   * Keeps a scheduled job from being retried after a repeated step. A retry that lists only the remaining items would
+   * find the step's marker, skip the item that was left out, and succeed. The retry is still allowed if the repeat was
+   * within this call, and the call has failed for another reason, such as a source that broke off.
    */
   preventRetry(error: unknown): void {
     if (this.#hasRepeatedOther || (this.#hasRepeatedOwn && error instanceof FailedStepsError))

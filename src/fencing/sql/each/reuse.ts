@@ -11,23 +11,27 @@ export class ReuseCheck {
   refusal: { readonly item: unknown; readonly error: TypeError } | undefined
   /** The step of each object that is read ahead or in progress. */
   readonly #inUse = new Map<unknown, unknown>()
-  /** These stay in use until the current read ends, because it may have changed them while they were in progress. */
+  /**
+   * Objects whose items have ended. They leave `#inUse` only after the next read has been checked, because that read
+   * may have begun, and changed one of them, while its item was still in progress.
+   */
   readonly #ended: unknown[] = []
   #first: { readonly item: unknown; readonly outline: string } | undefined
 
-  /** Throws if the object is in use under another step. With an equal step, it is an ordinary repeat. */
+  /** Throws if the object is still in use under another step. If the step is the same, `RepeatCheck` reports it. */
   onRead(item: unknown, step: unknown): void {
     if (this.#inUse.has(item) && this.#inUse.get(item) !== step) this.#refuse(item)
     for (const ended of this.#ended.splice(0)) this.#inUse.delete(ended)
-    // Strings and numbers count as frozen too.
+    // A frozen item cannot be changed by the source. `isFrozen()` is also true for strings and numbers.
     if (Object.isFrozen(item)) return
     this.#inUse.set(item, step)
     this.#first ??= { item, outline: outline(item) }
   }
 
   /**
-   * Throws if the source has changed its first object without yielding it again, as a loop does after its only item.
-   * `stepOf` is called again only after a change, because it may count its calls.
+   * Throws if the source has changed the step of its first object without yielding it again, as a loop with only one
+   * item does when it moves its `Date` on. `stepOf` is the application's function, and may count its calls, so it is
+   * called again only if the object looks different.
    */
   beforeFirstStart<Item>(item: Item, stepOf: (item: Item) => unknown): void {
     const first = this.#first

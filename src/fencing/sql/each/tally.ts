@@ -33,7 +33,8 @@ export class Tally {
     const { step, position } = item
     this.#batch.marker = marker
     this.counts[outcome]++
-    // A skipped item ends a series too. Otherwise a retry would see only the failures, and never get past them.
+    // A skipped item also resets the count. In a retry, the items that were done are skipped, so scattered failures
+    // would otherwise count as consecutive, and make the call give up.
     this.#failedInARow = outcome === 'failed' ? this.#failedInARow + 1 : 0
     if (outcome === 'failed' && this.#failures.length < MAX_FAILURES)
       this.#failures.push(position === undefined ? { step, error } : { step, position, error })

@@ -20,16 +20,19 @@ import { inTurn } from './turns.js'
 export interface Borrowed<Client> {
   readonly transaction: Client
   readonly query: Query
-  /** Returns the same object for all calls in one transaction, if `transaction` can stand for several. */
+  /** If `transaction` is a proxy or manager that serves many transactions, returns the one that it now stands for. */
   identity?(): object | undefined
-  /** Writes the changes that the ORM has only noted. */
+  /** Writes the changes that the ORM has so far kept in memory, as MikroORM does. */
   flush?(): Promise<void> | undefined
 }
 
-/** On PostgreSQL, this is a cursor that keeps the transaction from committing. On MySQL, it is a savepoint. */
+/** An open bracket. It is a cursor that forbids a commit on PostgreSQL, and a savepoint on MySQL. */
 export interface Bracket {
   readonly name: string
-  /** Unset on MySQL, which has no timeout for one transaction. A session's timeout would outlast it. */
+  /**
+   * The session, which sets the idle timeout. MySQL has none here, because its timeout applies to the whole connection,
+   * and would remain after the application's transaction.
+   */
   readonly session: OrmSession | undefined
   /** Sends a statement of the guard's own. */
   send(statement: Statement): Promise<unknown>
@@ -48,7 +51,10 @@ interface Settings {
   outsideError(cause: unknown): Error
 }
 
-/** On PostgreSQL, a guard's statement fails with this error if another branch has ended the transaction. */
+/**
+ * The guard's statements on PostgreSQL divide by zero if the bracket's cursor is gone, which happens when other code
+ * has ended the transaction. See `requiredCursor` in `sessions.ts`.
+ */
 const DIVISION_BY_ZERO = /^22012$/
 /** MySQL refuses a table that is newer than the transaction's snapshot. */
 const TABLE_IS_NEWER = /^(?:1412|ER_TABLE_DEF_CHANGED)$/
@@ -72,7 +78,7 @@ export function inBracket<T>(
   const { table, idleMs, outsideError } = settings
   const isMysql = table.dialect === 'mysql'
   const watch = watchOf(table)
-  // A proxy that stands for the current transaction answers valueOf() with the real one.
+  // A framework may pass a proxy for whichever transaction is current. Its valueOf() returns the real transaction.
   const identity: object = borrowed.identity?.() ?? Object(transaction).valueOf?.() ?? transaction
   return inTurn(identity, async (name) => {
     const savepoint = `SAVEPOINT ${name}`
@@ -91,7 +97,8 @@ export function inBracket<T>(
     async function assertOpen(): Promise<void> {
       for (const statement of [`RELEASE ${savepoint}`, savepoint]) await mark(statement)
     }
-    // Outside a transaction, the cursor fails at once, and a savepoint ends with its own statement.
+    // This fails if the client is in no transaction. PostgreSQL then commits the DECLARE at once, which evaluates the
+    // cursor. MySQL drops the savepoint at once, which `assertOpen()` notices.
     await mark(isMysql ? savepoint : forbidCommit(name))
     if (isMysql) await assertOpen()
     return work({ name, session, send, run, assertOpen, close })

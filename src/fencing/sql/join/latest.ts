@@ -24,7 +24,10 @@ export function joinOf(holder: object, table: FenceTable, claims: readonly Claim
   return claims.some(({ presented }) => presented.resource === join.resource) ? join : undefined
 }
 
-/** MySQL does not say whose a lock is, but a write that has got it proves that the joined transaction has ended. */
+/**
+ * Forgets the lease's joined call once another of its writes has locked the token, which proves that the joined
+ * transaction has ended. MySQL does not say who holds a lock, so `each()` could otherwise blame the joined transaction.
+ */
 export function forgetJoin(table: FenceTable, claims: readonly Claim[]): void {
   for (const { lease } of claims) if (joinOf(lease, table, claims)) joins.delete(lease)
 }

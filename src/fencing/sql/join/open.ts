@@ -1,4 +1,7 @@
-/** Keeps `each()` from waiting for a transaction that its own caller has joined, and cannot end before it returns. */
+/**
+ * Refuses a call of `each()` inside a transaction that its lease has joined. That transaction locks the token and
+ * cannot end until `each()` returns, so `each()` would wait for ever.
+ */
 import { sleep, systemEnvironment } from '../../../runtime/environment.js'
 import { quoteInput } from '../../../util/redact.js'
 import { hasState } from '../classify.js'
@@ -9,11 +12,11 @@ import { sql, text, toStatement } from '../statement.js'
 import type { Transact } from '../transaction.js'
 import { type Join, joinOf } from './latest.js'
 
-/** A transaction whose commit is already on its way ends within this time. */
+/** How long to wait for the joined transaction to end before refusing, because its COMMIT may already be on its way. */
 const PATIENCE_MS = 1_000
 const POLL_MS = 100
 
-/** Each server executes one of the comments. */
+/** Fails at once if the row is locked. MariaDB executes the first of these SQL comments, and MySQL 8 the second. */
 const NO_WAIT = '/*M! LOCK IN SHARE MODE NOWAIT */ /*!80000 FOR SHARE NOWAIT */'
 const LOCKED = /^(?:1205|3572|ER_LOCK_WAIT_TIMEOUT|ER_LOCK_NOWAIT)$/
 

@@ -42,7 +42,8 @@ export function openedTransact<Client>(opened: Opened<Client>, table: FenceTable
         if (isProtected && finish) await run(finish)
         return value
       } catch (error) {
-        // An opener that swallows the error would commit. On PostgreSQL, the open cursor prevents that.
+        // If the opener swallows this error, it goes on to commit, so on MySQL the work is undone here. On PostgreSQL,
+        // the cursor is still open, and makes that commit fail.
         if (table.dialect === 'mysql') await opened.query(`ROLLBACK TO SAVEPOINT ${name}`).catch(() => {})
         throw error
       }

@@ -1,7 +1,7 @@
 /** The joined calls of one transaction must not overlap, because the release of one savepoint ends all later ones. */
 import { AsyncLocalStorage } from 'node:async_hooks'
 
-/** The calls at one depth of nesting. `last` has the end of each transaction's queue. */
+/** The calls at one depth of nesting. For each transaction, `last` has the promise of the call that was queued last. */
 interface Level {
   readonly depth: number
   readonly last: WeakMap<object, Promise<unknown>>
@@ -13,13 +13,19 @@ interface Level {
 const levels = new AsyncLocalStorage<Level>()
 const TOP: Level = { depth: 1, last: new WeakMap() }
 
-/** A failed call leaves its cursor open, so later ones need other names. Few are used, as a client may prepare each. */
+/**
+ * The number of failed calls in each transaction, which is part of a cursor's name. A failed call leaves its cursor
+ * open, so the next one needs another name. Names are otherwise reused, because a client may prepare each statement.
+ */
 const failures = new WeakMap<object, number>()
 
-/** A timer keeps the context of a callback that has ended. */
+/** Skips the levels whose callbacks have ended. A timer that such a callback has started still has its context. */
 const openLevel = (level: Level): Level => (level.hasEnded ? openLevel(level.outer ?? TOP) : level)
 
-/** The application is probably rolling back, and its connection may soon serve another transaction. */
+/**
+ * Fails a call that was queued behind one that has failed. The application is probably rolling back by now, and its
+ * connection may soon serve another transaction.
+ */
 const refuse = (cause: unknown): Promise<never> =>
   Promise.reject(new Error('the call was not started, because an earlier one in its transaction has failed', { cause }))
 

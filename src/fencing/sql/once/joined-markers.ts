@@ -7,8 +7,8 @@ export interface ItemMarker {
   readonly table: FenceTable
   readonly name: string
   /**
-   * Set once the item has inserted this marker through `join()`, together with its work. If that transaction is rolled
-   * back, a bare `commit()` must not insert the marker again.
+   * Set once the item's function has inserted this marker through `join().once()`. If that transaction is rolled back,
+   * a `commit()` without a callback must fail, or it would record the item as done without its work.
    */
   isJoined?: true
 }
@@ -18,7 +18,10 @@ export const currentItem = /* @__PURE__ */ new AsyncLocalStorage<ItemMarker>()
 export const isSameTable = (a: FenceTable, b: FenceTable): boolean =>
   a.pool === b.pool && qualifiedName(a.dialect, a.tableName) === qualifiedName(b.dialect, b.tableName)
 
-/** A marker in another database or table can have the same name, and says nothing about the item's own. */
+/**
+ * Notes that a joined `once()` has inserted the marker of the current item of `each()`, if it is that marker. The
+ * tables are compared too, because a marker in another database or table can have the same name.
+ */
 export function noteJoinedMarker({ table, row }: Marker): void {
   const item = currentItem.getStore()
   if (item?.name === row.resource && isSameTable(item.table, table)) item.isJoined = true

@@ -7,7 +7,7 @@ import type { PresentedFence } from '../../fenced.js'
 import { type FenceTable, type FenceTableName, qualifiedName, sqlString } from '../fence-table.js'
 import { type Fragment, type SqlDialect, type Statement, sql, text, toStatement } from '../statement.js'
 
-/** The scope is the call's own, so this never matches the marker of another call. */
+/** Matches the marker only if this call has inserted it, because each call stores a random value in `scope`. */
 const isOwn = (dialect: SqlDialect, { resource, scope }: PresentedFence): Fragment =>
   sql`resource = ${sqlString(dialect, resource)} AND scope = ${sqlString(dialect, scope)}`
 
@@ -19,7 +19,7 @@ export function finishMarker(dialect: SqlDialect, tableName: FenceTableName, mar
 export const deleteMarker = ({ dialect, tableName }: FenceTable, marker: PresentedFence): Statement =>
   toStatement(dialect, sql`DELETE FROM ${text(qualifiedName(dialect, tableName))} WHERE ${isOwn(dialect, marker)}`)
 
-/** The name is in hexadecimal, so that the statements are safe to copy whatever the key and the step contain. */
+/** The error's SQL has the marker's name in hexadecimal, so that it is safe to copy whatever the name contains. */
 export function unfinishedError({ dialect, tableName }: FenceTable, resource: string): Error {
   const table = qualifiedName(dialect, tableName)
   const bytes = `X'${Buffer.from(resource).toString('hex')}'`

@@ -3,7 +3,7 @@ import type { Statement } from '../statement.js'
 import type { Gate } from './gate.js'
 import type { Tap } from './taps.js'
 
-/** Keeps a step of `each()` from committing if its item has a change that the ORM has not written. */
+/** Keeps a step of `each()` from committing if its item is an entity with a change that the ORM has not written. */
 export interface ItemCheck<Transaction> {
   /** Runs before the function of `each()` gets the item. */
   note(item: unknown): void
@@ -21,7 +21,10 @@ export interface Orm<Transaction> {
   readonly database: string | undefined
   /** On MySQL, the database that the ORM's settings name. */
   readonly schema?: unknown
-  /** Set if parameters cost no round trip on PostgreSQL. Otherwise, and on MySQL, no statement has any. */
+  /**
+   * Set if passing parameters costs no extra round trip on PostgreSQL. Otherwise, and always on MySQL, the guard writes
+   * them into the text of its statements.
+   */
   readonly takesParameters?: boolean
   /** The most connections that the ORM's pool opens, if it says so. */
   poolSize?(): unknown
@@ -35,10 +38,13 @@ export interface Orm<Transaction> {
   resolve?(transaction: Transaction): Transaction
   /** Returns the transaction that the argument of `join()` stands for at present, if that can change. */
   identity?(transaction: Transaction): object | undefined
-  /** Runs before `openWith`, in its caller's context. May return a function that wraps the callback's argument. */
+  /**
+   * Runs just before `openWith`, while the async context still shows any transaction that encloses the call. It may
+   * return a function that wraps the transaction which the callback gets, as TypeORM's adapter does to add a warning.
+   */
   beforeOpener?(): ((transaction: Transaction) => Transaction) | undefined
   readonly items?: ItemCheck<Transaction>
-  /** Runs after the callback, for example to write the changes that the ORM has only noted. */
+  /** Runs after the callback, for example to write the changes that the ORM has so far kept in memory. */
   flush?(transaction: Transaction): Promise<void>
   /** Whether the application has a hook that must run in the transaction, just before its commit. */
   hasCommitHook?(transaction: Transaction): boolean
@@ -46,8 +52,14 @@ export interface Orm<Transaction> {
   queryAlone(statement: Statement): PromiseLike<unknown>
   /** Set if the ORM may have only one connection, on which `queryAlone` would join another caller's transaction. */
   readonly mayShareConnection?: true
-  /** Set if the gate uses a documented hook, which the guard's own statements avoid. */
+  /**
+   * Set if the gate is installed through a documented hook of the ORM, as in Prisma 7. The guard's own statements
+   * bypass that hook, so they cannot be used to test that the gate is in place.
+   */
   readonly hasPublicGate?: true
-  /** Set if the ORM has no gate, and overlooks a rollback at COMMIT. */
+  /**
+   * Set if the adapter has no gate, and the ORM reports a success when PostgreSQL answers COMMIT with a rollback. The
+   * guard then asks the server whether the transaction has committed.
+   */
   readonly overlooksRollback?: true
 }

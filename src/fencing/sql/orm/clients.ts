@@ -5,12 +5,15 @@ import type { Gate } from './gate.js'
 export type Any = any
 export type Callback<Transaction> = (transaction: Transaction) => Promise<Any>
 
-/** A transaction in place of the root client would nest, and the guard would report a commit that has not happened. */
+/**
+ * Throws unless the adapter was given the ORM's root client. With a transaction instead, the guard's transactions would
+ * be nested in it, and the guard would report a commit that has not happened.
+ */
 export function expectRoot(caller: string, expected: string, isRoot: unknown): void {
   if (!isRoot) throw new TypeError(`${caller}: pass ${expected}, and not a transaction or another object`)
 }
 
-/** Without the internal, a late statement could commit without a check. */
+/** Throws if the ORM lacks a private member that the adapter needs. Going on could let a statement commit unchecked. */
 export function expectInternal(caller: string, name: string, isPresent: unknown): void {
   if (!isPresent)
     throw new TypeError(
@@ -19,7 +22,7 @@ export function expectInternal(caller: string, name: string, isPresent: unknown)
     )
 }
 
-/** Only version 4 has `stats`. */
+/** Refuses postgres.js 3, which is recognised by its lack of the member `stats`. */
 export function expectPostgresJs4(caller: string, client: object): void {
   if (!('stats' in client))
     throw new TypeError(
@@ -35,7 +38,10 @@ function ignoreErrors(emitter: Any): void {
   listenedTo.add(emitter)
 }
 
-/** Returns the name of a pool's driver if it is a known one, and makes the pool fit for the idle timeout. */
+/**
+ * Returns the name of a pool's driver if it is a known one. It also makes sure that the pool can cope when the idle
+ * timeout closes a connection: a pool of `pg` gets error listeners, and postgres.js 3 is refused.
+ */
 export function preparePool(caller: string, pool: Any): 'pg' | 'mysql2' | 'postgres.js' | undefined {
   if (typeof pool?.getConnection === 'function') return 'mysql2'
   if (typeof pool?.begin === 'function' && typeof pool.unsafe === 'function' && 'CLOSE' in pool) {

@@ -18,7 +18,10 @@ const refusal = (fault: string, remedy: string): Error =>
   new TypeError(`each: ${fault}, so commit() was rolled back. ${remedy}`)
 
 export function entityCheck(root: Any): ItemCheck<Any> {
-  /** A snapshot outlasts a failed step, because a retry may make the same change to the same object. */
+  /**
+   * Each item's columns before its function first ran. They are kept after a failed step, because a retry may make the
+   * same change to the same object, which a new snapshot would not show.
+   */
   const snapshots = new WeakMap<object, Snapshot>()
   return {
     note(item: Any) {
@@ -44,7 +47,7 @@ function reread(em: Any, item: Any, columns: readonly string[] = []): Promise<ob
   return em.fork({ keepTransactionContext: true }).findOne(item.constructor, key, options)
 }
 
-/** After a rollback, MikroORM still takes the entity for stored, and does not insert it again. */
+/** Throws if a new entity has no row. After its INSERT is rolled back, MikroORM still believes that it is stored. */
 async function assertInserted(em: Any, item: Any): Promise<void> {
   if (await reread(em, item)) return
   throw refusal(

@@ -1,7 +1,8 @@
 /**
  * Watches the statements of a PostgreSQL connection during the callback of `once()`. The cursor that forbids a commit
- * costs a round trip through an ORM, so a tap declares it only before a statement that could need it. A savepoint
- * counts too, because a rollback to it would close a cursor that was declared later. A needless match refuses nothing.
+ * costs a round trip through an ORM, so a tap declares it only before a statement that could end the transaction. It
+ * also does so before a savepoint, because a rollback to that would close a cursor that was declared later. Declaring
+ * the cursor needlessly costs only the round trip.
  */
 import { isRejection } from '../classify.js'
 import { forbidCommit, OWN_CURSOR } from '../early-commit.js'
@@ -29,7 +30,7 @@ function replace(target: Any, name: string, replacement: (send: Any, args: Any[]
   }
 }
 
-/** Taps a client of `pg`, which also shows the statements of a helper that has taken the client from its ORM. */
+/** Taps a client of `pg`. That includes the statements of code that takes the client from the ORM and uses it. */
 export function tapPg(client: Any): Tap | undefined {
   // The tap sends two statements at once, which needs the query queue that pg 9 will drop. Without a tap, the guard
   // declares the cursor before the callback.
@@ -37,7 +38,8 @@ export function tapPg(client: Any): Tap | undefined {
   let isDoubtful = false
   let isRemoved = false
   let declaring: Promise<unknown> | undefined
-  // The replies also show a statement that was sent through a reference to `query` from before the tap.
+  // Code that saved a reference to `query` earlier bypasses the tap. The server's replies still show whether such a
+  // statement has ended or begun a transaction.
   function onComplete({ text }: Any): void {
     isDoubtful ||= /^(?:COMMIT|ROLLBACK|BEGIN|START)/.test(text)
   }
@@ -57,24 +59,29 @@ export function tapPg(client: Any): Tap | undefined {
     const [query] = args
     if (mayControlTransaction(typeof query === 'string' ? query : (query?.text ?? query?.cursor?.text))) {
       isDoubtful = true
-      // The driver keeps the order. If this throws, the statement is not sent, and the tap stays.
+      // The driver's queue sends the DECLARE before the callback's statement, so it need not be awaited. If `send`
+      // throws, the callback's statement is not sent either, and the tap stays in place.
       declaring = Promise.resolve(send(forbidCommit(OWN_CURSOR))).catch(onFailure)
-      // After a ROLLBACK, the connection may soon have another user.
+      // Stop watching now. The statement may be a ROLLBACK, after which the connection can soon have another user.
       stopQueries()
     }
     return send(...args)
   }
   let stopQueries = replace(client, 'query', onQuery)
-  // In a pipeline, the status may not yet include the last statement.
+  // The transaction status is reliable only on an idle client. In pipeline mode, it may lag behind the last statement.
   const isSettled = () => client.readyForQuery && client._queryable && !client.pipeline
   return { remove, isIntact: () => !isDoubtful && isSettled() === true && client.getTransactionStatus?.() === 'T' }
 }
 
-/** Taps the connection of a Kysely transaction, which hides the driver's replies. Kysely sends its own COMMIT there. */
+/**
+ * Taps the connection of a Kysely transaction. Kysely hides the driver's replies, so this tap never reports that the
+ * transaction is intact. Kysely's own COMMIT uses the same connection, so the tap must be removed before that.
+ */
 export async function tapKysely(transaction: Any): Promise<Tap> {
   const connection = await transaction.getExecutor().provideConnection(async (each: unknown) => each)
   let declaring: Promise<unknown> | undefined
-  // As in `tapPg()`, only a refusal by the server makes the transaction fail.
+  // If the server refuses the cursor, the transaction has failed and cannot commit. After any other error it still can,
+  // so the callback's statement fails, and the next one declares the cursor again.
   function onFailure(error: unknown): void {
     if (isRejection('postgres', error)) return
     declaring = undefined

@@ -12,7 +12,10 @@ function warnOnce(message: string): void {
   warned.add(message)
 }
 
-/** Keeps the repositories of `manager` on its transaction. `maker` is the object whose `methods` return them. */
+/**
+ * typeorm-transactional makes every repository use the transaction of the async context. This keeps the repositories
+ * that `manager` returns on its own transaction. `maker` is the object whose `methods` return them.
+ */
 export function pinRepositories(manager: unknown, maker: Any = manager, methods = REPOSITORY_METHODS): void {
   for (const name of methods) {
     const make = maker[name]
@@ -28,9 +31,9 @@ export function pinRepositories(manager: unknown, maker: Any = manager, methods 
 }
 
 /**
- * Returns a view of `manager` that warns when the callback asks for a repository. Under typeorm-transactional, every
- * other repository uses the enclosing transaction, so the callback may expect the same of this one.
- * The manager itself must stay silent, because TypeORM's `save()` asks it for a repository too.
+ * Returns a wrapper of `manager` that warns when the callback asks for a repository. Under typeorm-transactional, every
+ * other repository uses the enclosing transaction, so the callback may wrongly expect the same of this one. The manager
+ * itself is not patched, because TypeORM's `save()` asks it for a repository too.
  */
 export function warningOfRepositories<Manager extends object>(manager: Manager): Manager {
   const view = Object.create(manager)
@@ -46,11 +49,14 @@ export function warningOfRepositories<Manager extends object>(manager: Manager):
   return view
 }
 
-/** The transaction that encloses each gate's, and those that are being watched. */
+/** For each gate, the query runner of the application's enclosing transaction. `watched` has the patched runners. */
 const enclosing = new WeakMap<Gate, object>()
 const watched = new WeakSet<object>()
 
-/** Notices a write that a callback sends to the enclosing transaction, where it outlasts the check and the marker. */
+/**
+ * Refuses or warns of a write that the guard's callback sends to the application's enclosing transaction. Such a write
+ * is not protected by the token check, and does not commit together with the marker.
+ */
 export function watchEnclosing(runner: Any, gate: Gate): void {
   enclosing.set(gate, runner)
   if (watched.has(runner)) return
@@ -63,7 +69,7 @@ export function watchEnclosing(runner: Any, gate: Gate): void {
         "the guard's callback writes through the enclosing transaction, which the guard does not protect. " +
         "Use guard.join(dataSource.manager) there, or set the guard's option openWith"
       if (current.isBlind && !current.isUsed) throw new TypeError(`${message}. The statement was not sent`)
-      // This may be a write that is meant to stay outside, beside the guarded ones.
+      // The callback has or uses the guard's transaction, so it may be sending this write outside it on purpose.
       warnOnce(message)
     }
     return query.call(runner, sql, ...rest)
