@@ -10,7 +10,8 @@ export interface LoopHost {
   pulseAt(): number
   /** Returns a function that cancels the call. */
   callAfter(ms: number, callback: () => void): () => void
-  end(): void
+  /** Ends the thread, unless the application has just asked for it. */
+  tryToEnd(): boolean
 }
 
 export function runLoop(watcher: Watcher, liveness: ThreadLiveness, host: LoopHost): void {
@@ -22,7 +23,7 @@ export function runLoop(watcher: Watcher, liveness: ThreadLiveness, host: LoopHo
     // The application calls `use()` after it has published a lease. This tick therefore either finds that lease, or
     // learns of the use and does not rest, or begins a rest that the use then ends.
     const { waitMs, isResting, isIdle } = watcher.tick(now, host.pulseAt(), liveness.takeUse())
-    if (isIdle && liveness.tryToEnd()) return host.end()
+    if (isIdle && host.tryToEnd()) return
     liveness.recordTick(now, now + waitMs)
     cancelTick = host.callAfter(waitMs, tick)
     if (isResting) void liveness.nextUse().then(tick)
