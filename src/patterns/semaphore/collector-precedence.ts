@@ -23,12 +23,14 @@ const INTERVAL_MS = 1_000
 export const PRECEDENCE_POLL_MS = 250
 
 /**
- * Runs `collect`, the collector's wait for its permits. On a store with `hasLimitedQueue` (MySQL named locks), it also
- * holds the precedence key, from `INTERVAL_MS` after the start of that wait until its end.
+ * Runs `collect`, the collector's wait for its permits.
  *
- * Other processes normally inspect the collector key to see how long its holder has waited. Such a store may not tell
- * one holder of a key from the next, so a series of collectors would look like one that waits for ever. The processes
- * therefore inspect the precedence key, which is free for `INTERVAL_MS` between two collectors.
+ * While it waits, a collector holds a lease on the *collector key*, which other processes inspect to see how long it
+ * has waited. A store with `hasLimitedQueue` (MySQL named locks) may not tell one holder of a key from the next, so a
+ * series of collectors would look like one that waits for ever.
+ *
+ * On that store, a collector that has waited for `INTERVAL_MS` therefore also takes a second key, the *precedence key*.
+ * Other processes inspect that one instead, and can tell two collectors apart because it is free between them.
  */
 export async function withPrecedence<T>(call: CompositeCall, collect: () => Promise<T>): Promise<T> {
   const { host, key } = call

@@ -38,7 +38,7 @@ export interface Bracket {
   send(statement: Statement): Promise<unknown>
   /** Like `send`, for a statement that uses the fence table. */
   readonly run: Run
-  /** On MySQL, rejects if the transaction has ended. */
+  /** Rejects if the transaction has ended. Call it only on MySQL, where the bracket is a savepoint. */
   assertOpen(): Promise<void>
   /** Ends the call. Rejects if the transaction has ended or failed, or if a lease is lost. */
   close(call: Call): Promise<void>
