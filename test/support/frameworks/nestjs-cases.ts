@@ -295,7 +295,7 @@ export function nestjsCases(project: string): void {
     nest.CurrentRun()(Tasks.prototype, 'run', 0)
     await start([decorate(Tasks, 'run', job())], [holdfast()])
     const signal = await given.promise
-    await until('the signal has aborted', () => signal.aborted)
+    await until('the signal has aborted', async () => signal.aborted)
     assert.throws(() => signal.throwIfAborted(), { reason: 'work-failed', cause: error })
   })
 

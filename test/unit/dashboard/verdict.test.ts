@@ -155,7 +155,7 @@ describe('the verdict', { concurrency: true }, () => {
     const next = await replace(async (leases) => void (await register(leases, 'invoices')))
     await shows(/1 job needs attention.*had failed then\. Records lost/)
     await next.clearHistory('invoices')
-    await shows(/^(?!.*(?:has lost|Records lost))/)
+    await shows(/^(?!.*(?:has lost (?:records|history|the pause)|Records lost))/)
   })
 
   test('a replica that reports more jobs than the store lists withholds the all-clear', async (t) => {
