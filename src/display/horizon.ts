@@ -8,8 +8,7 @@ export const NOTICE_MS = 86_400_000
 export const RESTORING_MS = 300_000
 
 export const RESTORING =
-  'the list may be incomplete; if the store has lost its data, ' +
-  'running replicas restore their jobs within about a minute'
+  'the list may be incomplete, because running replicas need about a minute to restore any job that the store lacks'
 
 /** An event within the last day, before which the store may lack failures and pauses. */
 export type Horizon = Readonly<{ cause: keyof typeof EVENTS; at: number }>

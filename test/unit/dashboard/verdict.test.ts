@@ -155,7 +155,7 @@ describe('the verdict', { concurrency: true }, () => {
     const next = await replace(async (leases) => void (await register(leases, 'invoices')))
     await shows(/1 job needs attention.*had failed then\. Records lost/)
     await next.clearHistory('invoices')
-    await shows(/^(?!.*(?:has lost (?:records|history|the pause)|Records lost))/)
+    await shows(/^(?!.*(?:has lost|Records lost))/)
   })
 
   test('a replica that reports more jobs than the store lists withholds the all-clear', async (t) => {
@@ -287,7 +287,7 @@ describe('the verdict', { concurrency: true }, () => {
   test('an empty list says that replicas restore their jobs, if the store has just started', async (t) => {
     const { shows, state } = setUp(t)
     state.probe = { dataLoss: { cause: 'start', agoMs: 60_000 } }
-    await shows(/No jobs yet .*running replicas restore their jobs within about a minute/)
+    await shows(/No jobs yet .*running replicas need about a minute to restore any job/)
     state.probe = { dataLoss: { cause: 'start', agoMs: HOUR_MS } }
     await shows(/The store started at .*No jobs yet (?!.*restore)/)
   })
