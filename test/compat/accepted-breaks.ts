@@ -1,3 +1,4 @@
+const PRIVATE = 'Only the dashboard and the CLI can reach this, through a private symbol.'
 const STOPPABLE = 'Only 0.11.0 and earlier releases read this stored field.'
 
 /**
@@ -5,6 +6,8 @@ const STOPPABLE = 'Only 0.11.0 and earlier releases read this stored field.'
  * comparison prints. A break that affects a documented use also needs an upgrade step in the changelog.
  */
 const ACCEPTED_BREAKS: Readonly<Record<string, string>> = {
+  'holdfast.createLeases().__@OPERATOR_API.trigger: requires more arguments': PRIVATE,
+  'holdfast.createLeases().__@OPERATOR_API.trigger(): may now be "repeats-work"': PRIVATE,
   'job#holdfast-history.runs[].stoppable: number': STOPPABLE,
   'job#holdfast-archive.failure.stoppable: number': STOPPABLE,
   'stored.runs[].stoppable: number': STOPPABLE,

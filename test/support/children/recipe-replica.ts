@@ -51,7 +51,9 @@ for await (const line of createInterface({ input: process.stdin })) {
     kyselyTransactions,
     postgresGuard: (given) => postgresGuard(given, { idleMs: 3_000 }),
     schedule(_leases, key, options, work) {
-      job = schedule(leases, key, { ...options, cron, timeZone: 'UTC', ttlMs: 3_000 }, async (lease, run) => {
+      // The guide's pause before a retry is minutes long.
+      const quick = { ...options, cron, timeZone: 'UTC', ttlMs: 3_000, retryDelayMs: undefined }
+      job = schedule(leases, key, quick, async (lease, run) => {
         fault = run.attempt === 1 && !run.triggered ? night.fault : undefined
         try {
           await work(lease, { ...run, plannedAt: new Date(night.plannedAt) })
